@@ -10,10 +10,11 @@
 //! | module | holds |
 //! |---|---|
 //! | [`run`] | everything in order, to the end |
+//! | [`platform`], [`linux`] | the interface to the machine, and the real machine |
 //! | [`audit`] | every request, told to a file and to a web server |
 //! | [`config`] | command line and environment as one checked value |
 //! | [`cluster`] | the layout, the other nodes, and which of them this process is |
-//! | [`drives`] | the folders of this node's drives, and how they are opened |
+//! | [`drives`] | the folders of this node's drives |
 //! | `events` | the delivery of bucket notifications, and its state |
 //! | `kms` | the root keys for encryption at rest |
 //! | [`metrics`] | figures for Prometheus |
@@ -23,6 +24,7 @@
 //! | [`server`] | one listener for S3 and the fabric |
 //! | [`openid`] | the identity provider whose users may have temporary keys |
 //! | [`observe`] | log, traces, systemd |
+//! | `node_sizes` | the limits that follow from the machine and the settings |
 //! | [`system`] | memory, processors, descriptors, clock |
 //! | [`web_client`] | requests to other web servers |
 //! | [`failure`] | one line of cause, one of cure |
@@ -36,9 +38,12 @@ mod events;
 pub mod failure;
 pub mod faults;
 mod kms;
+pub mod linux;
 pub mod metrics;
+mod node_sizes;
 pub mod observe;
 pub mod openid;
+pub mod platform;
 mod pools;
 pub mod reconciler;
 pub mod reports;

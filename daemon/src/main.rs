@@ -13,6 +13,7 @@ use holdfast_daemon::{
     },
     drives::handover,
     failure::FatalError,
+    linux::LinuxPlatform,
     observe::{
         output::{self, OutputStream},
         telemetry,
@@ -125,7 +126,8 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     translated.notes.iter().cloned().chain(notes).for_each(|note| tracing::warn!("{note}"));
     let outcome = runtimes.first.block_on(async {
         let stop = stop_signal().map_err(|e| machine("cannot install signal handlers", e))?;
-        run::run(config, &env, stop, Arc::new(check_start), runtimes.others()).await
+        let platform = Arc::new(LinuxPlatform::new(&env));
+        run::run(platform, config, &env, stop, Arc::new(check_start), runtimes.others()).await
     });
     telemetry.end();
     // Only background work is left, which a crash would end in the same way.

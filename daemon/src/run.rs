@@ -5,6 +5,7 @@
 
 mod asked_buckets;
 mod gateway;
+mod opening;
 mod readiness;
 
 use std::{
@@ -33,7 +34,7 @@ use holdfast_types::{
     seam::{Clock, Random},
 };
 use parking_lot::Mutex;
-use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
+use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -43,33 +44,31 @@ use crate::{
         addresses,
         bootstrap::check_volumes,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
-        layout_document::LayoutDocument,
         level::{LevelKeeper, LevelNodes},
         local_node::{Addresses, find_me, host_and_port, my_paths},
         node_level::NodeLevel,
         nodes::{ClusterNodes, others_in},
         peers::{Links, Peers},
     },
-    config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets, own_addresses::is_own},
+    config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets},
     drives::{
         folders::{Folders, wait_free},
         incarnations::{self, Incarnations},
-        opening,
+        layout_document::LayoutDocument,
         path_checks::FolderRules,
     },
     failure::FatalError,
-    faults::Faults,
+    node_sizes::{NodeSizes, transfer_sizes},
     observe::{container, systemd::notify},
+    platform::{Listener, Platform},
     pools::{PoolManager, upkeep::PoolUpkeep},
     reconciler::{Reconciler, history::History},
     server::{
         console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
     },
     system::{
-        clock_and_random::{SystemClock, SystemRandom},
         ending::{EndOrders, Ending, StartCheck},
         open_files,
-        resources::{NodeSizes, transfer_sizes},
         sizing::Sizes,
     },
 };
@@ -85,6 +84,7 @@ pub type StopSignal = BoxFuture<'static, ()>;
 
 /// The parts that the process starts with.
 struct Process {
+    platform: Arc<dyn Platform>,
     config: Config,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
@@ -98,7 +98,6 @@ struct Process {
     /// The file with generated credentials, if there is one, and whether the secret is to be shown.
     generated: Option<(PathBuf, bool)>,
     notify_socket: Option<String>,
-    faults: Arc<Faults>,
     orders: Arc<KnownOrders>,
     /// Learns of every request.
     audit: Audit,
@@ -140,15 +139,19 @@ impl Running {
 /// # Errors
 /// [`FatalError`] for problems that an operator has to solve.
 pub async fn run(
+    platform: Arc<dyn Platform>,
     config: Config,
     env: &HashMap<String, String>,
     mut stop: StopSignal,
     check: StartCheck,
     other_runtimes: Vec<Handle>,
 ) -> Result<Ending, FatalError> {
-    let process = Process::new(config, env, check, other_runtimes)?;
-    let _health_url = container::publish_health_url(&process.config)
-        .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"));
+    let process = Process::new(platform, config, env, check, other_runtimes)?;
+    let _health_url = process.platform.owns_process().then(|| {
+        tokio::spawn(tls::renew(process.certs.clone()));
+        container::publish_health_url(&process.config)
+            .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
+    });
     // A process that is told to end while it starts has nothing to undo. systemd watches one that was restarted in its place from
     // its first moment.
     let running = tokio::select! {
@@ -180,12 +183,13 @@ pub async fn run(
 
 impl Process {
     fn new(
+        platform: Arc<dyn Platform>,
         config: Config,
         env: &HashMap<String, String>,
         check: StartCheck,
         other_runtimes: Vec<Handle>,
     ) -> Result<Self, FatalError> {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+        let clock = platform.clock();
         if clock.wall_micros() < EARLIEST_MICROS {
             return Err(FatalError::new(
                 "the system clock is wrong: it shows a date before this software was released",
@@ -219,17 +223,16 @@ impl Process {
             level_mark: SharedLevel::default(),
             other_runtimes,
             clock,
-            random: Arc::new(SystemRandom),
+            random: platform.random(),
             root,
             generated: generated.map(|file| (file, shows_secret)),
             notify_socket: env.get("NOTIFY_SOCKET").cloned(),
-            faults: Faults::from_env(env),
+            platform,
             config,
         })
     }
 
     async fn start(&self) -> Result<Running, FatalError> {
-        tokio::spawn(tls::renew(self.certs.clone()));
         match &self.config.role {
             Role::Server { pools, allow_root_disk, .. } => {
                 self.start_server(pools, *allow_root_disk).await
@@ -246,7 +249,7 @@ impl Process {
         let urls = self.config.node_urls();
         let (me, url) = self.identify(&urls).await?;
         let fresh = self.plan_cluster(pools, &url)?;
-        let listener = listener::bind(self.config.listen).await?;
+        let listener = self.platform.bind(self.config.listen).await?;
         let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
         let startup = self.startup(&url, pools, folders).await;
         let sizes = startup.sizes.clone();
@@ -309,7 +312,7 @@ impl Process {
     ) -> Result<Result<Layout, PlacementError>, FatalError> {
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, url, self.random.as_ref());
-        let has_drive = |path: &String| Path::new(path).join("identity").exists();
+        let has_drive = |path: &String| self.platform.storage().has_drive(path);
         let may_exist =
             self.config.node_urls().len() > 1 || my_paths(pools, url).iter().any(has_drive);
         if may_exist && pools.iter().any(|pool| pool.pattern.is_none()) {
@@ -369,8 +372,8 @@ impl Process {
         pools: &[PoolSpec],
         mut folders: Folders,
     ) -> Arc<LocalStartup> {
-        let incarnations = Incarnations::load(folders.paths());
-        let sizes = NodeSizes::new(&self.config, url, folders.paths()).await;
+        let incarnations = Incarnations::load(folders.storage(), folders.paths());
+        let sizes = NodeSizes::new(&*self.platform, &self.config, url, folders.paths()).await;
         folders.limit_segment_bytes(&sizes.current());
         Arc::new(LocalStartup {
             url: url.to_owned(),
@@ -378,7 +381,11 @@ impl Process {
             folders: Arc::new(folders),
             incarnations,
             sizes,
-            level: NodeLevel { level: self.level_mark.clone(), drives: OnceLock::new() },
+            level: NodeLevel {
+                storage: self.platform.storage(),
+                level: self.level_mark.clone(),
+                drives: OnceLock::new(),
+            },
             orders: self.orders.clone(),
             reports: OnceLock::new(),
         })
@@ -397,7 +404,9 @@ impl Process {
         let is_single = self.config.node_urls().len() < 2;
         let takes_buckets = is_single && self.config.is_for_minio;
         let rules = FolderRules { allows_system, is_single, takes_buckets };
-        Folders::prepare(wait_free(paths).await, rules, self.clock.clone())
+        let storage = self.platform.storage();
+        let paths = wait_free(&*storage, paths).await;
+        Folders::prepare(storage, paths, rules, self.clock.clone())
     }
 
     /// What peers learn of this process before it knows its cluster.
@@ -419,7 +428,7 @@ impl Process {
         }
         let name = format!("gateway at port {}", self.config.listen.port);
         let here = watch::Sender::new(self.here(&name));
-        let listener = listener::bind(self.config.listen).await?;
+        let listener = self.platform.bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);
         let peers = self.peers(&name, here.subscribe());
@@ -428,7 +437,7 @@ impl Process {
         here.send_modify(|here| belong(here, &document));
         let members = Arc::new(ClusterNodes::new(peers, PeerList::default(), None));
         members.follow(&document.layout, &[]);
-        let sizes = NodeSizes::new(&self.config, &name, &[]).await;
+        let sizes = NodeSizes::new(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
@@ -464,11 +473,10 @@ impl Process {
         }
         let mut known = Addresses::default();
         for url in urls {
-            let (host, port) = host_and_port(url)?;
-            let found = tokio::net::lookup_host((host.as_str(), port)).await;
+            let (host, _) = host_and_port(url)?;
             // A name that does not resolve yet is not this machine's.
-            let addresses: Vec<_> = found.into_iter().flatten().map(|at| at.ip()).collect();
-            known.own.extend(addresses.iter().filter(|address| is_own(**address)));
+            let addresses = self.platform.resolve(&host).await;
+            known.own.extend(addresses.iter().filter(|ip| self.platform.has_address(**ip)));
             known.of_host.insert(host, addresses);
         }
         find_me(urls, self.config.listen, &known)
@@ -481,8 +489,8 @@ impl Process {
             clock: self.clock.clone(),
             random: self.random.clone(),
             scheme: self.config.scheme(),
-            dialer: self.faults.dialer(name, self.certs.clone()),
-            read_chunk_bytes: transfer_sizes(&self.config).chunk_bytes,
+            dialer: self.platform.fabric_dialer(name, self.certs.clone()),
+            read_chunk_bytes: transfer_sizes(&*self.platform, &self.config).chunk_bytes,
             other_runtimes: self.other_runtimes.clone(),
         }))
     }
@@ -499,7 +507,7 @@ impl Process {
 
     fn listen(
         &self,
-        listener: TcpListener,
+        listener: Listener,
         router: &Arc<RequestRouter>,
     ) -> (JoinHandle<()>, watch::Sender<bool>) {
         let stop = watch::Sender::new(false);
@@ -509,7 +517,7 @@ impl Process {
             router.clone(),
             acceptor,
             open_files::take_all(),
-            transfer_sizes(&self.config),
+            transfer_sizes(&*self.platform, &self.config),
             stop.subscribe(),
             self.other_runtimes.clone(),
         );
@@ -533,8 +541,8 @@ impl Process {
         peers: &'a [Arc<RemoteNode>],
         sizes: &'a Arc<NodeSizes>,
     ) -> opening::DriveOpener<'a> {
-        let (arbiters, clock) = (self.config.arbiters, self.clock.clone());
-        opening::DriveOpener { me, arbiters, clock, faults: &self.faults, peers, sizes }
+        let arbiters = self.config.arbiters;
+        opening::DriveOpener { me, arbiters, platform: &self.platform, peers, sizes }
     }
 
     fn engine(

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use holdfast_engine::keys::KeyRing;
 use holdfast_notify::{
     guard::OutboundGuard,
+    network::{TargetNetwork, TcpNetwork},
     settings::{TargetName, TargetSettings},
 };
 use holdfast_types::seam::{Clock, Random};
@@ -120,6 +121,8 @@ pub struct GatewayConfig {
     pub event_targets: BTreeMap<TargetName, TargetSettings>,
     /// The addresses that targets may have.
     pub outbound: OutboundGuard,
+    /// The network that leads to targets.
+    pub target_network: Arc<dyn TargetNetwork>,
     /// The node's certificates directory, whose CAs are trusted for targets.
     pub certs_dir: Option<PathBuf>,
 }
@@ -150,6 +153,7 @@ impl GatewayConfig {
             lifecycle_day: DAY,
             event_targets: BTreeMap::new(),
             outbound: OutboundGuard::default(),
+            target_network: Arc::new(TcpNetwork),
             certs_dir: None,
         }
     }

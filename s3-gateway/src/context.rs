@@ -80,7 +80,7 @@ impl Resource {
             Self::Service => "/".to_owned(),
             Self::MinioApi(path) => text::path(path.as_bytes()),
             Self::Bucket(bucket) => text::path(format!("/{bucket}").as_bytes()),
-            Self::Object { bucket, key } => text::path(format!("/{bucket}/{key}").as_bytes()),
+            Self::Object { bucket, key } => text::path(["/", bucket, "/", key].concat().as_bytes()),
         }
     }
 }

@@ -126,13 +126,18 @@ impl KeyText {
 
     /// Keys come in as UTF-8; the store keeps bytes.
     pub(crate) fn bytes(self, key: &[u8]) -> String {
-        self.shown(key).into_owned()
+        self.text(&String::from_utf8_lossy(key))
     }
 
-    /// As [`Self::bytes`], without a copy where the key is shown as it is.
-    pub(crate) fn shown(self, key: &[u8]) -> Cow<'_, str> {
-        let text = String::from_utf8_lossy(key);
-        if self.url { Cow::Owned(self.text(&text)) } else { text }
+    /// Appends [`Self::bytes`], escaped for XML.
+    pub(crate) fn write_xml(self, key: &[u8], out: &mut String) {
+        // The strict check is faster than the lossy one.
+        let text = str::from_utf8(key).map_or_else(|_| String::from_utf8_lossy(key), Cow::from);
+        if self.url {
+            out.extend(utf8_percent_encode(&text, URL));
+        } else {
+            out.push_str(&quick_xml::escape::escape(text));
+        }
     }
 }
 

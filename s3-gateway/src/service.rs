@@ -292,6 +292,7 @@ impl GatewayService {
         };
         // The status is signed here because collectors get unsigned numbers as text.
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
+        self.inner.refusals.note_status(request_info, answer.status());
         let answer = response::finish(request_info, answer);
         completion.answer(&answer);
         answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))
@@ -502,7 +503,7 @@ fn tell_concern(request_info: &RequestInfo, resource: &Resource) {
 fn written(resource: &Resource, query: &[Pair<'_>]) -> S3Result<Uri> {
     let (path, query) = (resource.path(), text::query(query));
     let target = if query.is_empty() { path } else { format!("{path}?{query}") };
-    target.parse().map_err(|_| error::invalid("InvalidURI", ""))
+    Uri::try_from(target).map_err(|_| error::invalid("InvalidURI", ""))
 }
 
 impl hyper::service::Service<Request<hyper::body::Incoming>> for GatewayService {

@@ -81,7 +81,7 @@ def fill_and_read(cluster):
 
 def node_dies(cluster):
     cluster.s3(1).create_bucket(Bucket="dying")
-    with Writers(cluster, "dying", nodes=(1, 2, 3, 4)) as writers:
+    with Writers(cluster, "dying", nodes=(1, 2, 3, 4), attempts=9) as writers:
         time.sleep(3)
         cluster.fault("kill-node", 4)
         time.sleep(8)
@@ -107,7 +107,7 @@ def index_deleted(cluster, every):
 
 def kill_nine(cluster):
     cluster.s3(1).create_bucket(Bucket="nine")
-    writers = Writers(cluster, "nine", nodes=(1, 2, 3, 4), attempts=1)
+    writers = Writers(cluster, "nine", nodes=(1, 2, 3, 4))
     for _ in range(args.rounds):
         with writers:
             time.sleep(2)

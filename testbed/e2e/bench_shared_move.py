@@ -79,7 +79,7 @@ def measure(pool_nodes: int, options: argparse.Namespace) -> float:
         adminctl(1, "pool", "decommission", "0", "--yes")
         adminctl(1, "pool", "resume")
         progress = until("the move should finish", lambda: finished_move(nodes[-1]), MOVE_SECONDS_MAX)
-    return options.objects * pool_nodes / seconds_of(progress)
+    return int(options.objects) * pool_nodes / seconds_of(progress)
 
 
 def main() -> int:

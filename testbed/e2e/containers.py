@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import daemon_logs
 import pytest
 from botocore.exceptions import ClientError
 from harness import Daemon, run
@@ -115,7 +116,7 @@ class Container:
         if self.daemon:
             self.daemon.stop(how)
             said = self.daemon.output()
-            os.truncate(self.daemon.log, 0)
+            daemon_logs.clear(self.daemon.log)
         for at in reversed(self.mounted):
             subprocess.run(["umount", "-l", at], check=False)
         self.mounted.clear()

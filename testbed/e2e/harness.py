@@ -12,13 +12,17 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
 import boto3
 import botocore.config
+import daemon_logs
 import pytest
+import urllib3
+from botocore.exceptions import ClientError
 
 ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(os.environ.get("HOLDFAST_BIN", ROOT / "target" / "debug"))
@@ -27,6 +31,9 @@ TIMEOUT = 120
 # Go and Python clients read these; over http they must not matter.
 for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
     os.environ.pop(name, None)
+# No client retries, including those that tests create without `client`.
+os.environ["AWS_MAX_ATTEMPTS"] = "1"
+urllib3.Retry.DEFAULT = urllib3.Retry(connect=0, read=0, other=0, respect_retry_after_header=False)
 
 Seen = TypeVar("Seen")
 
@@ -40,6 +47,17 @@ def until(what: str, is_so: Callable[[], Seen], seconds: float = TIMEOUT, detail
     return seen
 
 
+def retry_on(message: str, call: Callable[..., Seen], **arguments: Any) -> Seen:
+    """Sends a request up to five times while it gets a 503 with `message`, which the manual must allow for it."""
+    for _ in range(4):
+        try:
+            return call(**arguments)
+        except ClientError as error:
+            if error.response["ResponseMetadata"]["HTTPStatusCode"] != 503 or message not in str(error.response):
+                raise
+    return call(**arguments)
+
+
 def run(*args: object, check: bool = True, timeout: float = 120, **kwargs: Any) -> subprocess.CompletedProcess[str]:
     done = subprocess.run([str(a) for a in args], capture_output=True, text=True, timeout=timeout, **kwargs)
     assert not check or done.returncode == 0, f"{args}: exit {done.returncode}\n{done.stdout}\n{done.stderr}"
@@ -47,12 +65,14 @@ def run(*args: object, check: bool = True, timeout: float = 120, **kwargs: Any) 
 
 
 def client(
-    endpoint: str, access_key: str, secret_key: str, attempts: int = 8, ca: str | None = None, **options: Any
+    endpoint: str, access_key: str, secret_key: str, attempts: int = 1, ca: str | None = None, **options: Any
 ) -> Any:
-    """A stock S3 client; with `attempts=1` it repeats nothing. Its timeouts are the library's: that of the
-    connection is for sending a whole body, too, which may have to wait for its turn."""
+    """A stock S3 client that does not retry. Only a test that is about retries passes `attempts`."""
     config = botocore.config.Config(
-        retries={"max_attempts": attempts, "mode": "standard"},
+        retries={"total_max_attempts": attempts, "mode": "standard"},
+        # This one also applies to sending a body, which may have to wait in a queue.
+        connect_timeout=TIMEOUT,
+        read_timeout=TIMEOUT,
         s3={"addressing_style": "path"},
         max_pool_connections=64,
         **options,
@@ -91,6 +111,16 @@ class Cluster:
         started = ["--dir", self.dir, "--detach", "--timeout", ready_within]
         run(BIN / "testbed", "up", *size, *started, *certs, *scaled, *binary, *settings, timeout=ready_within + 60)
         self.facts = self.read_facts()
+        self.watch_logs()
+        try:
+            self.wait_healthy()
+        except BaseException:
+            self.down()
+            raise
+
+    def watch_logs(self) -> None:
+        for node in self.facts["nodes"]:
+            daemon_logs.watch(Path(node["dir"]) / "log")
 
     def read_facts(self) -> dict[str, Any]:
         return json.loads((self.dir / "cluster.json").read_text())
@@ -110,10 +140,17 @@ class Cluster:
         run(BIN / "testbed", "fault", "--dir", self.dir, *args, timeout=3 * TIMEOUT)
         self.facts = self.read_facts()
 
+    def start(self, *nodes: int) -> None:
+        """Starts stopped nodes in parallel, because they may need each other to become ready."""
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            list(pool.map(lambda node: self.fault("start-node", node), nodes))
+        self.facts = self.read_facts()
+
     def start_pool(self, nodes: int, drives: int, *options: str) -> list[str]:
         """Starts the waiting nodes of one more pool, and returns its volumes."""
         done = run(BIN / "testbed", "pool", "--dir", self.dir, "--nodes", nodes, "--drives", drives, *options)
         self.facts = self.read_facts()
+        self.watch_logs()
         return done.stdout.split()
 
     @property
@@ -136,12 +173,23 @@ class Cluster:
         return json.loads(self.adminctl("--json", *args, node=node).stdout)
 
     def wait_healthy(self) -> None:
-        """One whose disk stood still for some seconds is suspect until it is asked again."""
+        """Waits until each running node finds all drives healthy. A node is ready as soon as it reaches a quorum,
+        and a drive that stalled for some seconds is suspect until its next probe."""
 
-        def states() -> set[str]:
-            return {drive["state"] for drive in self.ask("cluster", "info")["drives"]}
+        def wait_at(node: int) -> None:
+            def states() -> set[str]:
+                return {drive["state"] for drive in self.ask("cluster", "info", node=node)["drives"]}
 
-        until("all drives should be healthy", lambda: states() == {"healthy"}, details=states)
+            until(f"all drives should be healthy at node {node}", lambda: states() == {"healthy"}, details=states)
+
+        for number, node in enumerate(self.facts["nodes"], 1):
+            if node["pid"]:
+                wait_at(number)
+
+    def pause_reencoding(self) -> None:
+        """Keeps shards where they were written. On a busy machine, a write may leave out a slow drive, and the object
+        is then re-encoded. Rebuilds pause too, but missing and corrupt shards are still healed."""
+        self.adminctl("heal", "pause")
 
     def drive(self, node: int, drive: int) -> Path:
         """The folder of a drive."""
@@ -189,6 +237,7 @@ class Daemon:
         command = [*before, str(binary), *map(str, args)]
         with self.log.open("a") as log:
             self.process = subprocess.Popen(command, cwd=cwd, stdout=log, stderr=log, env=clean | (env or {}))
+        daemon_logs.watch(self.log)
 
     def output(self) -> str:
         return self.log.read_text()
@@ -211,6 +260,16 @@ class Daemon:
         return time.monotonic() - started
 
 
+def port_range(half: int) -> range:
+    """Each pytest worker has its own ports, because the port of a stopped daemon looks free. The first half is for
+    `free_port`, and the second for `testbed`."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    size = 22_000 // (2 * int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+    first = 10_000 + (2 * worker + half) * size
+    return range(first, first + size)
+
+
+os.environ["TESTBED_PORTS"] = f"{port_range(1).start}..{port_range(1).stop}"
 given: set[int] = set()
 
 
@@ -222,20 +281,20 @@ def is_taken(port: int) -> bool:
 
 def free_port() -> int:
     """Not one of the kernel's own (32768 and up): those come twice, also to connections."""
-    while (port := random.randrange(10_000, 32_000)) in given or is_taken(port):
+    while (port := random.choice(port_range(0))) in given or is_taken(port):
         pass
     given.add(port)
     return port
 
 
-def is_ready(port: int) -> bool:
+def is_ready(port: int, path: str = "/_health/ready") -> bool:
     try:
-        return urllib.request.urlopen(f"http://127.0.0.1:{port}/_health/ready", timeout=2).status == 200
+        return urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=2).status == 200
     except OSError:
         return False
 
 
-def wait_ready(daemon: Daemon, port: int, seconds: float = 60) -> None:
+def wait_ready(daemon: Daemon, port: int, seconds: float = TIMEOUT) -> None:
     def ready() -> bool:
         assert daemon.process.poll() is None, daemon.output()
         return is_ready(port)

@@ -37,7 +37,8 @@ class Minio:
         (directory / "data").mkdir(parents=True)
         certs = directory / "certs"
         self.ca = run(BIN / "testbed", "certs", "--dir", certs).stdout.strip() if tls else None
-        self.s3: Any = client(self.url, ACCESS_KEY, SECRET_KEY, ca=self.ca)
+        # MinIO is not under test, and refuses some requests shortly after its start.
+        self.s3: Any = client(self.url, ACCESS_KEY, SECRET_KEY, attempts=9, ca=self.ca)
         env = {
             "HOME": str(directory),
             "PATH": os.environ["PATH"],

@@ -77,7 +77,7 @@ class Writers:
     """Four clients that write all the time, through `nodes` in turn, while the `with` lasts. What was acknowledged is
     remembered, by key, as its digest; every error, too."""
 
-    def __init__(self, cluster: Cluster, bucket: str, nodes: Sequence[int], attempts: int = 8) -> None:
+    def __init__(self, cluster: Cluster, bucket: str, nodes: Sequence[int], attempts: int = 1) -> None:
         self.cluster, self.bucket, self.nodes, self.attempts = cluster, bucket, nodes, attempts
         self.acknowledged: dict[str, str] = {}
         self.errors: list[str] = []
@@ -117,7 +117,7 @@ class Writers:
 
     def assert_kept(self, node: int) -> None:
         """All that was acknowledged until now is listed and served by a node."""
-        s3, kept = self.cluster.s3(node), self.acknowledged.copy()
+        s3, kept = self.cluster.s3(node, attempts=self.attempts), self.acknowledged.copy()
 
         def lost(key: str) -> bool:
             return digest(s3.get_object(Bucket=self.bucket, Key=key)["Body"].read()) != kept[key]

@@ -103,7 +103,7 @@ with tempfile.TemporaryDirectory(prefix="holdfast-refill-") as name, own_mounts(
     node = Daemon(Path(name), "--address", f"127.0.0.1:{port}", drive, env=env)
     try:
         wait_ready(node, port)
-        rounds(client(f"http://127.0.0.1:{port}", *KEYS, attempts=1), drive, full)
+        rounds(client(f"http://127.0.0.1:{port}", *KEYS), drive, full)
     finally:
         node.stop()
         run("umount", drive)

@@ -69,7 +69,7 @@ def test_root_and_users_are_told_with_the_statement_that_decided(cluster):
     by_root = {"identity": "root", "user": cluster.facts["access_key"], "why": "root needs no policy"}
     assert decided(cluster, root) == {"decision": "allowed"} | asked | by_root
 
-    ann = client(cluster.endpoints[0], "ann", SECRET, attempts=1)
+    ann = client(cluster.endpoints[0], "ann", SECRET)
     by_ann = {"identity": "user", "user": "ann"}
     read = decided(cluster, ann.get_object(Bucket="audited", Key="own"))
     assert read == {"decision": "allowed", "why": READS} | asked | by_ann
@@ -99,7 +99,7 @@ def test_those_who_do_not_sign_are_told_with_what_lets_them_in(cluster):
 def test_each_key_of_a_bulk_delete_is_told(cluster):
     """Whoever looks for what became of an object finds it by its name, also what was refused."""
     keys = ["own", "public"]
-    ann = client(cluster.endpoints[0], "ann", SECRET, attempts=1)
+    ann = client(cluster.endpoints[0], "ann", SECRET)
     answer = ann.delete_objects(Bucket="audited", Delete={"Objects": [{"Key": key} for key in keys]})
     line = reported(cluster, "request_id", answer["ResponseMetadata"]["RequestId"])
     refused = [part["resource"].partition("/")[2] for part in line["parts"] if part["decision"] == "refused"]

@@ -74,7 +74,7 @@ def test_each_kind_goes_in_and_comes_back(checked, kind):
 def test_a_wrong_checksum_is_refused_and_nothing_is_stored(checked, kind):
     """The trailer (or header) is changed on its way: the answer is an error, the key stays absent."""
     cluster, _ = checked
-    s3 = cluster.s3(1, attempts=1)
+    s3 = cluster.s3(1)
     wrong = base64.b64encode(bytes({"CRC32": 4, "CRC32C": 4, "CRC64NVME": 8, "SHA1": 20, "SHA256": 32}[kind])).decode()
     with pytest.raises(ClientError) as refused:
         s3.put_object(Bucket="sums", Key=f"wrong/{kind}", Body=b"some bytes", **{f"Checksum{kind}": wrong})

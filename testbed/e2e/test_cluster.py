@@ -6,7 +6,7 @@ import os
 import pytest
 from botocore.exceptions import ClientError
 from harness import in_ci_over, until
-from objects import Writers, digest, full_width, listed, put_in_parts, wait_full_width
+from objects import Writers, digest, listed, put_in_parts, wait_full_width
 
 KEYS = ["plain", "a", "a/b", "a//b", "//", "../up", "a/../b", "dir/", "späße/日本/🦀", "sp ace+plus%25", "x" * 1024]
 
@@ -43,7 +43,7 @@ def test_every_node_shows_the_same(cluster):
 def test_writers_of_one_key_at_all_nodes_are_told_200(cluster):
     """Training jobs write one "latest" from every rank. Each is told 200 at once, nobody has to try again, and the last
     one's body is there, whole; in a cluster that was started this moment, too."""
-    clients = [cluster.s3(node, attempts=1) for node in (1, 2, 3, 4)]
+    clients = [cluster.s3(node) for node in (1, 2, 3, 4)]
     clients[0].create_bucket(Bucket="latest")
     for size in (10_000, 1_500_000, 4_000_000):
         bodies = [bytes([65 + n]) * size for n in range(24)]
@@ -76,7 +76,7 @@ def test_a_node_dies_while_clients_write(cluster):
     """A stock client's retries hide the death of a node; restarted, it catches up by itself to full width. Clients
     write before, until the others have noticed, afterwards, and while it comes back."""
     cluster.s3(1).create_bucket(Bucket="dying")
-    with Writers(cluster, "dying", nodes=(1, 2, 3)) as writers:
+    with Writers(cluster, "dying", nodes=(1, 2, 3), attempts=9) as writers:
         writers.wait_for_more(50)
         cluster.fault("kill-node", 4)
         wait_offline(cluster, 4)
@@ -94,7 +94,7 @@ def test_a_node_dies_while_clients_write(cluster):
 def test_kill_nine_of_all_and_a_lost_index(cluster):
     """kill -9 of every daemon under load, and one drive's index scribbled over: every acknowledged object is there."""
     cluster.s3(1).create_bucket(Bucket="nine")
-    writers = Writers(cluster, "nine", nodes=(1, 2, 3, 4), attempts=1)
+    writers = Writers(cluster, "nine", nodes=(1, 2, 3, 4))
     for is_last in (False, True):
         with writers:
             writers.wait_for_more(60)
@@ -102,8 +102,8 @@ def test_kill_nine_of_all_and_a_lost_index(cluster):
                 cluster.fault("kill-node", node)
         if is_last:
             cluster.fault("scribble-index", 2, 3)
-        with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            list(pool.map(lambda node: cluster.fault("start-node", node), (1, 2, 3, 4)))
+        cluster.start(1, 2, 3, 4)
+        cluster.wait_healthy()
     for node in (1, 3):
         writers.assert_kept(node)
 
@@ -117,7 +117,7 @@ def test_adminctl_tells_what_there_is(cluster):
     cluster.wait_healthy()
     assert len(states(cluster)) == 16
     assert all({"node", "drive", "path", "state"} <= set(d) for d in cluster.ask("cluster", "info")["drives"])
-    assert full_width(cluster, "told", "k")
+    wait_full_width(cluster, "told", ["k"])
     assert "healthy" in cluster.adminctl("drive", "list").stdout
     cluster.fault("stop-node", 3)
     wait_offline(cluster, 4)

@@ -102,6 +102,7 @@ def test_scrub_command_fails_if_a_drive_misses_it(node):
 
     assert until("the drive should be offline", pause).returncode == 1
     node.adminctl("drive", "online", node.drive(1, 4))
+    node.wait_healthy()
 
 
 def test_wipe_warns_of_a_node_that_it_cannot_reach(folder):

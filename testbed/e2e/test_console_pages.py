@@ -282,6 +282,7 @@ def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
     expect(rebuild).to_contain_text("paused")
     tab.click("Resume rebuilds")
     expect(rebuild).to_contain_text("done")
+    cluster.wait_healthy()
     tab.click("Start scrub")
     expect(tab.page.locator("section", has_text="Last complete")).not_to_contain_text("never")
 

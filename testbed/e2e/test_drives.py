@@ -34,7 +34,7 @@ class Node:
         self.port = free_port()
         self.mounted: list[Path] = []
         self.daemon: Daemon | None = None
-        self.s3 = client(f"http://127.0.0.1:{self.port}", *KEYS, attempts=0)
+        self.s3 = client(f"http://127.0.0.1:{self.port}", *KEYS)
 
     def path(self, drive: int) -> Path:
         return self.dir / f"d{drive}"
@@ -76,7 +76,7 @@ class Node:
         return sorted(rows, key=lambda row: row["path"]) if isinstance(rows, list) else []
 
     def until(self, what: str, is_so: Callable[[], Any]) -> None:
-        until(what, is_so, 60, details=lambda: (self.drives(), self.daemon.output()[-3000:]))
+        until(what, is_so, details=lambda: (self.drives(), self.daemon.output()[-3000:]))
 
     def wait_healthy(self) -> None:
         def states() -> set[str]:

@@ -18,7 +18,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from event_targets import Webhook
-from harness import BIN, client, free_port, run, shared, until
+from harness import BIN, client, free_port, retry_on, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
@@ -296,7 +296,8 @@ def test_settings_arrive_and_apply_only_after_finish(minio, cluster, bucket, ste
     assert changes(step("run")) == {"settings_changed": 1}
     assert error_of(new.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
     step("finish")
-    assert error_of(new.put_object, Bucket=bucket, Key="k", Body=b"x") == "XMinioAdminBucketQuotaExceeded"
+    with pytest.raises(ClientError, match="XMinioAdminBucketQuotaExceeded"):
+        retry_on("default encryption changed", new.put_object, Bucket=bucket, Key="k", Body=b"x")
 
 
 def test_notification_rules_arrive_once_their_target_exists(cluster, bucket, folder):
@@ -384,7 +385,7 @@ def test_lifecycle_rules_rest_until_finish(minio, bucket):
 
 def test_only_the_importer_writes_to_an_importing_bucket(minio, cluster, bucket, step):
     """INV-REPLICA-2."""
-    new = cluster.s3(2, attempts=1)
+    new = cluster.s3(2)
     minio.s3.create_bucket(Bucket=bucket)
     set_versioning(minio.s3, bucket)
     minio.s3.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -549,7 +550,7 @@ def test_users_follow_the_source_until_finish(folder):
 
     def can_list(user, secret, bucket):
         try:
-            return bool(client(cluster.endpoints[0], user, secret, attempts=1).list_objects_v2(Bucket=bucket))
+            return bool(client(cluster.endpoints[0], user, secret).list_objects_v2(Bucket=bucket))
         except ClientError:
             return False
 

@@ -36,7 +36,7 @@ class Node:
         folder.mkdir(exist_ok=True)
         self.folder, self.port, self.volumes = folder, port, volumes
         self.url = f"http://127.0.0.1:{port}"
-        self.s3 = client(self.url, *KEYS, attempts=1)
+        self.s3 = client(self.url, *KEYS)
         self.daemon = None
 
     def launch(self, **settings):

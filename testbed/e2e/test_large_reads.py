@@ -35,7 +35,8 @@ def page_cache_bytes(folder):
 
 def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
     with shared(2, 2, env={"HOLDFAST_READ_CACHE": "32MiB"}) as cluster:
-        reader, writer = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
+        reader, writer = cluster.s3(1), cluster.s3(2)
+        cluster.pause_reencoding()
         writer.create_bucket(Bucket="large")
         writer.put_object(Bucket="large", Key="model", Body=BODY)
         assert get(reader, "model") == BODY
@@ -53,7 +54,8 @@ def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
 
 def test_small_ranges_cross_the_network_without_their_blocks():
     with shared(4, 1) as cluster:
-        s3 = cluster.s3(1, attempts=1)
+        s3 = cluster.s3(1)
+        cluster.pause_reencoding()
         s3.create_bucket(Bucket="large")
         s3.put_object(Bucket="large", Key="model", Body=BODY)
         costs = []
@@ -67,8 +69,9 @@ def test_small_ranges_cross_the_network_without_their_blocks():
 
 def test_a_small_range_of_a_corrupt_block_is_reconstructed():
     with shared(4, 1) as cluster:
-        cluster.s3(1, attempts=1).create_bucket(Bucket="large")
-        cluster.s3(1, attempts=1).put_object(Bucket="large", Key="model", Body=BODY)
+        cluster.pause_reencoding()
+        cluster.s3(1).create_bucket(Bucket="large")
+        cluster.s3(1).put_object(Bucket="large", Key="model", Body=BODY)
         corrupted = 0
         for path in cluster.dir.glob("**/volumes/*.vol"):
             with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
@@ -78,12 +81,12 @@ def test_a_small_range_of_a_corrupt_block_is_reconstructed():
                     corrupted += 1
         assert corrupted == 1
         for node in range(1, 5):
-            assert get(cluster.s3(node, attempts=1), "model", Range="bytes=4096-8191") == BODY[4096:8192]
+            assert get(cluster.s3(node), "model", Range="bytes=4096-8191") == BODY[4096:8192]
 
 
 def test_only_a_repeated_read_fills_the_page_cache():
     with shared(1, 1) as cluster:
-        s3 = cluster.s3(1, attempts=1)
+        s3 = cluster.s3(1)
         s3.create_bucket(Bucket="large")
         s3.put_object(Bucket="large", Key="model", Body=BODY)
         before = page_cache_bytes(cluster.dir)
@@ -101,17 +104,17 @@ def test_processes_with_different_memory_read_from_each_other(start, nodes, gate
         env = cluster.facts["env"] | {"HOLDFAST_MEMORY": gateway}
         wait_ready(start("gateway", "--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints, env=env), port)
         keys = cluster.facts["access_key"], cluster.facts["secret_key"]
-        through_gateway = client(f"http://127.0.0.1:{port}", *keys, attempts=1)
+        through_gateway = client(f"http://127.0.0.1:{port}", *keys)
         through_gateway.create_bucket(Bucket="large")
         through_gateway.put_object(Bucket="large", Key="model", Body=BODY)
-        for s3 in (through_gateway, cluster.s3(1, attempts=1)):
+        for s3 in (through_gateway, cluster.s3(1)):
             assert get(s3, "model") == BODY
             assert get(s3, "model", Range="bytes=1000001-9000000") == BODY[1000001:9000001]
 
 
 def test_large_tls_buffers_carry_uploads_and_downloads():
     with shared(2, 1, tls=True, env={"HOLDFAST_MEMORY": "16GiB"}) as cluster:
-        writer, reader = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
+        writer, reader = cluster.s3(1), cluster.s3(2)
         writer.create_bucket(Bucket="large")
         writer.put_object(Bucket="large", Key="model", Body=BODY)
         assert get(reader, "model") == get(writer, "model") == BODY

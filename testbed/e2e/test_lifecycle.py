@@ -41,10 +41,10 @@ def test_old_objects_go_and_others_stay(cluster):
     began = time.time()
     for n in range(30):
         s3.put_object(Bucket="old", Key=f"tmp/{n}", Body=b"t")
-    assert 'rule-id="tmp"' in cluster.s3(2).head_object(Bucket="old", Key="tmp/29")["Expiration"]
     kept = {"log/a", "tmp", "blue"}
     for key in kept:
         s3.put_object(Bucket="old", Key=key, Body=b"k", Tagging="colour=blue")
+    assert 'rule-id="log"' in cluster.s3(2).head_object(Bucket="old", Key="log/a")["Expiration"]
     s3.put_object(Bucket="old", Key="red", Body=b"r", Tagging="colour=red")
     s3.create_multipart_upload(Bucket="old", Key="up/1")
     s3.create_multipart_upload(Bucket="old", Key="tmp/upload")

@@ -59,8 +59,7 @@ def stopped(cluster, *nodes):
     for node in nodes:
         cluster.fault("stop-node", node)
     yield
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        list(pool.map(lambda node: cluster.fault("start-node", node), nodes))
+    cluster.start(*nodes)
 
 
 def test_wiped_drives_are_rebuilt_with_proof(cluster):

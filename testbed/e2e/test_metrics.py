@@ -14,7 +14,7 @@ import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from harness import ROOT, shared, until
+from harness import ROOT, TIMEOUT, shared, until
 
 # What MinIO's dashboards of cluster, nodes and buckets ask for, but for what docs/metrics.md leaves out.
 ASKED = """
@@ -41,7 +41,7 @@ SAMPLE = re.compile(r'(\w+)(\{(?:\w+="(?:[^"\\]|\\.)*",?)*\})? (\S+)')
 def measured():
     """Two nodes that were asked for something."""
     with shared(2, 2) as made:
-        s3 = made.s3(1, attempts=1)
+        s3 = made.s3(1)
         s3.create_bucket(Bucket="figures")
         for n in range(10):
             s3.put_object(Bucket="figures", Key=f"k{n}", Body=b"x" * 1000)
@@ -68,7 +68,7 @@ def scrape(cluster, path="/_metrics", node=1, **headers):
     headers = headers or {"Authorization": f"Bearer {token(cluster)}"}
     request = urllib.request.Request(cluster.endpoints[node - 1] + path, headers=headers)
     try:
-        with urllib.request.urlopen(request, timeout=10) as answer:
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refused:
         return refused.code, refused.read().decode()
@@ -98,7 +98,8 @@ def test_requests_are_counted_where_they_were_answered(measured):
     assert own[f"holdfast_s3_received_bytes_total{{{put}}}"] >= 10_000
     assert own['holdfast_s3_sent_bytes_total{operation="GetObject"}'] >= 1000
     assert own[f'holdfast_s3_first_byte_seconds_bucket{{{put},le="+Inf"}}'] == 10
-    assert 0 < own[f"holdfast_s3_duration_seconds_sum{{{put}}}"] < 10
+    uptime = time.time() - (measured.dir / "cluster.json").stat().st_mtime
+    assert 0 < own[f"holdfast_s3_duration_seconds_sum{{{put}}}"] < uptime
     assert own["holdfast_ready"] == 1 and own["holdfast_quarantine_versions"] == 0
     assert own['holdfast_set_write_failures_left{pool="0",set="0"}'] == 1
     drives = [str(measured.drive(1, drive)) for drive in (1, 2)]

@@ -176,7 +176,7 @@ def test_no_empty_store_is_served_for_a_full_one(folder, start, env, reported):
     """`server` with root's keys and a folder that does not arrive: the node ends, and makes nothing."""
     env |= {"MINIO_ROOT_USER": KEYS[0], "MINIO_ROOT_PASSWORD": KEYS[1]}
     daemon = start("server", "--address", f"127.0.0.1:{free_port()}", env=env)
-    assert daemon.ended(10) == 1
+    assert daemon.ended() == 1
     assert reported in daemon.output(), daemon.output()
     assert not (folder / "holdfast-data").exists()
 

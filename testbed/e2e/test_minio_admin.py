@@ -378,7 +378,7 @@ def test_writes_go_on_while_nodes_restart():
     """`mc admin service restart` on four nodes, of which one can be spared. The node that is asked is the last: until
     it ends, it takes every write."""
     with shared(4, 1) as made:
-        s3, failed, is_over = made.s3(1, attempts=1), [], threading.Event()
+        s3, failed, is_over = made.s3(1), [], threading.Event()
         s3.create_bucket(Bucket="busy")
 
         def write():

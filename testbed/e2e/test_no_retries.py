@@ -39,11 +39,6 @@ def cluster_in_memory():
         yield made
 
 
-def strict_client(cluster, node):
-    """botocore counts retries in `max_attempts`, so 0 means a single attempt."""
-    return cluster.s3(node, attempts=0, read_timeout=120)
-
-
 def read(s3, key):
     return s3.get_object(Bucket="strict", Key=key)["Body"].read()
 
@@ -90,7 +85,7 @@ def test_rolling_restart_fails_no_request(cluster_in_memory):
     rounds = Counter()
 
     def work(size):
-        s3 = strict_client(cluster, 1)
+        s3 = cluster.s3(1)
         for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
             use_every_operation(s3, f"{size}/{number}/", os.urandom(size))
             rounds[size] += 1
@@ -126,7 +121,7 @@ def test_rolling_restart_fails_no_request(cluster_in_memory):
 @pytest.mark.parametrize(("size", "rounds"), [(1000, 60), (9 * MIB, 4)])
 def test_unconditional_writers_of_a_hot_key_all_succeed(cluster, size, rounds):
     bodies = [bytes([number]) * size for number in range(8)]
-    clients = [strict_client(cluster, 1 + number % 4) for number in range(8)]
+    clients = [cluster.s3(1 + number % 4) for number in range(8)]
     key = f"hot-{size}"
 
     def write(number):

@@ -114,6 +114,7 @@ def test_locks_change_while_nodes_are_offline(cluster):
     s3.put_object_legal_hold(**version, LegalHold={"Status": "ON"})
     assert places() == before, "the bytes should not be copied"
     cluster.fault("start-node", 4)
+    cluster.wait_healthy()
     until("node 4 should be healed", lambda: {shard["state"] for shard in shards()} == {"present"}, details=shards)
 
     cluster.fault("kill-node", 3)
@@ -126,6 +127,7 @@ def test_locks_change_while_nodes_are_offline(cluster):
     cluster.fault("kill-node", 2)
     s3.delete_object(**version)
     cluster.fault("start-node", 2)
+    cluster.wait_healthy()
     for node in range(1, 5):
         assert "Versions" not in cluster.s3(node).list_object_versions(Bucket="offline")
     s3.delete_bucket(Bucket="offline")

@@ -9,7 +9,7 @@ import urllib.error
 import urllib.request
 
 import pytest
-from harness import BIN, run, shared, until
+from harness import BIN, TIMEOUT, run, shared, until
 
 NODES = 4
 PASSWORD_IN_KEY = "holiday/{}/photo"
@@ -27,7 +27,7 @@ def maintenance(cluster, node):
     """What MinIO's health check answers to the same question."""
     try:
         path = "/minio/health/cluster?maintenance=true"
-        return urllib.request.urlopen(cluster.endpoints[node - 1] + path, timeout=10).status
+        return urllib.request.urlopen(cluster.endpoints[node - 1] + path, timeout=TIMEOUT).status
     except urllib.error.HTTPError as refused:
         return refused.code
 
@@ -121,6 +121,8 @@ def test_an_archive_has_all_but_secrets(small, folder):
 
 def test_one_node_may_stop_and_two_may_not(small):
     """The command, its exit code and MinIO's health check agree, before a node stops and after."""
+    for node in small.endpoints:
+        until("repairs should finish", lambda n=node: small.adminctl("status", "stop", n, check=False).returncode == 0)
     text = small.adminctl("status").stdout
     assert [line.split()[0] for line in text.splitlines()] == ["capacity", "problems", "stop", "level"], text
     assert "may stop now" in text and "% full" in small.adminctl("status", "capacity").stdout, text
@@ -141,6 +143,7 @@ def test_one_node_may_stop_and_two_may_not(small):
     ways = small.adminctl("perf", "net", "--duration", "50ms", check=False)
     assert ways.returncode == 1 and ways.stdout.count(f"{small.endpoints[3]}: not tested: ") == 1, ways
     small.fault("start-node", 4)
+    small.wait_healthy()
 
 
 def test_what_a_test_left_goes_with_its_node(small):
@@ -172,4 +175,5 @@ def test_what_a_test_left_goes_with_its_node(small):
             one.wait()
     until("the other nodes should clean up", lambda: buckets() == [bucket], details=buckets)
     small.fault("start-node", 1)
+    small.wait_healthy()
     until("node 1 should clean up", lambda: buckets() == [], details=buckets)

@@ -10,6 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+import daemon_logs
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from containers import Container
@@ -68,7 +69,7 @@ class Machine:
     def stop(self):
         self.daemon.stop()
         said = self.daemon.output()
-        os.truncate(self.dir / "daemon.log", 0)
+        daemon_logs.clear(self.dir / "daemon.log")
         return said
 
     def is_ready(self):

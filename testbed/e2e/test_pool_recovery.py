@@ -86,7 +86,7 @@ def test_a_pool_is_retired_only_when_the_other_nodes_can_do_without_it(start, fo
     site.serve(1, env=key)
     admin.wait_for("retired", "active")
     site.kill(0)
-    site.s3(1, attempts=0).create_bucket(Bucket="at-once")
+    site.s3(1).create_bucket(Bucket="at-once")
     site.kill(1)
     for drive in (folder / "n1").iterdir():
         assert json.loads((drive / "layout").read_text())["layout"]["registry"] == 1
@@ -104,7 +104,7 @@ def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     assert "there is no pool 7" in admin.refusal("abandon", 7, "--yes")
     assert "pool 1 has no set 0" in admin.refusal("abandon", 1, "--set", 0, "--yes")
     site.kill(1)
-    kept = readable(site.s3(attempts=0), objects)
+    kept = readable(site.s3(), objects)
     assert 0 < len(kept) < len(objects)
     until("the status should show it", lambda: "of pool 1 has no write quorum" in admin("pool", "status").stdout)
     plan = admin.refusal("abandon", 1)
@@ -124,7 +124,7 @@ def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     site.serve(1)
     expected = "set 0 stores the only copy of the bucket registry"
     until("the dead pool should not take over", lambda: expected in site.admin(1).refusal("abandon", 0, "--yes"))
-    assert readable(site.s3(1, attempts=0), [lost]) == {}
+    assert readable(site.s3(1), [lost]) == {}
     site.serve(0, site.pools[:1])
     site.wait_ready(0, 1)
     admin("pool", "resume")
@@ -142,7 +142,7 @@ def test_a_pool_dies_during_a_move_and_the_node_that_abandons_it_is_killed(start
     admin("pool", "decommission", emptied, "--yes")
     until("objects should be copied", lambda: admin.status()["progress"]["bytes_moved"], details=admin.status)
     site.kill(1)
-    kept = readable(site.s3(attempts=0), objects)
+    kept = readable(site.s3(), objects)
     with ThreadPoolExecutor() as background:
         command = background.submit(admin, "pool", "abandon", 1, "--yes", check=False)
         while "abandoned pool 1" not in site.daemons[0].output() and not command.done():
@@ -160,14 +160,14 @@ def test_a_pool_dies_during_a_move_and_the_node_that_abandons_it_is_killed(start
 @pytest.mark.long("every check of a suspended node waits for a timeout")
 def test_a_suspended_node_serves_nothing_from_its_abandoned_pool(start, folder):
     site = Site(start, folder, [2, 2]).form()
-    s3 = site.s3(1, attempts=0)
+    s3 = site.s3(1)
     objects = fill(s3, 30)
     site.daemons[1].process.send_signal(signal.SIGSTOP)
     site.admin()("pool", "abandon", 1, "--yes")
     lost = objects.keys() - stored(site.s3()).keys()
     site.kill(0)
     site.daemons[1].process.send_signal(signal.SIGCONT)
-    assert lost and readable(site.s3(1, attempts=0), lost) == {}
+    assert lost and readable(site.s3(1), lost) == {}
 
 
 @pytest.mark.long("a pool of two sets has at least 18 drives; the tests of placement cover single sets")
@@ -183,7 +183,7 @@ def test_a_single_set_is_abandoned_and_the_rest_of_its_pool_is_decommissioned(st
     site.serve(1)
     until("set 2 should serve", lambda: json.loads(admin("--json", "set", "list").stdout)[2]["drives_serving"] == 9)
     assert "abandon 1 --set 1" in admin.refusal("abandon", 1, "--yes")
-    kept = readable(site.s3(1, attempts=0), objects)
+    kept = readable(site.s3(1), objects)
     assert 0 < len(kept) < len(objects)
     admin("pool", "abandon", 1, "--set", 1, "--yes")
     site.wait_ready(0, 1)
@@ -205,7 +205,7 @@ def test_pools_that_died_before_an_upgrade_are_abandoned(start, folder):
     admin = site.admin()
     objects = fill(site.s3(), 30)
     site.kill(1, 2)
-    kept = readable(site.s3(attempts=0), objects)
+    kept = readable(site.s3(), objects)
     site.kill(0)
     site.serve(0)
     until("the way out should be named", lambda: "pool abandon" in admin("level", "show", check=False).stdout)

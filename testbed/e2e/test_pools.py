@@ -6,11 +6,10 @@ import random
 import shutil
 import signal
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from harness import BIN, Cluster, client, free_port, is_ready, run, until, wait_ready
+from harness import BIN, Cluster, client, free_port, is_ready, retry_on, run, until, wait_ready
 from test_minio_admin import find_mc
 
 ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
@@ -110,7 +109,8 @@ def load(s3):
         try:
             while not stop.wait(0.05):
                 key, body = str(random.randrange(20)), os.urandom(1000)
-                s3.put_object(Bucket="load", Key=key, Body=body)
+                # The key may change its set after some drives have accepted the write (docs/protocol.md).
+                retry_on("outcome unknown", s3.put_object, Bucket="load", Key=key, Body=body)
                 latest[key] = body
                 assert s3.get_object(Bucket="load", Key=key)["Body"].read() == body
         except Exception as error:
@@ -138,14 +138,7 @@ def is_formatted(cluster, node):
 def kill_and_start(cluster, nodes):
     for node in nodes:
         cluster.fault("kill-node", node)
-    start_together(cluster, nodes)
-
-
-def start_together(cluster, nodes):
-    """Nodes that need each other to become ready."""
-    with ThreadPoolExecutor(len(nodes)) as pool:
-        list(pool.map(lambda node: cluster.fault("start-node", node), nodes))
-    cluster.facts = cluster.read_facts()
+    cluster.start(*nodes)
 
 
 @pytest.mark.parametrize(
@@ -187,6 +180,7 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start,
     for node in range(1, new):
         shutil.rmtree(cluster.drive(node, 1).parent)
     cluster.fault("start-node", new)
+    cluster.wait_healthy()
     s3 = cluster.s3(new)
     assert (stored(s3), stored(s3, "load"), history(s3)) == (objects, latest, before)
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
@@ -195,6 +189,7 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start,
     cluster.s3(new + 1).create_bucket(Bucket="later")
     cluster.s3(new + 1).put_object(Bucket="later", Key="k", Body=b"v")
     # This gateway was told only of a node that is gone now.
+    until("the gateway should reach the new pool", lambda: is_ready(port, "/minio/health/cluster"))
     assert stored(client(f"http://127.0.0.1:{port}", *cluster.login.values()), "later") == {"k": b"v"}
     assert {drive["state"] for drive in cluster.ask("cluster", "info", node=new)["drives"]} == {"healthy"}
 
@@ -296,7 +291,7 @@ def test_appending_the_argument_works_when_the_old_nodes_restart_first(make):
     admin = operator(cluster)
     until("the old nodes should wait for the new ones", lambda: "is unreachable" in admin("pool", "status").stdout)
     assert stored(cluster.s3(2)) == objects
-    start_together(cluster, [3, 4])
+    cluster.start(3, 4)
     admin.wait_for("active", "active")
     assert stored(cluster.s3(4)) == objects
 

@@ -4,7 +4,6 @@ drives of the other. So does an x86-64 without AVX2, which virtual machines show
 import os
 import platform
 import shutil
-from concurrent.futures import ThreadPoolExecutor
 from io import BytesIO
 from pathlib import Path
 
@@ -71,14 +70,17 @@ def test_an_arm_node_returns_what_it_stored(mixed):
     stored = fill(cluster.s3(), "alone", 100)
     cluster.fault("kill-node", 1)
     cluster.fault("start-node", 1)
+    cluster.wait_healthy()
     assert held(cluster.s3(), "alone", stored) == stored
 
 
 def test_a_processor_without_avx2_stores_what_others_read(tmp_path):
     """The story: such a node said "ready" and died of an illegal instruction at the first large upload. Method: objects
     of all kinds of storage and an upload in parts; then a node with all instructions reads the same drives."""
-    if platform.machine() != "x86_64" or not shutil.which(PLAIN[0]):
-        pytest.skip(f"needs {PLAIN[0]} on x86-64")
+    if platform.machine() != "x86_64":
+        pytest.skip("needs an x86-64 processor")
+    if not shutil.which(PLAIN[0]):
+        pytest.skip(f"needs {PLAIN[0]}")
     emulated, either = tmp_path / "emulated", tmp_path / "holdfastd"
     emulated.touch()
     either.write_text(f"""#!/bin/sh
@@ -96,6 +98,7 @@ exec {BIN / "holdfastd"} "$@"
         cluster.fault("stop-node", 1)
         emulated.unlink()
         cluster.fault("start-node", 1)
+        cluster.wait_healthy()
         assert held(cluster.s3(), "plain", stored) == stored
     finally:
         cluster.down()
@@ -114,8 +117,8 @@ def test_both_architectures_are_one_cluster(mixed):
         cluster.fault("stop-node", node)
     choose(1)
     # Neither is ready without the other.
-    with ThreadPoolExecutor(2) as pool:
-        list(pool.map(lambda node: cluster.fault("start-node", node), (1, 2)))
+    cluster.start(1, 2)
+    cluster.wait_healthy()
     for node in (1, 2):
         assert held(cluster.s3(node), f"from{node}", stored[node]) == stored[node]
         assert held(cluster.s3(3 - node), f"from{node}", stored[node]) == stored[node]

@@ -76,7 +76,7 @@ def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
     since = min(row["since"] for row in found)
     assert abs(since - time.time()) < TIMEOUT and all(row["why"] for row in found), found
     with pytest.raises(ClientError) as refused:
-        cluster.s3(2, attempts=1).get_object(Bucket="lost", Key="beyond")["Body"].read()
+        cluster.s3(2).get_object(Bucket="lost", Key="beyond")["Body"].read()
     assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 503
     assert s3.get_object(Bucket="lost", Key="healed")["Body"].read() == bodies["healed"]
     table = cluster.adminctl("quarantine", "list", node=3).stdout
@@ -87,6 +87,7 @@ def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
     for node in (1, 2, 3, 4):
         cluster.fault("stop-node", node)
         cluster.fault("start-node", node)
+        cluster.wait_healthy()
     found = until("it should be on record after a restart", lambda: rows(cluster, node=4))
     assert min(row["since"] for row in found) == since, found
     s3.put_object(Bucket="lost", Key="beyond", Body=b"anew")

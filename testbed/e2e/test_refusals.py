@@ -8,6 +8,7 @@ import ssl
 import sys
 import urllib.parse
 
+import daemon_logs
 import pytest
 from harness import BIN, TIMEOUT, Daemon, client, free_port, is_taken, run, until, wait_ready
 
@@ -56,7 +57,7 @@ def test_volumes_that_cannot_be_are_refused_in_one_line(start, folder):
         daemon = start(*options, *volumes, env=env)
         assert daemon.ended() != 0
         assert why in daemon.output(), daemon.output()
-        os.truncate(daemon.log, 0)
+        daemon_logs.clear(daemon.log)
 
     refused(folder / "real", folder / "link", why="are the same directory")
     assert os.listdir(folder / "real") == []
@@ -168,7 +169,7 @@ def test_clocks_that_were_ahead_once(trio, ahead):
     run(sys.executable, "-c", CLIENT_AHEAD, *trio.ports, env=os.environ | ENV | ahead)
     trio.stop()
     keys = (ENV["HOLDFAST_ROOT_USER"], ENV["HOLDFAST_ROOT_PASSWORD"])
-    nodes = [client(f"http://127.0.0.1:{port}", *keys, attempts=1) for port in trio.ports]
+    nodes = [client(f"http://127.0.0.1:{port}", *keys) for port in trio.ports]
     for _ in range(2):
         trio.start_all()
         for n, size in enumerate([10, 10_000, 2_000_000] * 4):

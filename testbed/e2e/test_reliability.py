@@ -7,6 +7,7 @@ from http.client import HTTPConnection
 from threading import Timer
 from urllib.parse import urlsplit
 
+import daemon_logs
 import pytest
 from containers import own_mounts
 from harness import BIN, Cluster, run
@@ -28,11 +29,6 @@ def mounts():
     """Power cuts unmount their disks, which no container of another test may have copied."""
     with own_mounts():
         yield
-
-
-def needs_sabotage():
-    if not (BIN / "holdfastd-sabotage").exists() or not (BIN / "testbed-sabotage").exists():
-        pytest.skip("no binaries with bugs to plant: docs/testbed.md tells how they are built")
 
 
 def test_a_minute_of_torture():
@@ -60,28 +56,13 @@ def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     assert found["checked"] > 50 and found["resources"]["live_bytes"] > 0, json.dumps(found)
 
 
-@pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])
-def test_torture_catches_planted_bugs(bug):
-    """Goal: torture can fail. Method: two of the planted bugs; docs/reliability.md has all."""
-    needs_sabotage()
-    code, found = report("torture", "--minutes", 1, "--seed", 3, "--sabotage", bug, "--faults", "kill,stop,isolate")
-    assert code == 1 and found["violations"], json.dumps(found)
-
-
 @pytest.mark.long("CI checks the feed in the model and in the engine's tests")
 @pytest.mark.usefixtures("mounts")
-@pytest.mark.parametrize("faults", [("--faults", "kill,crash"), ("--lasting", "full")])
+@pytest.mark.parametrize("faults", [("--faults", "kill,crash,wipe"), ("--lasting", "full")])
 def test_every_acknowledged_write_has_its_event(faults):
     code, found = report("torture", "--minutes", 0.75, "--events", "--clients", 4, *faults)
     assert (code, found["violations"]) == (0, []), json.dumps(found)
     assert found["notifications"]["delivered"] > 0, json.dumps(found)
-
-
-@pytest.mark.long("CI runs torture on an unversioned and a locked bucket")
-def test_torture_of_a_suspended_bucket():
-    code, found = report("torture", "--minutes", 0.5, "--suspended")
-    assert (code, found["violations"]) == (0, []), json.dumps(found)
-    assert found["checked"] > 300, json.dumps(found)
 
 
 @pytest.mark.usefixtures("mounts")
@@ -97,9 +78,9 @@ def test_power_cuts_of_a_drive():
         assert code == 1 and found["violations"], (bug, json.dumps(found))
 
 
+@pytest.mark.long("CI has power cuts catch two other planted bugs")
 @pytest.mark.usefixtures("mounts")
 def test_a_power_cut_catches_blocks_used_too_early():
-    needs_sabotage()
     code, found = report("powercut", "--runs", 60, "--sabotage", "extent-reused-early")
     if found["skipped"]:
         pytest.skip(found["skipped"])
@@ -118,9 +99,10 @@ def test_power_cuts_of_a_cluster():
 def section(folder, *args):
     """A section of the record, bounded; its report, and the document."""
     document = folder / "reliability.md"
-    code, found = report(
-        "reliability", "--evidence", folder / "evidence", "--document", document, "--commit", "ci", *args
-    )
+    places = ["--evidence", folder / "evidence", "--document", document, "--dir", folder / "clusters"]
+    code, found = report("reliability", *places, "--commit", "ci", *args)
+    for log in folder.glob("clusters/*/node*/log"):
+        daemon_logs.watch(log)
     assert (code, found["violations"]) == (0, []), json.dumps(found)
     assert "at commit ci" in document.read_text()
     return found
@@ -129,7 +111,7 @@ def section(folder, *args):
 def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
     """Goal: item 4 of docs/reliability.md in small. Method: 120 blocks, on a drive of each node."""
     found = section(folder, "--only", "rot", "--blocks", 120, "--rounds", 1)
-    assert found["blocks"] == 120 and found["found"] >= found["shards"] * 0.9 > 20, json.dumps(found)
+    assert found["blocks"] == 120 and found["found"] == found["shards"] > 20, json.dumps(found)
     assert found["reads"] > 100 and found["failed"] == 0 and found["last_pass"]["drives"] == 16, json.dumps(found)
 
 
@@ -147,14 +129,6 @@ def test_histories_stay_linearizable_while_pools_change(folder):
     assert "1 `add`" in (folder / "reliability.md").read_text()
 
 
-@pytest.mark.long("CI has the model checker find the planted bugs of moves")
-@pytest.mark.parametrize("bug", ["move-skips-last-pass", "move-drops-markers"])
-def test_torture_catches_planted_bugs_in_moves(folder, bug):
-    needs_sabotage()
-    code, found = report("reliability", "--only", "controls", "--bugs", bug, "--evidence", folder, timeout=1500)
-    assert code == 0 and found["violations"], json.dumps(found)
-
-
 def test_faults_of_drives_and_links(cluster):
     """Goal: a drive that hangs and a link that is cut are noticed by nobody but the cluster; both end.
     Method: stock clients write and read through the nodes concerned meanwhile."""
@@ -167,6 +141,7 @@ def test_faults_of_drives_and_links(cluster):
             s3.put_object(Bucket="faults", Key=key, Body=key.encode() * 5000)
             assert s3.get_object(Bucket="faults", Key=key)["Body"].read() == key.encode() * 5000
         cluster.fault(*mend)
+        cluster.wait_healthy()
     listed = [o["Key"] for o in cluster.s3(4).list_objects_v2(Bucket="faults")["Contents"]]
     assert len(listed) == 8
     assert run(BIN / "testbed", "fault", "--dir", cluster.dir, "cut-link", 1, 1, check=False).returncode == 1

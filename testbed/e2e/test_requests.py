@@ -129,7 +129,7 @@ def reported(cluster, node, key):
 
 def test_requests_at_other_nodes_are_seen(watched, adminctl):
     """A PUT through node 2 is seen at node 1, and no request that the filter leaves out; a key stays text."""
-    s3 = watched.s3(2, attempts=1)
+    s3 = watched.s3(2)
     there = ("--call", "Put*,GetObject", "--bucket", "seen", "--node", watched.endpoints[1])
     trace = Trace(adminctl("trace", *there))
     failed = Trace(adminctl("trace", "--errors", "--status", "404", "--json"))
@@ -170,6 +170,7 @@ def test_nodes_that_go_away_are_told(watched, adminctl):
         watched.fault("kill-node", node)
         assert "no trace from" in trace.line(watched.endpoints[node - 1])
         watched.fault("start-node", node)
+        watched.wait_healthy()
         trace.line(f"{watched.endpoints[node - 1]} is back")
         trace.line(f"seen/after{node}", lambda s3=s3[node - 1], node=node: answers(s3, f"after{node}"))
 
@@ -188,19 +189,31 @@ def test_rates(watched, adminctl):
         puts = next((row for row in found["operations"] if row["operation"] == "PutObject"), {})
         return found if puts.get("requests") else None
 
+    def sample(what, is_busy):
+        def take():
+            found = watched.ask("top", what, "--interval", "500ms")
+            return is_busy(found) and found
+
+        return until(f"an interval of `top {what}` should include a write", take)
+
+    def has_upload(net):
+        rates = [flow["bytes"] for flow in net["flows"]]
+        return min(rates) > 0 and max(rates) > 100_000
+
     worker = threading.Thread(target=work)
     worker.start()
     try:
         # On a busy machine no request may end within the interval.
         api = until("a request should end", rates)
-        drives = watched.ask("top", "drive", "--interval", "500ms")
-        net = watched.ask("top", "net", "--interval", "500ms")
-        text = [watched.adminctl("top", what, "--interval", "200ms").stdout for what in ("api", "drive", "net")]
+        drives = sample("drive", lambda rows: all(row["written_bytes"] and row["call_micros"] for row in rows))
+        net = sample("net", has_upload)
+        until("the table should show PUTs", lambda: "PutObject" in watched.adminctl("top", "api").stdout)
+        text = [watched.adminctl("top", what, "--interval", "200ms").stdout for what in ("drive", "net")]
         terminal, inside = pty.openpty()
         top = adminctl("top", "api", "--interval", "200ms", stdout=inside)
         os.close(inside)
         screens = b""
-        while screens.count(b"\x1b[H\x1b[J") < 3:
+        while screens.count(b"\x1b[H\x1b[J") < 3 or b"PutObject" not in screens:
             screens += os.read(terminal, 4096)
         assert interrupted(top) == (-signal.SIGINT, "")
         os.close(terminal)
@@ -214,8 +227,7 @@ def test_rates(watched, adminctl):
     ways = {(flow["from"], flow["to"]): flow["bytes"] for flow in net["flows"]}
     one, two = watched.endpoints
     assert set(ways) == {(one, two), (two, one)} and ways[two, one] > ways[one, two] > 0, ways
-    assert "PutObject" in text[0] and watched.endpoints[0].removeprefix("http://") in text[1] and "/s" in text[2], text
-    assert b"PutObject" in screens
+    assert watched.endpoints[0].removeprefix("http://") in text[0] and "/s" in text[1], text
 
 
 def test_the_audit_log_has_every_request_and_no_secret(watched, receiver):

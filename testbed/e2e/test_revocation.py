@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import botocore.exceptions
 import pytest
-from harness import client, free_port, shared, until, wait_ready
+from harness import TIMEOUT, client, free_port, shared, until, wait_ready
 from test_users import add_key, add_user, adminctl, refused
 
 
@@ -46,9 +46,18 @@ def answer(call, **kwargs):
     return None
 
 
+def answer_once_connected(call, **kwargs):
+    """The first response other than 503. A node that was paused for long has lost its connections to its peers."""
+
+    def codes():
+        return {answer(call, Bucket="open", **kwargs)} - {"ServiceUnavailable"}
+
+    return until("the node should reach its peers", codes).pop()
+
+
 def strangers(endpoint):
     """A client without keys."""
-    return client(endpoint, None, None, attempts=1, signature_version=botocore.UNSIGNED)
+    return client(endpoint, None, None, signature_version=botocore.UNSIGNED)
 
 
 def strangers_read(endpoint):
@@ -76,30 +85,30 @@ def test_what_one_node_takes_away_is_gone_everywhere(cluster, start, tmp_path):
         for keys in (disabled, restricted):
             assert answer(client(endpoint, *keys).put_object, Bucket="open", Key="first", Body=b"x") is None
 
-    writers = {keys: [Writer(client(at, *keys, attempts=1)) for at in awake] for keys in (disabled, restricted)}
+    writers = {keys: [Writer(client(at, *keys)) for at in awake] for keys in (disabled, restricted)}
     for writer in (*writers[disabled], *writers[restricted]):
         writer.start()
+    until("all should write", lambda: all(it.accepted or it.code for some in writers.values() for it in some))
     cluster.fault("pause-node", 4)
     adminctl(cluster, "user", "disable", "leaver")
-    assert {answer(client(at, *disabled, attempts=1).get_object, Bucket="open", Key="a") for at in awake} == {
-        "InvalidAccessKeyId"
-    }
+    assert {answer(client(at, *disabled).get_object, Bucket="open", Key="a") for at in awake} == {"InvalidAccessKeyId"}
     adminctl(cluster, "policy", "set", "work", "-", text=allowing("s3:Get*"))
     for at in awake:
-        s3 = client(at, *restricted, attempts=1)
+        s3 = client(at, *restricted)
         assert answer(s3.put_object, Bucket="open", Key="late", Body=b"x") == "AccessDenied"
         assert answer(s3.get_object, Bucket="open", Key="a") is None
     root.delete_bucket_policy(Bucket="open")
     assert {strangers_read(at) for at in awake} == {"AccessDenied"}
 
     cluster.fault("resume-node", 4)
-    assert strangers_read(asleep) == "AccessDenied"
-    assert answer(client(asleep, *disabled).get_object, Bucket="open", Key="a") == "InvalidAccessKeyId"
-    assert answer(client(asleep, *restricted).put_object, Bucket="open", Key="late", Body=b"x") == "AccessDenied"
+    assert answer_once_connected(strangers(asleep).get_object, Key="a") == "AccessDenied"
+    assert answer_once_connected(client(asleep, *disabled).get_object, Key="a") == "InvalidAccessKeyId"
+    assert answer_once_connected(client(asleep, *restricted).put_object, Key="late", Body=b"x") == "AccessDenied"
+    cluster.wait_healthy()
 
     for keys, code in ((disabled, "InvalidAccessKeyId"), (restricted, "AccessDenied")):
         for writer in writers[keys]:
-            writer.join(30)
+            writer.join(TIMEOUT)
             # What was under way when the key went is refused by name of the right, not of the key.
             assert writer.accepted and writer.code in (code, "AccessDenied"), (writer.accepted, writer.code)
     assert answer(root.head_object, Bucket="open", Key="late") == "404"
@@ -123,7 +132,7 @@ def test_access_keys_end_at_every_node(cluster, order):
 def test_what_reaches_too_few_drives_is_told(cluster):
     """While half of the nodes are away nothing can be taken away. Whoever tries learns so at once, why, and what to do;
     when he has done that, it works."""
-    keys, root = add_user(cluster, "stayer", "readwrite"), cluster.s3(1, attempts=0)
+    keys, root = add_user(cluster, "stayer", "readwrite"), cluster.s3(1)
     root.create_bucket(Bucket="public")
     root.put_bucket_policy(Bucket="public", Policy=allowing("s3:*", Principal="*").replace("open", "public"))
     cluster.fault("kill-node", 3)
@@ -140,8 +149,8 @@ def test_what_reaches_too_few_drives_is_told(cluster):
             for words in ("lacks drives: need 5, have 4", *missing, "retry"):
                 assert words in text, text
     finally:
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda node: cluster.fault("start-node", node), (3, 4)))
+        cluster.start(3, 4)
+        cluster.wait_healthy()
     until("the policy can go", lambda: answer(root.delete_bucket_policy, Bucket="public") is None)
     adminctl(cluster, "user", "disable", "stayer")
     for at in cluster.endpoints:

@@ -6,6 +6,7 @@ import re
 import shutil
 import time
 
+import daemon_logs
 import pytest
 from harness import ROOT, run, until
 from rack import TOOLS, Rack, disks, rack
@@ -117,7 +118,8 @@ class Road:
 
     def lose_a_node(self):
         """It comes back by itself, with its drives. Meanwhile the others serve."""
-        assert "may stop now" in self.type("adminctl status stop storage-node5")
+        wait = "timeout 60 sh -c 'until adminctl status stop storage-node5; do sleep 1; done'"
+        assert "may stop now" in self.type(wait)
         self.machines.kill(5)
         self.type("head -c 3000000 /dev/urandom > body && s3 --upload-file body https://storage-node6:9000/first/body")
         self.machines.boot(5)
@@ -192,6 +194,7 @@ def road(folder):
         for package in (first, second, *folder.glob("holdfast-testbed_*.deb")):
             shutil.copy(package, machines.desk / "root")
         yield Road(machines)
+        daemon_logs.add("journals", machines.typed("all journalctl -u holdfast -o cat")[1])
 
 
 @pytest.mark.long("CI installs the packages on one machine, and runs clusters without them")

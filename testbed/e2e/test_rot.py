@@ -57,6 +57,7 @@ def rot_runs(cluster, harmed, places_of):
 def test_rot_is_served_around_and_healed(cluster):
     """The first data shard of each object rots; every node serves it right; the drive has a whole copy again."""
     s3 = cluster.s3(1)
+    cluster.pause_reencoding()
     s3.create_bucket(Bucket="rotten")
     bodies = {f"{kind}/{n}": os.urandom(size) for kind, size in (("log", INLINE), ("volume", VOLUME)) for n in range(4)}
     for key, body in bodies.items():
@@ -87,6 +88,7 @@ def test_rot_is_served_around_and_healed(cluster):
 def test_rot_in_a_part_of_an_object_heals(cluster):
     """One shard of each part of a completed object rots; every node serves it right; whole copies come back."""
     s3 = cluster.s3(1)
+    cluster.pause_reencoding()
     s3.create_bucket(Bucket="parts")
     pieces = [os.urandom(5 << 20), os.urandom(5 << 20), os.urandom(INLINE)]
     put_in_parts(s3, "parts", "multi", pieces)
@@ -227,6 +229,7 @@ def test_lost_volumes_heal(cluster):
     """All volumes of a drive are gone, as a repair of its file system may leave it: the drive keeps its place, finds
     out by itself whose shards these were, and has whole copies again."""
     s3 = cluster.s3(1)
+    cluster.pause_reencoding()
     s3.create_bucket(Bucket="lost")
     bodies = {f"volume/{n}": os.urandom(VOLUME) for n in range(32)}
     for key, body in bodies.items():

@@ -18,6 +18,7 @@ def test_rot_that_nobody_reads_is_found_and_healed(cluster):
     """Blocks of three drives flip, read as zeros, or stand in each other's place; nobody reads; a scrub finds them
     all."""
     s3 = cluster.s3(1)
+    cluster.pause_reencoding()
     s3.create_bucket(Bucket="quiet")
     bodies = {
         f"{kind}/{n}": os.urandom(size) for kind, size in (("log", INLINE), ("volume", VOLUME)) for n in range(12)
@@ -63,14 +64,15 @@ def test_a_scrub_is_held_and_goes_on(cluster):
     def states():
         return {row["state"] for row in scrub_status(cluster)}
 
-    # At this rate a pass takes most of a minute.
-    cluster.adminctl("scrub", "rate", 64 << 10)
+    # At this rate a pass takes most of an hour.
+    cluster.adminctl("scrub", "rate", 1 << 10)
     cluster.adminctl("scrub", "start")
     until("all drives should read", lambda: states() == {"shards"}, details=states)
     cluster.adminctl("scrub", "pause", node=4)
     assert states() == {"paused"}
     cluster.fault("kill-node", 2)
     cluster.fault("start-node", 2)
+    cluster.wait_healthy()
     held = scrub_status(cluster)
     assert all(row["state"] == "paused" and row["shards_left"] > 0 for row in held), held
     cluster.adminctl("scrub", "rate", RATE)

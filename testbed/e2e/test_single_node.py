@@ -9,6 +9,7 @@ import socket
 import urllib.error
 import urllib.request
 
+import daemon_logs
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, client, free_port, run, until, wait_ready
@@ -118,7 +119,6 @@ def test_refuses_to_start_with_cause_and_cure(start, folder, args, env):
     assert daemon.ended() != 0
     lines = [line for line in daemon.output().splitlines() if line.strip()]
     assert 1 <= len(lines) <= 8, lines
-    assert "panicked" not in daemon.output()
     assert not (folder / "d1").exists() or not any((folder / "d1").iterdir())
 
 
@@ -131,11 +131,12 @@ def test_port_in_use_is_said(start):
         assert daemon.ended() != 0 and str(port) in daemon.output(), daemon.output()
 
 
+@pytest.mark.provokes('encrypted with a different cluster secret|status 500 method=GET path="/" ')
 def test_users_outlive_a_new_cluster_secret(start, folder):
     """A new secret alone opens no users. With the old one they sign, then, after a change, without it."""
     port = free_port()
     endpoint = f"http://127.0.0.1:{port}"
-    ann = client(endpoint, "ann", "password-of-ann", attempts=1)
+    ann = client(endpoint, "ann", "password-of-ann")
     (folder / "old").write_text("the first cluster secret\n")
     first = {"HOLDFAST_CLUSTER_SECRET_FILE": str(folder / "old")}
     second = {"HOLDFAST_CLUSTER_SECRET": "the second cluster secret"}
@@ -156,9 +157,12 @@ def test_users_outlive_a_new_cluster_secret(start, folder):
     ann.create_bucket(Bucket="first")
     daemon.stop()
     daemon = serve(second)
-    with pytest.raises(ClientError):
+    with pytest.raises(ClientError, match="InternalError") as failed:
         ann.list_buckets()
     daemon.stop()
+    request_id = failed.value.response["ResponseMetadata"]["RequestId"]
+    cause, response = daemon_logs.find_defects({"log": daemon.output()}, allowed=[])
+    assert "HOLDFAST_CLUSTER_SECRET_OLD" in cause and request_id in response
     daemon = serve(both)
     ann.list_buckets()
     add("bob")

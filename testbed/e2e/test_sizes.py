@@ -26,7 +26,7 @@ def test_a_small_node_makes_large_bodies_wait(start, folder):
     sizes = {"HOLDFAST_MEMORY": "256MiB", "HOLDFAST_REQUESTS": "12", "MIMALLOC_ALLOW_THP": "1"}
     node = start("--address", f"127.0.0.1:{port}", "--allow-root-disk", folder / "drive", env=env | sizes)
     wait_ready(node, port)
-    s3 = client(f"http://127.0.0.1:{port}", *keys, attempts=1)
+    s3 = client(f"http://127.0.0.1:{port}", *keys)
     s3.create_bucket(Bucket="bkt")
     ask = (BIN / "adminctl", "--endpoint", f"http://127.0.0.1:{port}", "--json", "cluster", "sizes")
     reported = json.loads(run(*ask, env=os.environ | env).stdout)[0]
@@ -81,6 +81,7 @@ def test_small_drives_behave_as_large_ones(folder):
             list(pool.map(lambda key: s3.delete_object(Bucket="bkt", Key=key), set(keys) - set(left)))
             cluster.fault("kill-node", 1)
             cluster.fault("start-node", 1)
+            cluster.wait_healthy()
             assert listed(s3, "bkt") == sorted(left)
             assert all(pool.map(is_whole, random.Random(3).sample(left, 300)))
     finally:

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 
+import daemon_logs
 import pytest
 from harness import BIN, ROOT, until
 from rack import TOOLS, rack
@@ -73,6 +74,7 @@ def typed():
 
         type_in(START)
         yield type_in
+        daemon_logs.add("journal", type_in("journalctl -u holdfast -o cat"))
 
 
 def test_orders_under_systemd(typed):

@@ -89,7 +89,7 @@ def test_operations_that_are_not_there_touch_nothing(checked):
 def test_a_stock_client_is_told(checked, call, options):
     """The calls that destroyed objects, as a program makes them."""
     cluster, _ = checked
-    s3 = cluster.s3(1, attempts=1)
+    s3 = cluster.s3(1)
     if not hasattr(s3, call):
         pytest.skip(f"this boto3 has no {call}")
     s3.put_object(Bucket="sums", Key="precious", Body=b"precious bytes")

@@ -54,6 +54,7 @@ def files(drive):
 
 def restart(cluster, node, holdfastd, stop=True):
     if stop:
+        cluster.wait_healthy()
         until(f"node {node} should be safe to stop", lambda: may_stop(cluster, node))
         cluster.fault("stop-node", node)
     (cluster.dir / "cluster.json").write_text(json.dumps(cluster.read_facts() | {"holdfastd": str(holdfastd)}))
@@ -71,10 +72,10 @@ def refused_raise(cluster, *flags):
 
 
 class Load:
-    """A client with the usual retries, which writes and tags objects at one node and checks them at another."""
+    """A client that writes and tags objects at one node and checks them at another."""
 
     def __init__(self, cluster):
-        self.clients = [cluster.s3(node + 1, attempts=3) for node in range(len(cluster.endpoints))]
+        self.clients = [cluster.s3(node + 1) for node in range(len(cluster.endpoints))]
         self.objects, self.failures = {}, []
         self.avoided, self.stopping = None, threading.Event()
         self.busy = threading.Lock()
@@ -122,6 +123,20 @@ def test_a_new_cluster_starts_at_the_newest_level(make):
     assert "\nholdfast_cluster_level 4\n" in cluster.adminctl("metrics", "show").stdout
 
 
+def test_a_new_cluster_has_object_lock_as_soon_as_mc_finds_it_ready(folder, start):
+    """The health check of `mc ready` used to pass a second before the nodes stored the level."""
+    ports = [free_port(), free_port()]
+    url = f"http://127.0.0.1:{ports[0]}"
+    s3 = client(url, *ROOT.values())
+    volumes = [f"http://127.0.0.1:{port}{folder}/drive{port}" for port in ports]
+    env = ROOT | {"HOLDFAST_CLUSTER_SECRET": "a-secret-of-sixteen-bytes"}
+    for port in ports:
+        start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", *volumes, env=env)
+    until("it should be healthy", lambda: is_ready(ports[0], "/minio/health/cluster"))
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    assert s3.get_bucket_versioning(Bucket="locked")["Status"] == "Enabled"
+
+
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
 def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, make, start):
     cluster = make(4, 2, holdfastd=old)
@@ -143,6 +158,7 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
                 s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
         assert f"{cluster.endpoints[3]} runs an older release" in refused_raise(cluster, "--yes")
         load.avoid(4)
+        cluster.wait_healthy()
         until("node 4 should be safe to stop", lambda: may_stop(cluster, 4))
         cluster.fault("stop-node", 4)
         assert f"{cluster.endpoints[3]} is unreachable" in refused_raise(cluster, "--yes")
@@ -220,6 +236,7 @@ def test_an_upgraded_cluster_takes_a_pool_once_its_level_is_raised(old, make):
     for node in (1, 2):
         cluster.fault("stop-node", node)
         restart(cluster, node, NEW, stop=False)
+    cluster.wait_healthy()
     admin = operator(cluster)
     volumes = cluster.start_pool(2, 2)
     if old_level == 1:
@@ -239,6 +256,7 @@ def test_an_interrupted_raise_finishes_by_itself(old, make):
     old_level = max(marks(cluster))
     for node in (1, 2, 3, 4):
         restart(cluster, node, NEW)
+    cluster.wait_healthy()
     cluster.fault("hang-drive", 2, 1)
     said = refused_raise(cluster, "--yes")
     assert "has begun" in said and str(cluster.drive(2, 1)) in said, said

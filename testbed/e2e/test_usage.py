@@ -2,7 +2,6 @@
 
 import json
 import os
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -44,8 +43,7 @@ def test_usage_is_exact_at_once_and_after_kill(cluster):
     for node in (1, 2):
         cluster.fault("kill-node", node)
     # Neither node becomes ready without the other.
-    with ThreadPoolExecutor(2) as pool:
-        list(pool.map(lambda node: cluster.fault("start-node", node), (1, 2)))
+    cluster.start(1, 2)
     cluster.wait_healthy()
     assert until("the usage should be known", lambda: usage(cluster, "counted")) == (1, 3, 1, 300_005)
     cluster.s3(2).delete_object(**at, Key="a", VersionId=marker)

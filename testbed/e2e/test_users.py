@@ -3,7 +3,6 @@
 import json
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import botocore.exceptions
 import pytest
@@ -67,7 +66,7 @@ def send(request):
 def test_rights_hold_at_every_node_when_the_order_is_answered(cluster):
     """A user works at once at both nodes, and at neither once he is disabled. Secrets are in no log."""
     keys = add_user(cluster, "alice", "readwrite")
-    clients = [client(endpoint, *keys, attempts=1) for endpoint in cluster.endpoints]
+    clients = [client(endpoint, *keys) for endpoint in cluster.endpoints]
     assert [s3.get_object(Bucket="photos", Key="a.jpg")["Body"].read() for s3 in clients] == [b"a", b"a"]
     started = time.monotonic()
     assert "disabled" in adminctl(cluster, "user", "disable", "alice")
@@ -87,8 +86,8 @@ def test_new_rights_in_buckets_hold_at_once(cluster):
     rule = {"AllowedMethods": ["PUT"], "AllowedOrigins": ["https://site.example"]}
     root, here = cluster.s3(1), cluster.endpoints[1]
     root.create_bucket(Bucket="shared")
-    user = client(here, *add_user(cluster, "gina"), attempts=1)
-    nobody = client(here, None, None, attempts=1, signature_version=botocore.UNSIGNED)
+    user = client(here, *add_user(cluster, "gina"))
+    nobody = client(here, None, None, signature_version=botocore.UNSIGNED)
     question = {"Origin": "https://site.example", "Access-Control-Request-Method": "PUT"}
 
     def asked_by_browser():
@@ -110,7 +109,7 @@ def test_copies_bring_no_tags_that_may_not_be_read(cluster):
     root.create_bucket(Bucket="tagged")
     root.put_object(Bucket="tagged", Key="k", Tagging="plan=secret")
     copy = {"Bucket": "tagged", "Key": "copy", "CopySource": "tagged/k"}
-    s3 = client(cluster.endpoints[1], *keys, attempts=1)
+    s3 = client(cluster.endpoints[1], *keys)
     s3.copy_object(**copy)
     denied = {"Effect": "Deny", "Principal": {"AWS": ["henry"]}, "Action": "s3:GetObjectTagging"}
     policy = ALL_OF_PHOTOS | {"Statement": denied | {"Resource": "arn:aws:s3:::tagged/*"}}
@@ -121,7 +120,7 @@ def test_copies_bring_no_tags_that_may_not_be_read(cluster):
 def test_groups_and_policies(cluster, tmp_path):
     """What a user may do comes by his groups, too; people are told what decides."""
     keys = add_user(cluster, "bob")
-    s3 = client(cluster.endpoints[1], *keys, attempts=1)
+    s3 = client(cluster.endpoints[1], *keys)
     (tmp_path / "photos.json").write_text(json.dumps(ALL_OF_PHOTOS))
     adminctl(cluster, "policy", "set", "photos", tmp_path / "photos.json")
     adminctl(cluster, "group", "add", "staff", "bob")
@@ -175,7 +174,7 @@ def test_users_make_keys_for_their_applications(cluster, tmp_path):
     options = "--name", "viewer", "--expires", "30d", "--policy", tmp_path / "look.json"
     made = json.loads(adminctl(cluster, "--json", "accesskey", "create", *options, login=login))
     key = made["access_key"], made["secret_key"]
-    s3 = client(cluster.endpoints[1], *key, attempts=1)
+    s3 = client(cluster.endpoints[1], *key)
     assert s3.get_object(Bucket="photos", Key="a.jpg")["Body"].read() == b"a"
     assert refused(s3.put_object, Bucket="photos", Key="b.jpg") == "AccessDenied"
     assert "restricted" in adminctl(cluster, "accesskey", "create", login=key, fails=True)
@@ -232,8 +231,7 @@ def test_users_outlast_root():
         root = {"access_key": "another-root", "secret_key": "another-password"}
         settings = dict(zip(("HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD"), root.values(), strict=True))
         (made.dir / "cluster.json").write_text(json.dumps(facts | root | {"env": facts["env"] | settings}))
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda node: made.fault("start-node", node), (1, 2)))
+        made.start(1, 2)
         for endpoint in made.endpoints:
             for keys in (*stay, root.values()):
                 client(endpoint, *keys).list_objects_v2(Bucket="photos")

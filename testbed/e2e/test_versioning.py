@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 import urllib3
-from harness import run, shared, until
+from harness import retry_on, run, shared, until
 from test_minio_admin import find_mc
 
 DAY = 10
@@ -70,8 +70,13 @@ def audited(cluster, bucket, operation):
 def test_both_nodes_agree_on_concurrent_versions(cluster, bucket):
     nodes = [cluster.s3(1), cluster.s3(2)]
     bodies = [bytes([n]) * (300_000 if n % 5 == 0 else 10) for n in range(20)]
+
+    def add_version(n):
+        # See "Overtaken writes" in docs/protocol.md.
+        return retry_on("outcome unknown", write, s3=nodes[n % 2], bucket=bucket, key="k", body=bodies[n]), bodies[n]
+
     with ThreadPoolExecutor(4) as pool:
-        written = dict(pool.map(lambda n: (write(nodes[n % 2], bucket, "k", bodies[n]), bodies[n]), range(20)))
+        written = dict(pool.map(add_version, range(20)))
     order = ids(nodes[0], bucket)
     assert set(written) <= set(order)
     assert ids(nodes[1], bucket, page_size=3) == order

@@ -34,6 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// An operator of a cluster.
 pub struct Admin {
     clients: Vec<Client>,
+    on_internal_error: Option<Box<dyn Fn(String) + Send + Sync>>,
 }
 
 /// What a pass of every drive came to. Each drive's ledger was complete (INV-SCRUB-1).
@@ -57,7 +58,12 @@ impl Admin {
     pub fn new(targets: &[Target]) -> Self {
         let of =
             |target: &Target| Client::new(Target { bucket: "_admin".to_owned(), ..target.clone() });
-        Self { clients: targets.iter().map(of).collect() }
+        Self { clients: targets.iter().map(of).collect(), on_internal_error: None }
+    }
+
+    /// Reports every 500 response, even if the caller retries.
+    pub(crate) fn reporting_to(self, report: impl Fn(String) + Send + Sync + 'static) -> Self {
+        Self { on_internal_error: Some(Box::new(report)), ..self }
     }
 
     async fn ask(
@@ -68,9 +74,15 @@ impl Admin {
         query: &[(&str, &str)],
     ) -> Result<Answer, String> {
         let asked = self.clients[node].ask(method, path, query, &[], Payload::EMPTY, TIMEOUT);
-        asked.await.map_err(|error| match error {
+        let answer = asked.await.map_err(|error| match error {
             NoAnswer::NotSent(why) | NoAnswer::Lost(why) => format!("{path}: {why}"),
-        })
+        })?;
+        if let Some(report) = &self.on_internal_error
+            && answer.status == StatusCode::INTERNAL_SERVER_ERROR
+        {
+            report(format!("{path}: internal error: {}", answer.message));
+        }
+        Ok(answer)
     }
 
     /// What `node` (from 0) answers, as JSON; `None` when what is asked about is not there.
@@ -220,6 +232,27 @@ impl Admin {
             Err(why) => Some(format!("{key}: cannot be located: {why}")),
         }
     }
+}
+
+/// Whether a node can reach a write quorum of every set.
+pub(crate) async fn is_ready(target: &Target) -> bool {
+    fetch(target, "_health", "ready").await.is_some()
+}
+
+/// Whether a node responds.
+pub(crate) async fn is_live(target: &Target) -> bool {
+    fetch(target, "_health", "live").await.is_some()
+}
+
+/// A node's Prometheus metrics.
+pub(crate) async fn metrics(target: &Target) -> Option<String> {
+    fetch(target, "_metrics", "").await
+}
+
+async fn fetch(target: &Target, root: &str, path: &str) -> Option<String> {
+    let mut client = Client::new(Target { bucket: root.to_owned(), ..target.clone() });
+    let answer = client.ask(Method::GET, path, &[], &[], Payload::EMPTY, TIMEOUT).await;
+    well(path, &answer.ok()?).ok()
 }
 
 /// The shards that a view of an object does not show as present.

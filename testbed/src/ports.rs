@@ -1,8 +1,8 @@
 //! Free ports for daemons that will be stopped and started again.
 
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, ops::Range};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use rand::Rng as _;
 
 /// Ports below are often taken by services.
@@ -12,22 +12,35 @@ const LOWEST: u16 = 10_000;
 /// for outgoing connections: while a node is down, one of the load's connections could get its port,
 /// and the node could not start again.
 pub fn free(count: usize) -> Result<Vec<u16>> {
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let below = candidates_end(&range);
+    let Range { start, end } = candidates()?;
     let mut random = rand::rng();
     let mut held = Vec::new();
     for _ in 0..10_000 {
         if held.len() == count {
             break;
         }
-        let port = random.random_range(LOWEST..below);
+        let port = random.random_range(start..end);
         // Held until all are found, so that none is found twice.
         held.extend(TcpListener::bind(("127.0.0.1", port)).ok().map(|listener| (port, listener)));
     }
     if held.len() < count {
-        bail!("found only {} free ports of {count} between {LOWEST} and {below}", held.len());
+        bail!("found only {} free ports of {count} between {start} and {end}", held.len());
     }
     Ok(held.into_iter().map(|(port, _)| port).collect())
+}
+
+/// The ports to choose from. Tests that run side by side each set their own `TESTBED_PORTS`,
+/// because the port of a stopped node looks free.
+fn candidates() -> Result<Range<u16>> {
+    if let Ok(text) = std::env::var("TESTBED_PORTS") {
+        let range = text.split_once("..");
+        let range = range.and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+        return range
+            .filter(|range: &Range<u16>| !range.is_empty())
+            .with_context(|| format!("TESTBED_PORTS is {text}, not a range like 10000..12000"));
+    }
+    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    Ok(LOWEST..candidates_end(&range))
 }
 
 /// Where the kernel's own range begins, when that leaves enough room below.

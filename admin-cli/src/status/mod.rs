@@ -10,7 +10,7 @@ use holdfast_types::{
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError, documents},
@@ -34,8 +34,8 @@ enum StatusQuestion {
     Capacity,
     /// List current problems, most severe first.
     Problems,
-    /// Check whether a node can be stopped without interrupting writes. Exits with code 0 if it
-    /// can, and 1 if not.
+    /// Check whether a node can be stopped without interrupting writes or pending repairs. Exits
+    /// with code 0 if it can, and 1 if not.
     Stop {
         /// URL or host name of the node. Defaults to the node at --endpoint.
         node: Option<String>,
@@ -67,6 +67,16 @@ struct StopCheck {
     may_stop: bool,
     /// The sets that would take no writes.
     stopped_sets: Vec<u32>,
+    pending_repairs: Vec<DriveBacklog>,
+}
+
+/// The pending repairs of another node's drive.
+#[derive(Serialize, Deserialize)]
+struct DriveBacklog {
+    drive: String,
+    repairs: u64,
+    /// Whether their number has stopped falling.
+    stalled: bool,
 }
 
 /// The answer, and whether it is yes.
@@ -179,7 +189,12 @@ async fn stop(
         None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
-    Ok(StopCheck { node, may_stop: stopped_sets.is_empty(), stopped_sets })
+    let pending_repairs = match client.get("/_admin/v1/repairs", &[("node", &node)]).await {
+        // A node of an older release.
+        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
+        reply => serde_json::from_slice(&reply?)?,
+    };
+    Ok(StopCheck::new(node, stopped_sets, pending_repairs))
 }
 
 /// The URL of a node that is named by it, or by its host, with a port where several nodes have one.
@@ -196,10 +211,27 @@ fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
 }
 
 impl StopCheck {
+    fn new(node: String, stopped_sets: Vec<u32>, pending_repairs: Vec<DriveBacklog>) -> Self {
+        let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
+        Self { node, may_stop, stopped_sets, pending_repairs }
+    }
+
     fn text(&self) -> String {
         let node = &self.node;
-        if self.may_stop {
+        let backlogs =
+            self.pending_repairs.iter().map(|it| format!("{} on {}", it.repairs, it.drive));
+        let backlogs = backlogs.collect::<Vec<_>>().join(", ");
+        if self.may_stop && backlogs.is_empty() {
             return format!("{node} may stop now");
+        }
+        if self.may_stop {
+            return format!(
+                "{node} may stop now, but the number of pending repairs is not falling \
+                 ({backlogs}); see `adminctl heal status`"
+            );
+        }
+        if self.stopped_sets.is_empty() {
+            return format!("{node} must not stop now: waiting for repairs ({backlogs})");
         }
         let sets = self.stopped_sets.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
         format!("{node} must not stop now: writes to set {sets} would stop")
@@ -230,6 +262,16 @@ mod tests {
         ClusterView { nodes, drives, sets: vec![set], ..ClusterView::default() }
     }
 
+    #[test]
+    fn the_stop_check_names_the_repairs_that_it_waits_for() {
+        for (stalled, start) in [(false, "n2 must not stop now"), (true, "n2 may stop now, but")] {
+            let backlog = DriveBacklog { drive: "n1/d".to_owned(), repairs: 7, stalled };
+            let stop = StopCheck::new("n2".to_owned(), Vec::new(), vec![backlog]);
+            assert_eq!(stop.may_stop, stalled);
+            assert!(stop.text().starts_with(start) && stop.text().contains("(7 on n1/d)"));
+        }
+    }
+
     /// Goal: each answer fits a line and is right. Method: a cluster with known figures, and one that can lose nothing.
     #[test]
     fn answers_are_a_line_each() {
@@ -249,7 +291,7 @@ mod tests {
         assert!(cluster.stopped_sets(false, Some("http://n2:9000")).is_empty());
         cluster.sets[0].write_failures_left = Some(0);
         let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
-        let stop = StopCheck { node: "n2".to_owned(), may_stop: false, stopped_sets };
+        let stop = StopCheck::new("n2".to_owned(), stopped_sets, Vec::new());
         let text = overview(&full, &[], &stop, ClusterLevel::FIRST);
         assert_eq!(text.lines().count(), 4);
         assert!(text.ends_with("then run `adminctl level raise`"), "{text}");

@@ -181,7 +181,7 @@ fn length(bytes: usize) -> u32 {
 pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> AdminResult<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
+    holdfast_blocking::spawn(work).await.map_err(|error| {
         let message = format!("cannot process the archive: {error}");
         AdminError::from(StoreError::Internal { message })
     })

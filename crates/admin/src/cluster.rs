@@ -1,7 +1,7 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
-use async_trait::async_trait;
-use holdfast_engine::{Engine, StoreError};
+use holdfast_engine::{Engine, PendingRepairs, StoreError};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
@@ -36,7 +36,7 @@ pub enum AdminAction {
 }
 
 /// The source of what operators see: the engine, or a double in tests.
-#[async_trait]
+#[dyn_async]
 pub trait AdminView: Send + Sync + 'static {
     /// The whole cluster. This answers however ill the cluster is.
     async fn cluster(&self) -> ClusterView;
@@ -47,6 +47,11 @@ pub trait AdminView: Send + Sync + 'static {
     /// What this node does to bring its drives back to full width.
     async fn heal(&self) -> HealView {
         HealView::default()
+    }
+
+    /// The repairs that should finish before the node with this URL stops.
+    async fn repairs_before_stop(&self, _node: &str) -> Vec<PendingRepairs> {
+        Vec::new()
     }
 
     /// How the scrub of every drive of the cluster stands.
@@ -66,7 +71,7 @@ pub trait AdminView: Send + Sync + 'static {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for Engine {
     async fn cluster(&self) -> ClusterView {
         self.overview.cluster().await
@@ -78,6 +83,10 @@ impl AdminView for Engine {
 
     async fn heal(&self) -> HealView {
         self.overview.heal()
+    }
+
+    async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
+        self.overview.repairs_before_stop(node).await
     }
 
     async fn scrub(&self) -> ScrubView {

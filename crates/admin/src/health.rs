@@ -60,7 +60,22 @@ impl ClusterHealth {
             *unknown.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             return unknown;
         };
-        judge(&view, &self.node, question)
+        let mut answer = judge(&view, &self.node, question);
+        if question.stops && answer.status().is_success() {
+            let repairs = self.awaited_repairs().await;
+            if repairs > 0 {
+                *answer.status_mut() = StatusCode::PRECONDITION_FAILED;
+                answer.headers_mut().insert("x-holdfast-pending-repairs", repairs.into());
+            }
+        }
+        answer
+    }
+
+    /// The number of repairs that this node should wait for before it stops.
+    pub async fn awaited_repairs(&self) -> u64 {
+        let Some(view) = &self.view else { return 0 };
+        let pending = view.repairs_before_stop(&self.node).await;
+        pending.iter().filter(|drive| !drive.stalled).map(|drive| drive.repairs).sum()
     }
 
     /// The cluster as it was a moment ago; `None` when nothing new is known of it.
@@ -117,7 +132,7 @@ fn describe(view: &ClusterView, is_read: bool, headers: &mut HeaderMap) {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use holdfast_engine::StoreError;
+    use holdfast_engine::{PendingRepairs, StoreError};
     use holdfast_types::{
         seam::ManualClock,
         view::{DriveView, ObjectView, SetView},
@@ -178,7 +193,7 @@ mod tests {
     #[derive(Default)]
     struct Counting(AtomicUsize);
 
-    #[async_trait::async_trait]
+    #[holdfast_macros::dyn_async]
     impl AdminView for Counting {
         async fn cluster(&self) -> ClusterView {
             self.0.fetch_add(1, Ordering::Relaxed);
@@ -187,6 +202,22 @@ mod tests {
 
         async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
             Err(StoreError::NoSuchVersion)
+        }
+
+        async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
+            vec![PendingRepairs { drive: String::new(), repairs: 7, stalled: node == "stalled" }]
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_maintenance_check_waits_for_repairs_that_progress() {
+        for (node, stops, status) in [("n", true, 412), ("n", false, 200), ("stalled", true, 200)] {
+            let clock = Arc::new(ManualClock::default());
+            let health = ClusterHealth::new(Some(Arc::new(Counting::default())), node, clock);
+            let answer = health.answer(HealthQuestion { is_read: false, stops }).await;
+            assert_eq!(answer.status(), status);
+            let repairs = answer.headers().get("x-holdfast-pending-repairs");
+            assert_eq!(repairs.is_some_and(|count| count == "7"), status == 412);
         }
     }
 

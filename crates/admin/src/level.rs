@@ -1,11 +1,11 @@
 //! [`LevelControl`]: the cluster level, as operators show and raise it.
 
-use async_trait::async_trait;
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, view::LevelView};
 
 /// The cluster level. The daemon implements it, because a raise involves every node.
-#[async_trait]
+#[dyn_async]
 pub trait LevelControl: Send + Sync + 'static {
     /// The stored level, and the obstacles to raising it.
     async fn view(&self) -> Result<LevelView, StoreError>;

@@ -122,6 +122,7 @@ const OWN: &[&str] = &[
 const PATHS: &[(&str, &str)] = &[
     ("cluster", "admin:ServerInfo"),
     ("drives", "admin:ServerInfo"),
+    ("repairs", "admin:ServerInfo"),
     ("sizes", "admin:ServerInfo"),
     ("nodes", "admin:ServerInfo"),
     ("nodes/counters", "admin:ServerInfo"),

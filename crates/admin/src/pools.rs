@@ -1,7 +1,7 @@
 //! [`PoolControl`]: adding, emptying and rebalancing pools.
 
-use async_trait::async_trait;
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     SetIndex,
     moves::LostVersionPage,
@@ -46,7 +46,7 @@ pub enum MoveControl {
 }
 
 /// The pools of a cluster. The daemon implements it, because it formats drives on other nodes.
-#[async_trait]
+#[dyn_async]
 pub trait PoolControl: Send + Sync + 'static {
     /// The pools and the move. This responds however degraded the cluster is.
     async fn view(&self) -> PoolsView;

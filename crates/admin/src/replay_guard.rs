@@ -10,8 +10,8 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     admin::{
         AdminRequest,
@@ -102,7 +102,7 @@ impl KnownOrders {
 }
 
 /// Another node of the cluster, which is told of orders before they are carried out here.
-#[async_trait]
+#[dyn_async]
 pub trait OrderWitness: Send + Sync + 'static {
     /// Whether the node knows the order already. A node that cannot be asked knows nothing.
     async fn knows(&self, order: &str) -> bool;
@@ -248,7 +248,7 @@ mod tests {
     /// The orders that another node knows.
     struct Other(Arc<KnownOrders>);
 
-    #[async_trait]
+    #[dyn_async]
     impl OrderWitness for Other {
         async fn knows(&self, order: &str) -> bool {
             self.0.witness(order)

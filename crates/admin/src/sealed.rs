@@ -211,7 +211,7 @@ impl SealedBodies {
     ) -> AdminResult<T> {
         let place = self.0.clone().acquire_owned().await.expect("it is never closed");
         // The place is held until the work ends, though its client may be gone.
-        let work = tokio::task::spawn_blocking(move || {
+        let work = holdfast_blocking::spawn(move || {
             let _place = place;
             work()
         });

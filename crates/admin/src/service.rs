@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
     future::ready,
     stream::{self, BoxStream},
 };
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     GatewayService,
     admin::{AdminBody, AdminRequest, AdminRequestBody, Administration, error::AdminResult},
@@ -45,7 +45,7 @@ struct AdminService {
     minio: MinioApi,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Administration for AdminService {
     async fn handle(
         &self,

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_admin::reports::NodeReports;
 use holdfast_engine::ObjectStore;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{GatewayService, TrustedProxies};
 use holdfast_types::seam::{Clock, Random};
 use http::{Request, StatusCode};
@@ -55,7 +55,7 @@ impl ConsoleConfig {
 }
 
 /// The S3 ports of the cluster's other nodes.
-#[async_trait]
+#[dyn_async]
 pub trait PeerGateways: Send + Sync + 'static {
     /// Whether `node` is the URL of another node of this cluster.
     fn is_peer(&self, node: &str) -> bool;
@@ -78,7 +78,7 @@ pub struct CodeExchange<'a> {
 }
 
 /// An OpenID Connect provider's side of the authorization code flow.
-#[async_trait]
+#[dyn_async]
 pub trait LoginProvider: Send + Sync + 'static {
     /// The URL of the provider's sign-in page, with `parameters`, client id and scopes.
     ///

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use ring::{
-    hmac,
-    rand::{SecureRandom, SystemRandom},
-};
+use rand::{TryRngCore as _, rngs::OsRng};
+use ring::hmac;
 
 /// A 256-bit key. It is never printed.
 #[derive(Clone)]
@@ -62,6 +60,6 @@ impl fmt::Debug for Key {
 /// so they must never supply keys or nonces.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("getrandom does not fail once the system is up");
+    OsRng.try_fill_bytes(&mut bytes).expect("getrandom does not fail once the system is up");
     bytes
 }

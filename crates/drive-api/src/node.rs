@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::BoxStream};
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass};
 
 use crate::{DriveError, DriveRequest, DriveResult, ShardRead, UploadHandle, UploadTarget};
@@ -47,7 +47,7 @@ pub type Answers = BoxStream<'static, AnswerPart>;
 pub const SIBLINGS_WAIT: Duration = Duration::from_millis(25);
 
 /// The drives of one node.
-#[async_trait]
+#[dyn_async]
 pub trait Node: Send + Sync + 'static {
     /// Where it is, for messages to people: `http://storage-node1:9000`.
     fn name(&self) -> &str;
@@ -98,7 +98,7 @@ pub trait Node: Send + Sync + 'static {
 }
 
 /// Shards on their way to the drives of one node. Dropped unfinished, it leaves nothing behind.
-#[async_trait]
+#[dyn_async]
 pub trait ShardUpload: Send {
     /// Sends the next bytes of the shard of `targets[target]`: whole blocks. Waits when the node is
     /// behind (bounded memory).

@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{Stream, stream::BoxStream};
+use holdfast_macros::dyn_async;
 use holdfast_trace::span;
 use holdfast_types::DriveId;
 use tracing::{Instrument, Span};
@@ -53,7 +53,7 @@ impl Traced {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for Traced {
     fn name(&self) -> &str {
         self.node.name()
@@ -87,7 +87,7 @@ struct TracedUpload {
     span: Span,
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for TracedUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         self.upload.send(target, blocks).instrument(self.span.clone()).await

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_types::VersionId;
 use prost::Message;
 
@@ -81,7 +81,7 @@ pub struct Event {
 }
 
 /// The way to the targets.
-#[async_trait]
+#[dyn_async]
 pub trait EventSink: Send + Sync + 'static {
     /// Sends events to a target, and returns for each whether the target has it. Events without a
     /// flag count as not delivered. The feed retries them, so the sink does not.

@@ -83,5 +83,6 @@ pub use knobs::Knobs;
 pub use meta::ObjectMeta;
 pub use moves::{Moves, lost_sets::LostSets};
 pub use object_store::ObjectStore;
+pub use overview::repairs::PendingRepairs;
 pub use seams::Connect;
 pub use set::{documents::LayoutChange, membership::Holdings};

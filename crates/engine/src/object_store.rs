@@ -5,9 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The store.
-#[async_trait]
+#[dyn_async]
 pub trait ObjectStore: Send + Sync + 'static {
     /// The same store for one request, which goes by these terms in every bucket that it comes to.
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore>;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_types::OperationId;
 
 use crate::{
@@ -122,7 +122,7 @@ pub type Edit<'a> =
 ///
 /// It is asked with the settings that a request goes out under, and again whenever drives know newer ones. So what was
 /// decided for a bucket as it was is never done in the bucket as it is (INV-BUCKET-5).
-#[async_trait]
+#[dyn_async]
 pub trait Terms: Send + Sync + 'static {
     /// Whether the request may go on.
     ///

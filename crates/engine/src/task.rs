@@ -34,15 +34,17 @@ impl ReusedTimer {
         future: F,
     ) -> Option<F::Output> {
         let mut future = pin!(future);
-        let mut deadline = Some(after(wait));
+        let mut is_set = false;
         poll_fn(|context| {
             if let Poll::Ready(output) = future.as_mut().poll(context) {
                 return Poll::Ready(Some(output));
             }
-            let timer = self.0.get_or_insert_with(|| Box::pin(tokio::time::sleep(wait)));
-            if let Some(deadline) = deadline.take() {
-                timer.as_mut().reset(deadline);
+            if !std::mem::replace(&mut is_set, true)
+                && let Some(timer) = &mut self.0
+            {
+                timer.as_mut().reset(after(wait));
             }
+            let timer = self.0.get_or_insert_with(|| Box::pin(tokio::time::sleep(wait)));
             timer.as_mut().poll(context).map(|()| None)
         })
         .await
@@ -61,7 +63,7 @@ pub(crate) fn is_possible() -> bool {
 
 /// Runs CPU-bound `work` off the runtime's workers.
 pub(crate) async fn heavy<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match holdfast_blocking::spawn(work).await {
         Ok(value) => value,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }

@@ -64,33 +64,50 @@ impl Codec {
         }
     }
 
-    /// Computes shard `wanted` from exactly k payloads and the shards they are of. Appends to `out`,
-    /// which must be empty.
-    pub(crate) fn restore(&self, present: &[(usize, &[u8])], wanted: usize, out: &mut Vec<u8>) {
-        assert!(present.len() == self.k && wanted < self.n && out.is_empty());
-        let len = present[0].1.len();
-        let row = self.row_from(present, wanted);
-        out.resize(len, 0);
+    /// Computes the `wanted` shards from exactly k payloads and the shards they are of, in one pass
+    /// over the payloads.
+    pub(crate) fn restore(
+        &self,
+        present: &[(usize, &[u8])],
+        wanted: &[usize],
+        out: &mut [&mut [u8]],
+    ) {
+        assert!(present.len() == self.k && wanted.len() == out.len());
+        let equations = self.solve(present);
+        let mut rows = [[0; SHARDS_MAX]; SHARDS_MAX];
         let mut payloads: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
-        for (slot, (_, payload)) in payloads.iter_mut().zip(present) {
-            *slot = payload;
+        for (column, (shard, payload)) in present.iter().enumerate() {
+            payloads[column] = payload;
+            for (row, wanted) in rows.iter_mut().zip(wanted) {
+                row[column] = equations[*wanted][*shard];
+            }
         }
-        multiply_rows(&[row], &payloads[..self.k], &mut [&mut out[..]]);
+        multiply_rows(&rows[..wanted.len()], &payloads[..self.k], out);
     }
 
-    /// The row that gives shard `wanted` from the present ones: its row over the data shards times
-    /// the inverse of the present shards' rows.
-    fn row_from(&self, present: &[(usize, &[u8])], wanted: usize) -> Row {
-        let mut matrix = [[0; SHARDS_MAX]; SHARDS_MAX];
-        for (row, (shard, _)) in matrix.iter_mut().zip(present) {
-            *row = self.rows[*shard];
+    /// For each shard, the factors that give it from the present ones, by shard index.
+    ///
+    /// Each present parity shard gives one equation, in which only the missing data shards are
+    /// unknown. Eliminating those costs far less than inverting a matrix of k rows.
+    fn solve(&self, present: &[(usize, &[u8])]) -> [Row; SHARDS_MAX] {
+        let present = present.iter().fold(0_u32, |mask, (shard, _)| mask | 1 << shard);
+        let mut unused = present;
+        let mut rows = self.rows;
+        for missing in (0..self.k).filter(|shard| present & 1 << shard == 0) {
+            // INV-CODE-1: any k rows of the code's matrix are independent.
+            let parity = (self.k..self.n)
+                .find(|shard| unused & 1 << shard != 0 && rows[*shard][missing] != 0)
+                .expect("any k rows of a Reed-Solomon matrix are independent");
+            unused &= !(1 << parity);
+            // A shard plus the sum that gives it is zero, so any multiple can be added to a row.
+            let mut zero = rows[parity];
+            zero[parity] = 1;
+            for row in rows[..self.n].iter_mut().filter(|row| row[missing] != 0) {
+                let factor = galois_8::div(row[missing], zero[missing]);
+                add_multiple(row, &zero, factor);
+            }
         }
-        let inverse = invert(matrix, self.k);
-        let mut result = [0; SHARDS_MAX];
-        for (factor, row) in self.rows[wanted].iter().zip(&inverse).take(self.k) {
-            add_multiple(&mut result, row, *factor);
-        }
-        result
+        rows
     }
 }
 
@@ -106,32 +123,6 @@ fn add_multiple(target: &mut Row, row: &Row, factor: u8) {
     for (sum, value) in target.iter_mut().zip(row) {
         *sum ^= galois_8::mul(factor, *value);
     }
-}
-
-/// The inverse of the upper left k x k of `matrix`, by Gauss-Jordan elimination.
-fn invert(mut matrix: [Row; SHARDS_MAX], k: usize) -> [Row; SHARDS_MAX] {
-    let mut inverse = [[0; SHARDS_MAX]; SHARDS_MAX];
-    for (i, row) in inverse.iter_mut().enumerate() {
-        row[i] = 1;
-    }
-    for column in 0..k {
-        // INV-CODE-1: any k rows of the code's matrix are independent.
-        let pivot = (column..k)
-            .find(|row| matrix[*row][column] != 0)
-            .expect("any k rows of a Reed-Solomon matrix are independent");
-        matrix.swap(column, pivot);
-        inverse.swap(column, pivot);
-        let scale = galois_8::div(1, matrix[column][column]);
-        matrix[column] = matrix[column].map(|value| galois_8::mul(scale, value));
-        inverse[column] = inverse[column].map(|value| galois_8::mul(scale, value));
-        for row in (0..k).filter(|row| *row != column) {
-            let factor = matrix[row][column];
-            let (from, inverse_from) = (matrix[column], inverse[column]);
-            add_multiple(&mut matrix[row], &from, factor);
-            add_multiple(&mut inverse[row], &inverse_from, factor);
-        }
-    }
-    inverse
 }
 
 #[cfg(test)]

@@ -71,16 +71,18 @@ pub fn decode_stripe(
 ) -> Result<Vec<Bytes>, ErasureError> {
     let len = check(geometry, stripe, payloads)?;
     let mut rest = geometry.stripe_len(stripe) as usize;
-    let mut pieces = Vec::with_capacity(usize::from(geometry.data_shards));
-    for (shard, payload) in payloads.iter().enumerate().take(geometry.data_shards.into()) {
-        // Data shards wholly past the end of the body are padding: not needed, so not restored.
-        if rest == 0 {
-            break;
-        }
-        let mut piece = match payload {
-            Some(payload) => payload.clone(),
-            None => restore(geometry, payloads, shard, len).into(),
-        };
+    // Data shards wholly past the end of the body are padding: not needed, so not restored.
+    let needed = &payloads[..rest.div_ceil(len)];
+    let missing: Vec<usize> = (0..needed.len()).filter(|shard| needed[*shard].is_none()).collect();
+    let mut restored = vec![0; missing.len() * len];
+    if !missing.is_empty() {
+        let mut outputs: Vec<&mut [u8]> = restored.chunks_mut(len).collect();
+        restore_into(geometry, payloads, &missing, &mut outputs);
+    }
+    let mut restored = Bytes::from(restored);
+    let mut pieces = Vec::with_capacity(needed.len());
+    for payload in needed {
+        let mut piece = payload.clone().unwrap_or_else(|| restored.split_to(len));
         piece.truncate(rest);
         rest -= piece.len();
         pieces.push(piece);
@@ -191,14 +193,25 @@ fn restore(geometry: &Geometry, payloads: &[Option<Bytes>], wanted: usize, len: 
         out.extend_from_slice(payload);
         return out;
     }
+    out.resize(len, 0);
+    restore_into(geometry, payloads, &[wanted], &mut [&mut out]);
+    out
+}
+
+/// Computes the `wanted` shards from the first k payloads that are there.
+fn restore_into(
+    geometry: &Geometry,
+    payloads: &[Option<Bytes>],
+    wanted: &[usize],
+    out: &mut [&mut [u8]],
+) {
     let mut present: [(usize, &[u8]); SHARDS_MAX] = [(0, &[]); SHARDS_MAX];
     let there = payloads.iter().enumerate().filter_map(|(i, p)| Some((i, p.as_deref()?)));
     for (slot, payload) in present.iter_mut().zip(there) {
         *slot = payload;
     }
     let codec = Codec::of(geometry.data_shards, geometry.total_shards);
-    codec.restore(&present[..geometry.data_shards.into()], wanted, &mut out);
-    out
+    codec.restore(&present[..geometry.data_shards.into()], wanted, out);
 }
 
 /// A cursor over the pieces of one stripe's body.

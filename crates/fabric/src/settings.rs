@@ -34,11 +34,21 @@ pub const BULK_CONNECTIONS: usize = 4;
 /// The first protocol version with read streams. Older peers get one gRPC stream for each read.
 pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
 
+/// The first protocol version with packed calls.
+pub(crate) const PACKED_CALLS_PROTOCOL: u32 = 6;
+
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;
 
 /// Reads share a connection, and with it frames and wake-ups, until their windows add up to this.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
+
+/// When the windows of a connection's reads add up to more, they shrink. Many reads keep the link
+/// busy together: a session then still has at least 8 MiB in flight, 0.3 ms of 200 Gbit/s.
+pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
+
+/// No window shrinks below that of a small node.
+pub(crate) const READ_WINDOW_BYTES_MIN: u64 = 2 * limits::CHUNK_BYTES as u64;
 
 /// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
 pub(crate) const READ_STREAM_WINDOW_BYTES: u32 = 1 << 30;

@@ -4,7 +4,6 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use holdfast_drive::{
@@ -31,6 +30,7 @@ use holdfast_fabric::wire::{
     frame::{MessageReader, message_frame},
     sealed,
 };
+use holdfast_macros::dyn_async;
 use holdfast_proto::{
     v1::{self, exchange_part::Content},
     value,
@@ -80,7 +80,7 @@ struct Listening {
     results: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for Listening {
     fn name(&self) -> &str {
         self.node.name()
@@ -225,7 +225,12 @@ fn exchanges(calls: &[Vec<u8>], results: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let reply = |some: &[Vec<u8>]| {
         let read = |bytes: &Vec<u8>| v1::DriveResult::decode(&bytes[..]).expect("it was overheard");
         let results = some.iter().map(read).collect();
-        Content::Reply(v1::CallReply { results, places: vec![0, 2], more: true })
+        Content::Reply(v1::CallReply {
+            results,
+            places: vec![0, 2],
+            more: true,
+            ..Default::default()
+        })
     };
     let contents = calls.iter().map(call).chain(results.chunks(3).map(reply));
     let part = |content| v1::ExchangePart { number: 7, content: Some(content) };

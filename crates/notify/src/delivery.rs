@@ -8,7 +8,7 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::{guard::OutboundGuard, settings::TargetSettings};
+use crate::{guard::OutboundGuard, network::TargetNetwork, settings::TargetSettings};
 
 /// The limit for connecting, and for each request. After it, the events are sent again.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,6 +38,7 @@ pub(crate) struct TargetRoute {
     pub(crate) servers: Vec<(String, u16)>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) guard: OutboundGuard,
+    pub(crate) network: Arc<dyn TargetNetwork>,
 }
 
 impl TargetRoute {
@@ -47,7 +48,8 @@ impl TargetRoute {
         let mut found = Vec::new();
         let mut failure = String::new();
         for (host, port) in &self.servers {
-            match within(TIMEOUT, self.guard.resolve(host, *port, needs_all)).await {
+            let lookup = self.guard.resolve(&*self.network, host, *port, needs_all);
+            match within(TIMEOUT, lookup).await {
                 Ok(addresses) => found.extend(addresses.into_iter().map(|at| (&**host, at))),
                 Err(why) => failure = why,
             }

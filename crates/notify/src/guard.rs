@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_iam::IpNetwork;
 
+use crate::network::TargetNetwork;
+
 /// Link-local networks, the metadata services of clouds outside of them, and multicast.
 const FORBIDDEN: &str = "169.254.0.0/16 fe80::/10 100.100.100.200 168.63.129.16 192.0.0.192 \
                          fd00:ec2::/32 fd20:ce::254 224.0.0.0/3 ff00::/8";
@@ -45,13 +47,14 @@ impl OutboundGuard {
     /// for a client that will look the host up again, and may use any of them.
     pub(crate) async fn resolve(
         &self,
+        network: &dyn TargetNetwork,
         host: &str,
         port: u16,
         needs_all: bool,
     ) -> Result<Vec<SocketAddr>, String> {
-        let found = tokio::net::lookup_host((host, port)).await;
+        let found = network.resolve(host, port).await;
         let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
-        self.permitted(found, needs_all)
+        self.permitted(found.into_iter(), needs_all)
     }
 
     fn permitted(

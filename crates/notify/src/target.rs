@@ -21,6 +21,7 @@ use crate::{
     jetstream::JetStreamClient,
     kafka::KafkaClient,
     nats::NatsClient,
+    network::TargetNetwork,
     rules::EventFormat,
     settings::{TargetKind, TargetName, TargetSettings},
     webhook::WebhookClient,
@@ -40,6 +41,8 @@ const ERROR_MICROS: u64 = 30_000_000;
 pub struct TargetContext {
     /// The addresses that may be used.
     pub guard: OutboundGuard,
+    /// The network that leads to them.
+    pub network: Arc<dyn TargetNetwork>,
     /// The node's certificates directory, whose CAs are trusted beside the system's.
     pub certs_dir: Option<PathBuf>,
     /// The region that events name.
@@ -199,7 +202,13 @@ fn client_of(
         (false, _) => None,
     };
     let servers = settings.servers(kind)?;
-    let route = TargetRoute { settings, servers, tls, guard: context.guard.clone() };
+    let route = TargetRoute {
+        settings,
+        servers,
+        tls,
+        guard: context.guard.clone(),
+        network: context.network.clone(),
+    };
     Ok(match kind {
         TargetKind::Webhook => {
             TargetClient::Webhook(WebhookClient::new(route).map_err(|error| error.to_string())?)

@@ -12,12 +12,14 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     sync::Semaphore,
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
+use crate::{
+    delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within},
+    network::TargetStream,
+};
 
 /// Requests that one node has in flight to one target.
 const CONNECTIONS_MAX: usize = 16;
@@ -116,7 +118,8 @@ impl WebhookClient {
         let share = TIMEOUT / addresses.len() as u32;
         let mut failure = String::new();
         for (host, address) in addresses {
-            let connect = async { TcpStream::connect(address).await.map_err(|it| it.to_string()) };
+            let connect =
+                async { self.route.network.connect(address).await.map_err(|it| it.to_string()) };
             match within(share, connect).await {
                 Ok(stream) => return self.open(host, stream).await,
                 Err(why) => failure = format!("cannot connect to {address}: {why}"),
@@ -125,8 +128,11 @@ impl WebhookClient {
         Err(failure)
     }
 
-    async fn open(&self, host: &str, stream: TcpStream) -> Result<WebhookConnection, String> {
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    async fn open(
+        &self,
+        host: &str,
+        stream: Box<dyn TargetStream>,
+    ) -> Result<WebhookConnection, String> {
         if self.route.tls.is_none() {
             return handshake(stream).await;
         }

@@ -13,9 +13,9 @@ use holdfast_types::{
 };
 
 use crate::{
-    command::{Command, Drives, Reply},
+    command::{Command, Drives, Reply, Source},
     decide::Refusal,
-    judge::Candidate,
+    judge::{Candidate, Verdict},
     round::{AcceptRound, Tail, adopt},
     state::HolderMask,
 };
@@ -28,6 +28,18 @@ pub(crate) struct Adopting {
     candidate: Candidate,
     /// `A_v` of it.
     need: u8,
+    /// Whether the full drives were sent the entry without their shards.
+    has_omitted: bool,
+}
+
+/// How an adoption with too few holders continues, if its entry only has to be read.
+pub(crate) enum Fallback {
+    /// The entry is chosen, and every drive that could add a spare shard is offline or full.
+    Thin,
+    /// These commands continue the round.
+    Send(Vec<(u8, Command)>),
+    /// The adoption has failed.
+    None,
 }
 
 /// Fewer shards than wanted.
@@ -65,7 +77,7 @@ impl Adopting {
         let commands = adopt(&head, ballot, drives.up, own.unwrap_or_default());
         let need = drives.quorum.acknowledged(head.entry.data_shards());
         let candidate = Candidate { entry: head.entry.adopted_under(ballot), ..head };
-        (Self { round: AcceptRound::new(drives.up), candidate, need }, commands)
+        (Self { round: AcceptRound::new(drives.up), candidate, need, has_omitted: false }, commands)
     }
 
     /// Takes a reply; false when it was not waited for.
@@ -95,14 +107,37 @@ impl Adopting {
         }
     }
 
+    /// Continues after [`AdoptionProgress::Short`]. Full drives accept the entry without their
+    /// shards only after `k_v` others hold theirs under this ballot, so what is chosen is readable.
+    pub(crate) fn fall_back(&mut self, drives: Drives) -> Fallback {
+        let Candidate { version, entry, .. } = &self.candidate;
+        let full = self.round.full;
+        let could_succeed = drives.up.count() - full.count() >= self.need;
+        if could_succeed || self.round.whole.count() < entry.data_shards() {
+            return Fallback::None;
+        }
+        if self.round.accepted.count() >= drives.quorum.chosen(entry.data_shards()) {
+            return Fallback::Thin;
+        }
+        if self.has_omitted || full.is_empty() {
+            return Fallback::None;
+        }
+        self.has_omitted = true;
+        self.round.waiting = full;
+        let accept =
+            Command::Accept { version: *version, entry: entry.clone(), source: Source::Omitted };
+        Fallback::Send(full.iter().map(|drive| (drive, accept.clone())).collect())
+    }
+
     /// What is adopted, under the new ballot.
     pub fn candidate(&self) -> &Candidate {
         &self.candidate
     }
 
-    /// Drives that accepted, with or without their shard, and those that have it.
-    pub fn holders(&self) -> (HolderMask, HolderMask) {
-        (self.round.accepted, self.round.whole)
+    /// The entry with its holders, once it is chosen.
+    pub(crate) fn settled(&self) -> Candidate {
+        let AcceptRound { accepted: holders, whole: shards, .. } = self.round;
+        Candidate { holders, shards, verdict: Verdict::Settled, ..self.candidate.clone() }
     }
 
     /// Its ballot, if so many drives refused, or were never asked, that it chooses nothing.

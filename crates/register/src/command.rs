@@ -31,6 +31,13 @@ impl Drives {
     pub const fn all_up(n: u8) -> Self {
         Self { quorum: Quorum::of(n), up: HolderMask::full(n) }
     }
+
+    /// Whether `head` is [thin](Candidate::is_thin), and an adoption could give it `A_v` holders.
+    #[must_use]
+    pub(crate) fn can_add_spare(self, head: &Candidate) -> bool {
+        head.is_thin(self.quorum)
+            && self.up.count() >= self.quorum.acknowledged(head.entry.data_shards())
+    }
 }
 
 /// The register that a write goes to.
@@ -91,8 +98,10 @@ pub enum Source {
     /// The drive holds it already.
     Held,
     /// It must first be restored from `k_v` shards of the candidate. If that fails the caller does
-    /// not send the command and replies [`Reply::Silent`].
+    /// not send the command and replies [`Reply::Silent`] or [`Reply::Full`].
     Restore,
+    /// The drive has no space for it, and stores only the entry.
+    Omitted,
 }
 
 /// A command to one drive.
@@ -129,6 +138,8 @@ pub enum Reply {
     Refused(Refusal),
     /// No answer in time, or a failure that does not say whether it was carried out.
     Silent,
+    /// The drive has no space. This counts as silence, except that a retry would not help.
+    Full,
 }
 
 /// What the caller does next.

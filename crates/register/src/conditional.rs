@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! start -> Ballot -> Prepare, judge
-//!            ^          |- head open: adopt it under the promise, then from the start
+//!            ^          |- head open or thin: adopt it under the promise, then from the start
 //!            |          `- Evaluate: the caller decides on the current, settled candidate
 //!            |                |- Write: Accept under the promise
 //!            |                |           |- A_v whole -----------------------------> Written
@@ -26,7 +26,10 @@ mod behind;
 mod driving;
 mod phase;
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, OperationId, VersionId,
+    sabotage::{Bug, planted},
+};
 
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
@@ -111,6 +114,8 @@ pub struct Conditional {
     attempts: Vec<Attempt>,
     /// The shape it goes on in, once it was begun again.
     shape: Option<again::Shape>,
+    /// The last operation that it adopted before a decision. Another adoption would add no shard.
+    resolved: Option<OperationId>,
     dirty: bool,
     first: Option<Ballot>,
     attempt: u32,
@@ -143,6 +148,7 @@ impl Conditional {
             seal,
             attempts: Vec::new(),
             shape: None,
+            resolved: None,
             dirty: false,
             first: None,
             attempt: 0,
@@ -340,14 +346,16 @@ impl Conditional {
         grace_over: bool,
     ) -> Step<DecideOutcome> {
         let idle = round.waiting.is_empty();
+        let is_due =
+            |head: &Candidate| head.verdict == Verdict::Open || self.drives.can_add_spare(head);
         match self.judge(&round, ignored) {
             // More answers may settle it without an adoption. A read quorum alone never does when it is
             // smaller than the write quorum: who adopted at once would adopt, ask again and adopt
             // again, until it gave up.
-            Judgement::Found(head) if head.verdict == Verdict::Open && !idle && !grace_over => {
+            Judgement::Found(head) if is_due(&head) && !idle && !grace_over => {
                 self.wait(round, ballot, Step::Grace)
             }
-            Judgement::Found(head) if head.verdict == Verdict::Open => {
+            Judgement::Found(head) if is_due(&head) && !self.has_resolved(&head) => {
                 let Some(through) = self.deeper(&round, ignored) else {
                     return self.adopt(round, ballot, head, Then::Resolved);
                 };
@@ -358,6 +366,10 @@ impl Conditional {
             Judgement::Absent => self.evaluate(round, ballot, None),
             Judgement::Unknown { have, need } => self.fail(need, have),
         }
+    }
+
+    fn has_resolved(&self, head: &Candidate) -> bool {
+        head.verdict == Verdict::Settled && self.resolved == Some(head.entry.operation)
     }
 
     /// An earlier Accept may have left traces: whether one of ours took effect comes first.
@@ -407,6 +419,7 @@ impl Conditional {
     fn is_lost_deletion(&self, head: &Judgement, index: usize) -> bool {
         let own = &self.attempts[index].entry;
         self.subject == Subject::Register
+            && !planted(Bug::DeleteNeedsMemory)
             && !self.version.is_null()
             && own.kind == EntryKind::Tombstone
             && matches!(head, Judgement::Found(head) if head.entry.operation != own.operation)
@@ -438,6 +451,11 @@ impl Conditional {
     ) -> Step<DecideOutcome> {
         let attempt = self.attempts[index].clone();
         match judge(Basis::Prepare, self.drives.quorum, &round.answers, self.version) {
+            Judgement::Found(head)
+                if planted(Bug::ReencodeOnlyLatest) && self.is_reshaped(head.entry.operation) =>
+            {
+                self.fail(head.entry.data_shards(), head.shards.count())
+            }
             Judgement::Found(head)
                 if head.entry.operation == attempt.entry.operation
                     || self.is_reshaped(head.entry.operation) =>
@@ -485,7 +503,8 @@ impl Conditional {
         // as acknowledged writes do.
         if self.subject == Subject::Versions {
             let heads = self.walk(&round, &self.operations()).heads;
-            if let Some(weak) = heads.into_iter().find(|head| !head.is_firm(self.drives.quorum)) {
+            let mut others = heads.into_iter().filter(|head| head.version != self.version);
+            if let Some(weak) = others.find(|head| !head.is_firm(self.drives.quorum)) {
                 return self.adopt(round, ballot, weak, Then::Resolved);
             }
         }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{Ballot, OperationId, Quorum, VersionId};
+use holdfast_types::{
+    Ballot, OperationId, Quorum, VersionId,
+    sabotage::{Bug, planted},
+};
 
 use crate::judge::{Answer, Basis, Judgement, judge};
 
@@ -67,7 +70,8 @@ pub(crate) fn effect(
         if yes >= needed {
             took.push(ballot);
         }
-        possible |= yes + maybe >= needed && !failed.ballots.contains(&ballot);
+        let has_failed = failed.ballots.contains(&ballot) && !planted(Bug::FailedRoundsForgotten);
+        possible |= yes + maybe >= needed && !has_failed;
     }
     match (took.is_empty(), possible) {
         (false, _) => OperationEffect::Took(took),

@@ -85,6 +85,13 @@ impl Candidate {
         let need = quorum.acknowledged(self.entry.data_shards());
         self.verdict == Verdict::Settled && (self.flagged || self.shards.count() >= need)
     }
+
+    /// Whether it is chosen, but its body may have fewer shards than an acknowledged one. It gets
+    /// more before a client sees it (INV-QUORUM-3).
+    #[must_use]
+    pub fn is_thin(&self, quorum: Quorum) -> bool {
+        self.verdict == Verdict::Settled && self.entry.data_shards() > 0 && !self.is_firm(quorum)
+    }
 }
 
 /// The conclusion for one register.
@@ -151,8 +158,8 @@ pub(crate) fn judge_without(
 
 /// [`crate::judge_latest`] where it is plain to see: all drives that answered, by shard index,
 /// that show anything show the same one entry of a key without versions, under one ballot, and it
-/// is settled. `None` where more has to be looked at. Nearly every key of a list is such, and this
-/// costs a tenth.
+/// is settled and not thin. `None` where more has to be looked at. Nearly every key of a list is
+/// such, and this costs a tenth.
 #[must_use]
 pub fn judge_plain(quorum: Quorum, views: &[(u8, impl Borrow<KeyView>)]) -> Option<Judgement> {
     let mut found: Option<Candidate> = None;
@@ -180,6 +187,9 @@ pub fn judge_plain(quorum: Quorum, views: &[(u8, impl Borrow<KeyView>)]) -> Opti
     }
     let is_gone = found.entry.kind == EntryKind::Tombstone;
     let settled = Candidate { verdict: Verdict::Settled, ..found };
+    if settled.is_thin(quorum) {
+        return None;
+    }
     Some(if is_gone { Judgement::Absent } else { Judgement::Found(settled) })
 }
 

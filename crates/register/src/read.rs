@@ -3,9 +3,9 @@
 //! ```text
 //! start -> Read on R drives
 //!            |- settled or absent -----------------------------> Found
-//!            `- open, or too few count: ask the remaining drives
+//!            `- open, thin, or too few count: ask the remaining drives
 //!                 |- settled or absent ------------------------> Found
-//!                 `- still open -------------------------------> Open: wait a moment, then Resolve
+//!                 `- still open or thin -----------------------> Open: wait a moment, then Resolve
 //! ```
 
 use holdfast_types::{Ballot, VersionId};
@@ -44,7 +44,8 @@ impl Target {
 pub enum Seen {
     /// This is settled: a version, a delete marker, a tombstone or (`None`) nothing.
     Found(Option<Candidate>),
-    /// This may or may not have been chosen: resolve it before anything is answered.
+    /// This may not have been chosen, or is [thin](Candidate::is_thin) although enough drives are
+    /// online: resolve it before anything is answered.
     Open(Candidate),
 }
 
@@ -86,6 +87,16 @@ impl QuorumRead {
         &self.round.answers
     }
 
+    /// Starts by asking `count` drives, if that is more than R. The first R replies still decide.
+    pub fn start_with(&mut self, count: u8) -> Step<ReadOutcome> {
+        let need = self.drives.quorum.read();
+        let have = self.order.len() as u8;
+        if have < need {
+            return self.end(Err(Failure::Unavailable { need, have }));
+        }
+        self.ask(need.max(count).into())
+    }
+
     fn ask(&mut self, count: usize) -> Step<ReadOutcome> {
         let count = count.min(self.order.len());
         let asked: Vec<u8> = self.order.drain(..count).collect();
@@ -123,7 +134,9 @@ impl QuorumRead {
             Target::Version(version) => judge(Basis::Reads, quorum, &self.round.answers, version),
         };
         match judgement {
-            Judgement::Found(head) if head.verdict == Verdict::Settled => {
+            Judgement::Found(head)
+                if head.verdict == Verdict::Settled && !self.drives.can_add_spare(&head) =>
+            {
                 self.end(Ok(Seen::Found(Some(head))))
             }
             Judgement::Absent => self.end(Ok(Seen::Found(None))),
@@ -139,11 +152,7 @@ impl Machine for QuorumRead {
     type Outcome = ReadOutcome;
 
     fn start(&mut self) -> Step<ReadOutcome> {
-        let (need, have) = (self.drives.quorum.read(), self.order.len() as u8);
-        if have < need {
-            return self.end(Err(Failure::Unavailable { need, have }));
-        }
-        self.ask(need.into())
+        self.start_with(0)
     }
 
     /// Reads need no ballot.

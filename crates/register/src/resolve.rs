@@ -14,7 +14,7 @@
 use holdfast_types::{Ballot, OperationId, VersionId};
 
 use crate::{
-    adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
+    adopting::{Adopting, AdoptionProgress, Fallback, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
@@ -26,7 +26,8 @@ use crate::{
 /// How far a resolution goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Reach {
-    /// Only what is open is adopted: for readers.
+    /// For readers: only what is open or [thin](Candidate::is_thin) is adopted. The result is thin
+    /// if too many drives are offline or full.
     Open,
     /// Also what is settled with fewer than `A_v` holders, and what has remains of lost writes above
     /// it, is brought under the new ballot; remains over nothing are sealed by a tombstone of this
@@ -150,7 +151,7 @@ impl Resolve {
     fn is_due(&self, round: &ViewRound, head: &Candidate) -> bool {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         match self.reach {
-            Reach::Open => false,
+            Reach::Open => self.drives.can_add_spare(head),
             Reach::Rewrite(_) => true,
             Reach::Sweep(_) => {
                 let thin = !head.flagged && head.shards.count() < need;
@@ -205,17 +206,27 @@ impl Resolve {
         Step::Send { round: self.round, commands }
     }
 
-    fn after_adopt(&mut self, adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {
+    fn after_adopt(&mut self, mut adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => {
-                let (holders, shards) = adopting.holders();
-                let verdict = Verdict::Settled;
-                let adopted = adopting.candidate().clone();
-                let head = Candidate { holders, shards, verdict, ..adopted };
+                let head = adopting.settled();
                 self.end(adopting.chosen(), Ok(Some(head)))
             }
             AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
             AdoptionProgress::Short(TooFew { need, have }) => {
+                if self.reach == Reach::Open {
+                    match adopting.fall_back(self.drives) {
+                        Fallback::Thin => {
+                            let head = adopting.settled();
+                            return self.end(adopting.given_up(), Ok(Some(head)));
+                        }
+                        Fallback::Send(commands) => {
+                            return self
+                                .go_on(adopting, Step::Send { round: self.round, commands });
+                        }
+                        Fallback::None => {}
+                    }
+                }
                 let failure = match adopting.refusal() {
                     Some(refusal) => Failure::Refused(refusal),
                     None => Failure::Unavailable { need, have },

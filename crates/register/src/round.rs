@@ -19,6 +19,8 @@ pub(crate) struct AcceptRound {
     pub accepted: HolderMask,
     pub refused: HolderMask,
     pub silent: HolderMask,
+    /// The silent drives that have no space.
+    pub full: HolderMask,
     /// The highest ballot that a refusal named.
     pub winner: Ballot,
     /// A refusal that named none.
@@ -46,6 +48,10 @@ impl AcceptRound {
             // A lost upload counts as silence: the drive refused for now, not for good.
             Reply::Refused(Refusal::UploadLost) | Reply::Silent | Reply::View(_) => {
                 self.silent = self.silent.with(drive);
+            }
+            Reply::Full => {
+                self.silent = self.silent.with(drive);
+                self.full = self.full.with(drive);
             }
             Reply::Refused(refusal) => {
                 self.refused = self.refused.with(drive);
@@ -156,7 +162,7 @@ impl ViewRound {
                 Some(winner) => self.winner = self.winner.max(winner),
                 None => self.refusal = Some(refusal),
             },
-            Reply::Silent | Reply::Accepted(_) => {}
+            Reply::Silent | Reply::Full | Reply::Accepted(_) => {}
         }
         true
     }

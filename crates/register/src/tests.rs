@@ -8,6 +8,7 @@ mod overwrite;
 mod plain;
 mod rot;
 mod stories;
+mod thin;
 
 use bytes::Bytes;
 use holdfast_types::{

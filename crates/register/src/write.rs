@@ -19,7 +19,10 @@
 //!                      `- otherwise ---------------------------------> Ballot, as above
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId, WriterId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
+    sabotage::{Bug, planted},
+};
 
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
@@ -407,12 +410,22 @@ impl Blind {
         let quorum = self.drives.quorum;
         match judge(Basis::Prepare, quorum, &round.answers, self.version) {
             Judgement::Found(head) if self.is_mine(head.entry.operation) => {
-                if !by_us && self.was_outranked(&round, &head) {
+                let gives_up = planted(Bug::ReencodeOnlyLatest)
+                    && head.entry.operation != self.entry.operation;
+                if gives_up || (!by_us && self.was_outranked(&round, &head)) {
                     let need = self.needed();
                     let failure = Failure::Unknown { need, have: head.shards.count() };
                     return self.fail(failure);
                 }
                 self.confirm(round, ballot, head, by_us)
+            }
+            // A reader has encoded the version again, which keeps its rank.
+            Judgement::Found(head)
+                if !by_us
+                    && head.entry.order == self.entry.order
+                    && self.was_outranked(&round, &head) =>
+            {
+                self.fail(Failure::Unknown { need: self.needed(), have: head.shards.count() })
             }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
             // Overtaken, for drives that lost what they had accepted do not vouch for it (INV-REG-4): too

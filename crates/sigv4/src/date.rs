@@ -1,14 +1,18 @@
 //! `20130524T000000Z`, the only form of a time that is signed.
 
-use time::{OffsetDateTime, PrimitiveDateTime, macros::format_description};
+use time::{Date, OffsetDateTime, macros::format_description};
 
 /// Seconds since the epoch; `None` when `text` is not of that form.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
-    let form = format_description!("[year][month][day]T[hour][minute][second]Z");
-    // The parser takes signs and other digits where the form has none.
-    let is_plain = text.len() == 16 && text.bytes().filter(u8::is_ascii_digit).count() == 14;
-    let at = PrimitiveDateTime::parse(text, &form).ok().filter(|_| is_plain)?;
+    let [.., b'T', _, _, _, _, _, _, b'Z'] = <[u8; 16]>::try_from(text.as_bytes()).ok()? else {
+        return None;
+    };
+    let digit = |at: usize| text.as_bytes()[at].checked_sub(b'0').filter(|digit| *digit < 10);
+    let pair = |at| Some(10 * digit(at)? + digit(at + 1)?);
+    let year = 100 * i32::from(pair(0)?) + i32::from(pair(2)?);
+    let day = Date::from_calendar_date(year, pair(4)?.try_into().ok()?, pair(6)?).ok()?;
+    let at = day.with_hms(pair(9)?, pair(11)?, pair(13)?).ok()?;
     Some(at.assume_utc().unix_timestamp())
 }
 
@@ -29,6 +33,10 @@ mod tests {
     fn there_and_back() {
         assert_eq!(parse("20130524T000000Z"), Some(1_369_353_600));
         assert_eq!(text(1_369_353_600), "20130524T000000Z");
+        assert_eq!(parse("20240229T235958Z"), Some(1_709_251_198));
+        for impossible in ["20230229T000000Z", "20130524T240000Z", "20130524T00000:Z"] {
+            assert_eq!(parse(impossible), None, "{impossible}");
+        }
         for odd in ["", "20130524", "2013-05-24T00:00:00Z", "20131324T000000Z", "+0130524T000000Z"]
         {
             assert_eq!(parse(odd), None, "{odd}");

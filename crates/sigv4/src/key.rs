@@ -17,11 +17,11 @@ impl SigningKey {
     /// Derives it.
     #[must_use]
     pub fn new(secret: &str, day: &str, region: &str, service: &str) -> Self {
-        let of_day = hmac(format!("AWS4{secret}").as_bytes(), day.as_bytes());
+        let of_day = hmac(["AWS4", secret].concat().as_bytes(), day.as_bytes());
         let of_region = hmac(&of_day, region.as_bytes());
         let of_service = hmac(&of_region, service.as_bytes());
         let key = hmac(&of_service, b"aws4_request");
-        Self { key, scope: format!("{day}/{region}/{service}/aws4_request") }
+        Self { key, scope: [day, region, service, "aws4_request"].join("/") }
     }
 
     /// The scope that stands in credentials and signed texts.
@@ -33,7 +33,9 @@ impl SigningKey {
     /// What is signed of a canonical request made at `date`.
     #[must_use]
     pub fn string_to_sign(&self, date: &str, canonical: &[u8]) -> String {
-        format!("{ALGORITHM}\n{date}\n{}\n{}", self.scope, hex::encode(Sha256::digest(canonical)))
+        let mut hash = [0; 64];
+        hex::encode_to_slice(Sha256::digest(canonical), &mut hash).expect("two digits a byte");
+        [ALGORITHM, date, &self.scope, str::from_utf8(&hash).expect("digits are ASCII")].join("\n")
     }
 
     /// The signature of a text, in hexadecimal.

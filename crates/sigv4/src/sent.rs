@@ -88,6 +88,11 @@ impl Sent<'_> {
 /// Values of one header as they are signed: without spaces around them and with one where several were, commas
 /// between them.
 fn folded(values: &[&[u8]], spaces: Spaces) -> Vec<u8> {
+    if let [value] = values
+        && value.iter().all(u8::is_ascii_graphic)
+    {
+        return value.to_vec();
+    }
     let mut out = Vec::new();
     for (n, value) in values.iter().enumerate() {
         if n > 0 {

@@ -13,7 +13,7 @@ const PATH: &AsciiSet = &QUERY.remove(b'/');
 /// A path, decoded, with what must be escaped escaped.
 #[must_use]
 pub fn path(decoded: &[u8]) -> String {
-    percent_encode(decoded, PATH).to_string()
+    Cow::from(percent_encode(decoded, PATH)).into_owned()
 }
 
 /// Decoded names and values, escaped and in order.
@@ -67,14 +67,25 @@ pub fn request(
     headers: &[(&str, Vec<u8>)],
     payload: &str,
 ) -> Vec<u8> {
-    let mut text = format!("{method}\n{path}\n{query}\n").into_bytes();
+    let of_headers: usize = headers.iter().map(|(name, it)| 2 * name.len() + it.len() + 3).sum();
+    let of_others = method.len() + path.len() + query.len() + payload.len() + 5;
+    let mut text = Vec::with_capacity(of_headers + of_others);
+    for line in [method, path, query] {
+        text.extend_from_slice(line.as_bytes());
+        text.push(b'\n');
+    }
     for (name, value) in headers {
         text.extend_from_slice(name.as_bytes());
         text.push(b':');
         text.extend_from_slice(value);
         text.push(b'\n');
     }
-    let names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
-    text.extend_from_slice(format!("\n{}\n{payload}", names.join(";")).as_bytes());
+    text.push(b'\n');
+    for (index, (name, _)) in headers.iter().enumerate() {
+        text.extend((index > 0).then_some(b';'));
+        text.extend_from_slice(name.as_bytes());
+    }
+    text.push(b'\n');
+    text.extend_from_slice(payload.as_bytes());
     text
 }

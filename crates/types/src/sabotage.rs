@@ -33,10 +33,18 @@ pub enum Bug {
     MoveDropsMarkers,
     /// Events are delivered from their writer's memory, and never stored.
     EventsNotStored,
+    /// A version that lost a node is encoded again only while it is the latest (fixed in 354da186).
+    ReencodeOnlyLatest,
+    /// A deletion that lost needs the drives' memory of what they accepted (fixed in a23423f8).
+    DeleteNeedsMemory,
+    /// Writers ignore the promise ceilings of restarted drives (fixed in 4da9d0eb).
+    CeilingIgnored,
+    /// A writer forgets which of its own adoptions failed (fixed in 6eb7d479).
+    FailedRoundsForgotten,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 13] = [
+pub const BUGS: [(Bug, &str, &str); 17] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -50,6 +58,10 @@ pub const BUGS: [(Bug, &str, &str); 13] = [
     (Bug::MoveSkipsLastPass, "move-skips-last-pass", "hand keys over without the last comparison"),
     (Bug::MoveDropsMarkers, "move-drops-markers", "move keys without their delete markers"),
     (Bug::EventsNotStored, "events-not-stored", "keep events only in their writer's memory"),
+    (Bug::ReencodeOnlyLatest, "reencode-only-latest", "encode only the latest version again"),
+    (Bug::DeleteNeedsMemory, "delete-needs-memory", "fail a deletion that no drive remembers"),
+    (Bug::CeilingIgnored, "ceiling-ignored", "skip a restarted drive that refuses a ballot"),
+    (Bug::FailedRoundsForgotten, "failed-rounds-forgotten", "forget the writer's failed rounds"),
 ];
 
 /// The bug called `name`.

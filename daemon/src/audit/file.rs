@@ -8,8 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 
 use super::{Receiver, Undelivered};
 use crate::failure::FatalError;
@@ -36,7 +36,7 @@ impl LogFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Receiver for LogFile {
     fn place(&self) -> String {
         self.path.display().to_string()
@@ -49,7 +49,7 @@ impl Receiver for LogFile {
             lines.push(b'\n');
         }
         let (path, file) = (self.path.clone(), self.file.take());
-        let written = tokio::task::spawn_blocking(move || append(&path, file, &lines)).await;
+        let written = holdfast_blocking::spawn(move || append(&path, file, &lines)).await;
         let undelivered = |why: String| Undelivered { why, is_final: false };
         let written = written.map_err(|error| undelivered(error.to_string()))?;
         self.file = Some(written.map_err(|error| undelivered(error.to_string()))?);

@@ -24,9 +24,9 @@ mod webhook;
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_admin::reports::documents::document;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::activity::Activity;
 use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
@@ -65,7 +65,7 @@ struct Undelivered {
 }
 
 /// What takes the audit log.
-#[async_trait]
+#[dyn_async]
 trait Receiver: Send {
     /// Its name in this process's log.
     fn place(&self) -> String;
@@ -254,7 +254,7 @@ mod tests {
         taken: Arc<Mutex<Vec<String>>>,
     }
 
-    #[async_trait]
+    #[dyn_async]
     impl Receiver for Moody {
         fn place(&self) -> String {
             "a test".to_owned()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_tls::{HTTP_1, roots};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use tokio_rustls::TlsConnector;
@@ -49,7 +49,7 @@ impl Webhook {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Receiver for Webhook {
     fn place(&self) -> String {
         self.place.clone()

@@ -10,10 +10,12 @@ use crate::{
     cluster::{
         bootstrap::{NodeSurvey, drives},
         layout_discovery::{LocalStartup, StartupNode},
-        layout_document::LayoutDocument,
         peers::Peers,
     },
-    drives::folder_contents::{FolderContents, SurveyedFolder},
+    drives::{
+        folder_contents::{FolderContents, SurveyedFolder},
+        layout_document::LayoutDocument,
+    },
     failure::FatalError,
 };
 

@@ -6,15 +6,15 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use holdfast_admin::{
     KnownOrders,
-    reports::{ReportStream, cluster::ReportSource as _, documents::why},
+    reports::{ReportStream, cluster::ReportSource, documents::why},
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
 use holdfast_proto::{v1, value};
 use holdfast_types::{
@@ -29,7 +29,6 @@ use crate::{
             BEGIN_ANEW, BootstrapStep, NodeSurvey, existing_cluster, next_step, proposals,
             tell_new, with_news,
         },
-        layout_document::LayoutDocument,
         level::LevelNodes,
         node_level::NodeLevel,
     },
@@ -37,10 +36,11 @@ use crate::{
         folder_contents::{FolderContents, REMAINS, SurveyedFolder},
         folders::Folders,
         incarnations::Incarnations,
+        layout_document::LayoutDocument,
     },
     failure::FatalError,
-    reports::LocalReports,
-    system::{resources::NodeSizes, sizing::DriveSizes},
+    node_sizes::NodeSizes,
+    system::sizing::DriveSizes,
 };
 
 /// The nodes are surveyed again after this time while something is missing.
@@ -72,12 +72,12 @@ pub(crate) struct LocalStartup {
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.
-    pub reports: OnceLock<Arc<LocalReports>>,
+    pub reports: OnceLock<Arc<dyn ReportSource>>,
 }
 
 impl LocalStartup {
     /// Answers operators' questions from now on. This happens once.
-    pub(crate) fn report_by(&self, reports: Arc<LocalReports>) {
+    pub(crate) fn report_by(&self, reports: Arc<dyn ReportSource>) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
     }
 
@@ -86,7 +86,7 @@ impl LocalStartup {
         work: impl FnOnce(&Folders) -> T + Send + 'static,
     ) -> T {
         let folders = self.folders.clone();
-        let done = tokio::task::spawn_blocking(move || work(&folders)).await;
+        let done = holdfast_blocking::spawn(move || work(&folders)).await;
         done.expect("looking at folders does not panic")
     }
 
@@ -124,7 +124,7 @@ fn read_document(bytes: Bytes) -> Result<LayoutDocument, DriveError> {
     LayoutDocument::read(bytes).map_err(wrong)
 }
 
-#[async_trait]
+#[dyn_async]
 impl Startup for LocalStartup {
     async fn survey(
         &self,
@@ -456,7 +456,7 @@ async fn form(
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
     // Before any node can open a drive, so that each stores the level before it reports ready.
-    if let Err(why) = levels.mark(cluster, ClusterLevel::NEWEST).await {
+    if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
     }
     let done = join_all(members.iter().map(|member| member.commit(&document))).await;

@@ -9,12 +9,12 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_admin::{LevelControl, reports::cluster::PeerList};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, StoreError};
 use holdfast_fabric::{Host, RemoteNode};
+use holdfast_macros::dyn_async;
 use holdfast_proto::{PROTOCOL_MIN, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
@@ -30,6 +30,13 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Nodes of a new cluster store its level at the same time, and may have to retry.
 const STORE_TRIES: u32 = 3;
+
+/// Attempts at a raise during startup. A node that stays unreachable must not keep the others
+/// from serving.
+const STARTUP_TRIES: u32 = 6;
+
+/// The pause between them, which is longer than a link waits before it reconnects.
+const STARTUP_PAUSE: Duration = Duration::from_millis(500);
 
 /// A node with drives, as this process reaches it.
 enum LevelNode {
@@ -129,6 +136,20 @@ impl LevelNodes {
         ))
     }
 
+    /// Marks the nodes of a new cluster with the newest level.
+    ///
+    /// # Errors
+    /// As [`Self::mark`], after several attempts.
+    pub(crate) async fn mark_new_cluster(&self, cluster: ClusterId) -> Result<(), String> {
+        for _ in 1..STARTUP_TRIES {
+            if self.mark(cluster, ClusterLevel::NEWEST).await.is_ok() {
+                return Ok(());
+            }
+            tokio::time::sleep(STARTUP_PAUSE).await;
+        }
+        self.mark(cluster, ClusterLevel::NEWEST).await
+    }
+
     async fn query(nodes: &[LevelNode], cluster: ClusterId) -> Vec<Result<v1::LevelReply, String>> {
         let query = async |node: &LevelNode| {
             let reply = tokio::time::timeout(QUERY_TIMEOUT, node.call(request(cluster, 0))).await;
@@ -190,8 +211,20 @@ impl LevelKeeper {
         checked.map_err(|message| StoreError::InvalidRequest { message })
     }
 
+    /// Finishes a raise that has begun, so that a ready node of a new cluster has all features.
+    pub(crate) async fn catch_up_at_startup(&self) {
+        for _ in 0..STARTUP_TRIES {
+            self.catch_up().await;
+            if self.engine.level() >= self.mark.get() {
+                return;
+            }
+            tokio::time::sleep(STARTUP_PAUSE).await;
+        }
+        tracing::warn!("the cluster level is not raised yet; `adminctl level show` says why");
+    }
+
     /// Reads the stored level, and finishes a raise that has begun.
-    pub async fn catch_up(&self) {
+    async fn catch_up(&self) {
         if let Err(error) = self.raise(self.mark.get()).await {
             tracing::debug!(%error, "cannot update the cluster level");
         }
@@ -208,7 +241,7 @@ impl LevelKeeper {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl LevelControl for LevelKeeper {
     async fn view(&self) -> Result<LevelView, StoreError> {
         let level = self.engine.read_level().await?;

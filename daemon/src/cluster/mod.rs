@@ -5,7 +5,6 @@
 //! | [`local_node`] | which of the cluster's nodes this process is |
 //! | [`bootstrap`] | whether a cluster has to be formatted, and by whom |
 //! | [`layout_discovery`] | from volumes to a layout, with the peers |
-//! | [`layout_document`] | the layout as drives keep it |
 //! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
 //! | [`addresses`] | a node that starts at another address |
 //! | [`peers`] | the links to other nodes, by URL |
@@ -14,7 +13,6 @@
 pub mod addresses;
 pub mod bootstrap;
 pub mod layout_discovery;
-pub mod layout_document;
 pub mod level;
 pub mod local_node;
 pub mod node_level;

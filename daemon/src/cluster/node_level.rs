@@ -3,10 +3,15 @@
 //! The mark rises before the stored cluster level does, so that no drive holds a format that the
 //! build named by its identity file would misread (INV-LEVEL-1).
 
-use std::{sync::OnceLock, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use holdfast_drive::{Identity, device::real::RealDisk, host::supervisor::NodeHandle};
+use holdfast_drive::{Identity, host::supervisor::NodeHandle};
 use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
+
+use crate::drives::storage::Storage;
 
 /// Open drives have this long to write the mark. It is below the deadline of a peer's call.
 const MARK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -16,6 +21,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The level of this node.
 pub(crate) struct NodeLevel {
+    /// Has the drives, whose marks are read before they are open.
+    pub storage: Arc<dyn Storage>,
     /// Shared with the drives and the fabric.
     pub level: SharedLevel,
     /// The drives, once they are open. A drive that opens later writes the mark as it opens.
@@ -25,8 +32,10 @@ pub(crate) struct NodeLevel {
 impl NodeLevel {
     /// Raises the level to the highest mark on the drives of `cluster` at `paths`.
     pub(crate) async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
-        let read = move || paths.iter().filter_map(|path| level_of_drive(path, cluster)).max();
-        let highest = tokio::task::spawn_blocking(read).await.expect("reading does not panic");
+        let storage = self.storage.clone();
+        let read =
+            move || paths.iter().filter_map(|path| level_of_drive(&*storage, path, cluster)).max();
+        let highest = holdfast_blocking::spawn(read).await.expect("reading does not panic");
         self.level.raise(highest.unwrap_or_default());
     }
 
@@ -64,8 +73,8 @@ impl NodeLevel {
 }
 
 /// The level that the drive at `path` is marked with, if it belongs to `cluster`. Blocks.
-fn level_of_drive(path: &str, cluster: ClusterId) -> Option<ClusterLevel> {
-    let disk = RealDisk::new(path).ok()?;
-    let (identity, level) = Identity::load_with_level(&disk).ok()??;
+fn level_of_drive(storage: &dyn Storage, path: &str, cluster: ClusterId) -> Option<ClusterLevel> {
+    let disk = storage.open(path).ok()?;
+    let (identity, level) = Identity::load_with_level(&*disk).ok()??;
     (identity.cluster == cluster).then_some(level)
 }

@@ -5,12 +5,12 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use holdfast_drive_api::{
     DriveError, DriveRequest, ShardRead, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
 use holdfast_fabric::RemoteNode;
+use holdfast_macros::dyn_async;
 use holdfast_types::DriveId;
 
 /// A node at its newest address. Addresses form a list that only grows, so a request finds the
@@ -44,7 +44,7 @@ impl MovableNode {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for MovableNode {
     fn name(&self) -> &str {
         self.current().name()

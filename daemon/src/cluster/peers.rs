@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_admin::{OrderWitness, reports::cluster::PeerList};
 use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::CallKey};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Scheme, endpoint::authority_of};
 use holdfast_types::seam::{Clock, Random};
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl Peers {
 /// The other nodes as witnesses of operators' orders.
 pub(crate) struct PeerWitnesses(pub PeerList);
 
-#[async_trait]
+#[dyn_async]
 impl OrderWitness for PeerWitnesses {
     async fn knows(&self, order: &str) -> bool {
         // One that is away hears nothing; it refuses what was signed before it began.

@@ -4,13 +4,10 @@ use std::time::Duration;
 
 use holdfast_types::amount::{parse_bytes, parse_duration};
 
-use crate::failure::FatalError;
+use crate::{failure::FatalError, system::runtimes::RUNTIMES_MAX};
 
 /// The most actor threads, more than any node has drives.
 const ARBITERS_MAX: usize = 256;
-
-/// Every runtime opens its own connections to every peer, so their number is limited.
-pub(crate) const RUNTIMES_MAX: usize = 16;
 
 /// A node needs at least this much memory.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;

@@ -22,9 +22,9 @@ use crate::{
 
 /// What is known about the drives that belong in this node's directories.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownLocations {
+pub struct KnownLocations {
     /// Where each directory's drive was when it was opened last.
-    pub last: BTreeMap<String, DiskLocation>,
+    pub(crate) last: BTreeMap<String, DiskLocation>,
     /// The directories whose drives this process has served.
     pub served: BTreeSet<String>,
     /// Whether any drive of the cluster is in memory.

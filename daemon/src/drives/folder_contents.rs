@@ -3,17 +3,15 @@
 use bytes::Bytes;
 use holdfast_drive::{
     Identity,
-    device::{Disk, read_file, real::RealDisk},
+    device::{Disk, read_file},
 };
 use holdfast_placement::layout::DOCUMENT_BYTES_MAX;
 use holdfast_types::{ClusterId, DriveId};
 
-use crate::{
-    cluster::layout_document::LayoutDocument,
-    drives::{
-        file_names::{HARMLESS, LAYOUT, PROPOSED, is_ours},
-        permissions,
-    },
+use crate::drives::{
+    file_names::{HARMLESS, LAYOUT, PROPOSED, is_ours},
+    layout_document::LayoutDocument,
+    storage::Storage,
 };
 
 /// The message for [`FolderContents::Remains`].
@@ -73,40 +71,48 @@ impl SurveyedFolder {
     }
 }
 
+/// Whether a folder of this node may be made drive by `document` now (step 2).
+#[must_use]
+pub(crate) fn may_format(found: &FolderContents, document: &LayoutDocument) -> bool {
+    matches!(found, FolderContents::Proposed(proposed) if proposed.bytes == document.bytes)
+}
+
 /// Surveys a folder that may be formatted meanwhile.
 #[must_use]
-pub(crate) fn survey_folder(path: &str) -> FolderContents {
-    match look(path) {
+pub(crate) fn survey_folder(storage: &dyn Storage, path: &str) -> FolderContents {
+    match look(storage, path) {
         // Between two reads a drive may get its identity, and then its layout another name. A drive that seemed to have
         // neither has both when it is surveyed again.
-        FolderContents::Remains | FolderContents::Formatted { document: None, .. } => look(path),
+        FolderContents::Remains | FolderContents::Formatted { document: None, .. } => {
+            look(storage, path)
+        }
         found => found,
     }
 }
 
-fn look(path: &str) -> FolderContents {
+fn look(storage: &dyn Storage, path: &str) -> FolderContents {
     // A folder that this user may not read may be full of data. It is never reported as blank.
     let unusable = |error: &dyn std::fmt::Display| {
-        let obstacle = permissions::to_using(path).map(|failure| failure.line());
+        let obstacle = storage.permission_obstacle(path).map(|failure| failure.line());
         FolderContents::Unusable(obstacle.unwrap_or_else(|| error.to_string()))
     };
-    let disk = match RealDisk::new(path) {
+    let disk = match storage.open(path) {
         Ok(disk) => disk,
         // The folder is made together with its drive.
         Err(error) if error.is_not_found() => return FolderContents::Blank,
         Err(error) => return unusable(&error),
     };
-    match Identity::load(&disk) {
+    match Identity::load(&*disk) {
         Err(fault) => unusable(&fault),
-        Ok(Some(Identity { drive, cluster, .. })) => match document(&disk, &[LAYOUT, PROPOSED]) {
+        Ok(Some(Identity { drive, cluster, .. })) => match document(&*disk, &[LAYOUT, PROPOSED]) {
             Ok(document) => FolderContents::Formatted { drive, cluster, document },
             // The drive's own copy of the layout is damaged. Other drives have it.
             Err(_) => FolderContents::Formatted { drive, cluster, document: None },
         },
-        Ok(None) => match document(&disk, &[PROPOSED]) {
+        Ok(None) => match document(&*disk, &[PROPOSED]) {
             Ok(Some(document)) => FolderContents::Proposed(document),
             // A damaged proposal was never acknowledged, so that it counts as none.
-            Err(_) if permissions::to_using(path).is_none() => FolderContents::Blank,
+            Err(_) if storage.permission_obstacle(path).is_none() => FolderContents::Blank,
             Err(error) => unusable(&error),
             Ok(None) => match disk.list("") {
                 Err(error) => unusable(&error),
@@ -135,7 +141,7 @@ fn is_remains(name: &str) -> bool {
 }
 
 /// Reads the first of the named documents that exists.
-fn document(disk: &RealDisk, names: &[&str]) -> Result<Option<LayoutDocument>, String> {
+fn document(disk: &dyn Disk, names: &[&str]) -> Result<Option<LayoutDocument>, String> {
     for name in names {
         match read_file(disk, name, DOCUMENT_BYTES_MAX as u64) {
             Err(error) if error.is_not_found() => {}
@@ -160,6 +166,7 @@ mod tests {
     use holdfast_types::{ClusterId, seam::SeededRandom};
 
     use super::*;
+    use crate::drives::local_storage::LocalStorage;
 
     /// The story: on a slow disk a node surveyed its folders just when the first node had them formatted, took its own
     /// drive for the remains of one, and ended. Method: the last two steps of a formatting, over and over, beside a
@@ -176,7 +183,10 @@ mod tests {
         let drive = document.layout.first_set().drives[0].drive;
         let identity = Identity { drive, cluster: ClusterId(7), set: None, formatted_at: 1 };
         identity
-            .store(&RealDisk::new(&path).expect("a folder"), holdfast_types::ClusterLevel::FIRST)
+            .store(
+                &*LocalStorage.open(&path).expect("a folder"),
+                holdfast_types::ClusterLevel::FIRST,
+            )
             .expect("stored");
         let [whole, proposed, named] = ["identity", PROPOSED, LAYOUT].map(|name| folder.join(name));
         fs::write(&proposed, &document.bytes).expect("written");
@@ -202,7 +212,7 @@ mod tests {
             });
             let mut odd = None;
             while !done.load(Ordering::SeqCst) {
-                let found = survey_folder(&path);
+                let found = survey_folder(&LocalStorage, &path);
                 looks.fetch_add(1, Ordering::SeqCst);
                 if matches!(
                     found,

@@ -5,46 +5,36 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    fs::{self, File},
-    io::Write as _,
-    os::unix::fs::DirBuilderExt,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 
 use holdfast_drive::{
     Drive, DriveOptions, Identity,
-    device::{Disk, claim::is_taken, real::RealDisk, replace_file},
+    device::{Disk, replace_file},
 };
 use holdfast_drive_api::Standing;
 use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam::Clock};
 
 use crate::{
-    cluster::{bootstrap::may_format, layout_document::LayoutDocument},
     drives::{
-        bucket_folders,
-        covering_mounts::{self, KnownLocations},
-        file_names::{ASIDE, HARMLESS, LAYOUT, PROPOSED, is_ours},
-        folder_contents::{FolderContents, SurveyedFolder, survey_folder},
-        path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct},
-        permissions,
+        covering_mounts::KnownLocations,
+        file_names::{LAYOUT, PROPOSED},
+        folder_contents::{FolderContents, SurveyedFolder, may_format, survey_folder},
+        layout_document::LayoutDocument,
+        path_checks::{FolderRules, MissingDisk, PreviousDrive},
+        storage::Storage,
     },
     failure::FatalError,
     system::sizing::Sizes,
 };
 
-/// Files can be set aside this many times on one drive before a person has to clean up.
-const ASIDE_MAX: u32 = 1000;
-
 /// The system needs some time to release the folders of a killed process. The node waits this long for them.
 const FREE_WITHIN: Duration = Duration::from_secs(5);
 
-/// The name and contents of a test file. A blank folder may have a file of this name.
-const TRIAL: (&str, [u8; 4096]) = ("layout.proposed.tmp", [0; 4096]);
-
 /// The folders of this node.
 pub struct Folders {
+    storage: Arc<dyn Storage>,
     paths: Vec<String>,
     /// Those that this process has made where none were: no disk is mounted there later.
     made: BTreeSet<String>,
@@ -56,7 +46,7 @@ pub struct Folders {
     changing: Mutex<()>,
     /// Claims on the folders until the drives are open. Drives claim their folders themselves, and release them when
     /// they fail, so that the disks can be unmounted.
-    claims: Mutex<Vec<RealDisk>>,
+    claims: Mutex<Vec<Arc<dyn Disk>>>,
     /// Where this node's drives were last ([`crate::drives::incarnations`]); `None` until a cluster
     /// is known.
     past: Mutex<Option<KnownLocations>>,
@@ -65,9 +55,9 @@ pub struct Folders {
 }
 
 /// Waits while another process uses all folders of this node, for a limited time, and returns them.
-pub(crate) async fn wait_free(paths: Vec<String>) -> Vec<String> {
+pub(crate) async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String> {
     let begun = Instant::now();
-    let is_taken = || !paths.is_empty() && paths.iter().all(|path| is_taken(path));
+    let is_taken = || !paths.is_empty() && paths.iter().all(|path| storage.is_locked(path));
     while is_taken() && begun.elapsed() < FREE_WITHIN {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -81,51 +71,19 @@ impl Folders {
     /// [`FatalError`] for a folder where no drive may be made and no disk will be mounted later, and when another process
     /// uses all folders. Another process may keep a single folder, for it may be unable to end; the other drives serve.
     pub fn prepare(
+        storage: Arc<dyn Storage>,
         paths: Vec<String>,
         rules: FolderRules,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, FatalError> {
-        // A running node serves without a drive whose mount is missing. A new node begins with all drives.
-        let has_requests = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
-        let has_files =
-            |path: &str| survey_folder(path) != FolderContents::Blank && !has_requests(path);
-        let past = |path: &str| PreviousDrive::of_new(path, &paths);
-        let missing = path_checks::missing(&paths, rules, past, has_files);
-        let made =
-            paths.iter().filter(|path| past(path) == PreviousDrive::NoFolder).cloned().collect();
-        let has_drive = |path: &String| Path::new(path).join("identity").exists();
-        if !paths.iter().any(|path| has_drive(path) && !missing.contains_key(path)) {
-            let lost = |path: &&String| missing.get(*path).is_some_and(|why| !why.may_come);
-            if let Some(path) = paths.iter().find(lost) {
-                let FatalError { cause, cure, .. } = missing[path].why.clone();
-                let failure = FatalError::new(format!("cannot use drive {path}: {cause}"), cure);
-                return Err(failure.in_setting("HOLDFAST_VOLUMES"));
-            }
-            for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
-                // A folder that cannot be made is surveyed as missing.
-                let _ = make(path);
-            }
-        }
-        check_distinct(&paths)?;
-        if !paths.is_empty() && paths.iter().all(|path| is_taken(path)) {
-            let failure = FatalError::new(
-                format!("cannot use drive {}: another process is using it", paths[0]),
-                "stop that process (`fuser -v DIRECTORY` shows it), or give this node its own \
-                 directories",
-            );
-            return Err(failure.in_setting("HOLDFAST_VOLUMES"));
-        }
-        for path in paths.iter().filter(|path| rules.takes_buckets && !missing.contains_key(*path))
-        {
-            take_buckets(path)?;
-        }
+        let made = storage.prepare(&paths, rules)?;
         // A folder that cannot be claimed is surveyed as unusable.
-        let claims = paths.iter().filter_map(|path| RealDisk::new(path).ok()).collect();
+        let claims = paths.iter().filter_map(|path| storage.open(path).ok()).collect();
         let claims = Mutex::new(claims);
         // A new drive gets the cluster's level when it is opened.
         let options = DriveOptions { level: SharedLevel::default(), ..DriveOptions::default() };
         let (changing, past, cluster) = (Mutex::default(), Mutex::default(), OnceLock::new());
-        Ok(Self { claims, paths, made, clock, rules, options, changing, past, cluster })
+        Ok(Self { storage, claims, paths, made, clock, rules, options, changing, past, cluster })
     }
 
     /// Limits the size of the log segments that a new drive is formatted with. A full drive has no
@@ -165,6 +123,16 @@ impl Folders {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
+    /// The storage that has the directories.
+    pub(crate) fn storage(&self) -> &dyn Storage {
+        &*self.storage
+    }
+
+    /// Surveys one directory, without checking its mount.
+    pub(crate) fn contents(&self, path: &str) -> FolderContents {
+        survey_folder(self.storage(), path)
+    }
+
     /// The folders' paths.
     #[must_use]
     pub fn paths(&self) -> &[String] {
@@ -180,7 +148,7 @@ impl Folders {
     /// Surveys every folder.
     #[must_use]
     pub fn survey(&self) -> Vec<SurveyedFolder> {
-        let one = |path: &String| SurveyedFolder { path: path.clone(), found: survey_folder(path) };
+        let one = |path: &String| SurveyedFolder { path: path.clone(), found: self.contents(path) };
         let mut surveyed: Vec<SurveyedFolder> = self.paths.iter().map(one).collect();
         let is_drive = |one: &&SurveyedFolder| {
             !matches!(one.found, FolderContents::Blank | FolderContents::Remains)
@@ -191,7 +159,7 @@ impl Folders {
             if let Some(MissingDisk { why, .. }) = missing.remove(&one.path) {
                 one.found = FolderContents::Missing(why.line());
             } else if matches!(one.found, FolderContents::Blank | FolderContents::Remains)
-                && let Some(why) = covering_mounts::check(&one.path, self.past().as_ref())
+                && let Some(why) = self.storage.mount_obstacle(&one.path, self.past().as_ref())
             {
                 one.found = FolderContents::Missing(why.line());
             }
@@ -202,7 +170,8 @@ impl Folders {
     /// As [`Self::survey`], with the reason why this user cannot use the files, by folder.
     #[must_use]
     pub(crate) fn survey_rights(&self) -> (Vec<SurveyedFolder>, BTreeMap<String, String>) {
-        let closed = |path: &String| Some((path.clone(), permissions::to_using(path)?.line()));
+        let closed =
+            |path: &String| Some((path.clone(), self.storage.permission_obstacle(path)?.line()));
         let surveyed = self.survey();
         let has_files = |one: &&SurveyedFolder| {
             !matches!(one.found, FolderContents::Blank | FolderContents::Missing(_))
@@ -219,7 +188,7 @@ impl Folders {
     /// The obstacle. Nothing is formatted then.
     pub fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let _alone = self.alone();
-        keep_proposal(&self.survey(), document)
+        keep_proposal(self.storage(), &self.survey(), document)
     }
 
     /// Step 1 for a joining pool. It concerns only the pool's directories that are not its drives
@@ -259,7 +228,7 @@ impl Folders {
                 _ => unformatted.push(folder.clone()),
             }
         }
-        keep_proposal(&unformatted, document)
+        keep_proposal(self.storage(), &unformatted, document)
     }
 
     /// Step 2 of formatting: every folder that keeps `document` as proposed becomes the drive that it names. Repeating
@@ -276,7 +245,7 @@ impl Folders {
                 FolderContents::Formatted { cluster, .. }
                     if *cluster == document.layout.cluster =>
                 {
-                    settle_layout(&surveyed.path)
+                    settle_layout(self.storage(), &surveyed.path)
                 }
                 _ => Ok(()),
             };
@@ -298,18 +267,17 @@ impl Folders {
         document: &LayoutDocument,
     ) -> Result<(), String> {
         let _alone = self.alone();
-        if survey_folder(path) != FolderContents::Blank {
+        if self.contents(path) != FolderContents::Blank {
             return Err(format!("cannot format drive {path}: it is not empty"));
         }
-        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
-        replace_file(&disk, LAYOUT, &document.bytes).map_err(|error| error.to_string())?;
+        let disk = self.storage.open(path).map_err(|error| error.to_string())?;
+        replace_file(&*disk, LAYOUT, &document.bytes).map_err(|error| error.to_string())?;
         let identity = Identity {
             drive: fresh,
             cluster: document.layout.cluster,
             set: Some(set),
             formatted_at: self.clock.wall_micros(),
         };
-        let disk: Arc<dyn Disk> = Arc::new(disk);
         Drive::format_as(&disk, &identity, &self.options, Standing::Joining)
             .map_err(|error| error.to_string())
     }
@@ -323,23 +291,17 @@ impl Folders {
     pub(crate) fn try_place(&self, path: &str, is_ordered: bool) -> Result<(), String> {
         let _alone = self.alone();
         let has_drive = |path: &str| {
-            !matches!(survey_folder(path), FolderContents::Blank | FolderContents::Remains)
+            !matches!(self.contents(path), FolderContents::Blank | FolderContents::Remains)
         };
         if let Some(MissingDisk { why, .. }) = self.missing(has_drive, is_ordered).get(path) {
             return Err(why.line());
         }
-        if !is_ordered && let Some(why) = covering_mounts::check(path, self.past().as_ref()) {
+        if !is_ordered && let Some(why) = self.storage.mount_obstacle(path, self.past().as_ref()) {
             return Err(why.line());
         }
-        let trial = Path::new(path).join(TRIAL.0);
-        let write = || {
-            make(path)?;
-            let mut file = File::create(&trial)?;
-            file.write_all(&TRIAL.1)?;
-            file.sync_all()?;
-            fs::remove_file(&trial)
-        };
-        write().map_err(|error| format!("cannot write to {path}: {error}"))
+        self.storage
+            .check_writable(path)
+            .map_err(|error| format!("cannot write to {path}: {error}"))
     }
 
     /// The folders where no new drive may be made. When a person ordered one, the location of the last drive does not
@@ -359,7 +321,7 @@ impl Folders {
                 None => PreviousDrive::Unknown,
             },
         };
-        path_checks::missing(&self.paths, self.rules, past, has_drive)
+        self.storage.missing_disks(&self.paths, self.rules, &past, &has_drive)
     }
 
     /// Moves a drive's files to a folder within its folder, unchanged, so that the folder is blank.
@@ -368,37 +330,7 @@ impl Folders {
     /// When there is a file that is not a drive's, or the file system fails.
     pub fn set_aside(&self, path: &str) -> Result<(), String> {
         let _alone = self.alone();
-        let failed =
-            |error: std::io::Error| format!("cannot move the files of drive {path} aside: {error}");
-        let root = Path::new(path);
-        let aside = root.join(ASIDE);
-        let free = (1..=ASIDE_MAX).map(|n| aside.join(n.to_string())).find(|to| !to.exists());
-        let to = free.ok_or_else(|| {
-            format!(
-                "{path}/{ASIDE} is full; review its contents and move anything that is still \
-                 needed elsewhere"
-            )
-        })?;
-        let mut names = Vec::new();
-        for entry in fs::read_dir(root).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            let text = name.to_string_lossy().into_owned();
-            if is_ours(&text) {
-                names.push(name);
-            } else if !HARMLESS.contains(&text.as_str()) {
-                return Err(format!(
-                    "cannot move the files of drive {path} aside: {text} is not a drive file"
-                ));
-            }
-        }
-        fs::DirBuilder::new().recursive(true).mode(0o750).create(&to).map_err(failed)?;
-        // The identity is moved first, so that a crash in between leaves remains, never half a drive.
-        names.sort_by_key(|name| name != "identity");
-        for name in names {
-            fs::rename(root.join(&name), to.join(&name)).map_err(failed)?;
-        }
-        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
-        disk.sync_dir("").map_err(|error| error.to_string())
+        self.storage.set_aside(path)
     }
 
     /// Writes the layout in force to every drive of the cluster that has another one.
@@ -412,8 +344,10 @@ impl Folders {
             if *cluster != document.layout.cluster || same {
                 continue;
             }
-            let written = RealDisk::new(&surveyed.path)
-                .and_then(|disk| replace_file(&disk, LAYOUT, &document.bytes));
+            let written = self
+                .storage
+                .open(&surveyed.path)
+                .and_then(|disk| replace_file(&*disk, LAYOUT, &document.bytes));
             if let Err(error) = written {
                 tracing::warn!(path = surveyed.path, %error, "cannot write the layout");
             }
@@ -433,8 +367,8 @@ impl Folders {
         };
         for surveyed in self.survey() {
             if is_ours(&surveyed.found) {
-                let disk = RealDisk::new(&surveyed.path);
-                match disk.and_then(|disk| replace_file(&disk, name, bytes)) {
+                let disk = self.storage.open(&surveyed.path);
+                match disk.and_then(|disk| replace_file(&*disk, name, bytes)) {
                     Ok(()) => kept += 1,
                     Err(error) => why = Some(error.to_string()),
                 }
@@ -463,57 +397,32 @@ impl Folders {
             set: Some(set),
             formatted_at: self.clock.wall_micros(),
         };
-        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
-        let disk: Arc<dyn Disk> = Arc::new(disk);
+        let disk = self.storage.open(path).map_err(|error| error.to_string())?;
         Drive::format(&disk, &identity, &self.options).map_err(|error| error.to_string())?;
-        settle_layout(path)
+        settle_layout(self.storage(), path)
     }
 }
 
 /// Stores `document` as proposed in all of these directories, if all can be formatted.
-fn keep_proposal(folders: &[SurveyedFolder], document: &LayoutDocument) -> Result<(), String> {
+fn keep_proposal(
+    storage: &dyn Storage,
+    folders: &[SurveyedFolder],
+    document: &LayoutDocument,
+) -> Result<(), String> {
     if let Some(obstacle) = folders.iter().find_map(SurveyedFolder::formatting_obstacle) {
         return Err(obstacle);
     }
     for SurveyedFolder { path, .. } in folders {
-        make(path).map_err(|error| format!("cannot create {path}: {error}"))?;
-        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
-        replace_file(&disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;
+        storage.create(path).map_err(|error| format!("cannot create {path}: {error}"))?;
+        let disk = storage.open(path).map_err(|error| error.to_string())?;
+        replace_file(&*disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;
     }
     Ok(())
 }
 
-/// Takes the wishes for buckets from a drive's root, or from one that has nothing else. Data of others is left alone.
-fn take_buckets(path: &str) -> Result<(), FatalError> {
-    let is_drive = Path::new(path).join("identity").exists();
-    if !is_drive && !bucket_folders::is_all(path) {
-        return Ok(());
-    }
-    match bucket_folders::take(path) {
-        Ok(()) => Ok(()),
-        // A full disk may keep no folders, and its drive serves nevertheless. Beside its files they do no harm.
-        Err(error) if is_drive => {
-            tracing::warn!(path, %error, "cannot turn empty directories into buckets");
-            Ok(())
-        }
-        Err(error) => Err(FatalError::new(
-            format!(
-                "cannot use drive {path}: its empty directories cannot be turned into buckets: \
-                 {error}"
-            ),
-            "give this user write access there, or remove the empty directories and create the \
-             buckets with an S3 client",
-        )),
-    }
-}
-
-fn make(path: &str) -> std::io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o750).create(path)
-}
-
 /// Renames the layout of a formatted drive that still has the name of a proposal.
-fn settle_layout(path: &str) -> Result<(), String> {
-    let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
+fn settle_layout(storage: &dyn Storage, path: &str) -> Result<(), String> {
+    let disk = storage.open(path).map_err(|error| error.to_string())?;
     match disk.rename(PROPOSED, LAYOUT) {
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error.to_string()),

@@ -29,6 +29,7 @@ use crate::{
     drives::{
         folder_contents::{FolderContents, survey_folder},
         folders::Folders,
+        local_storage::LocalStorage,
         mounts::Mounts,
         path_checks::FolderRules,
     },
@@ -75,14 +76,20 @@ fn hand_over(
         |folder: &PathBuf| SystemUser::owner(folder).is_none_or(|one| one.uid != user.uid);
     // Root can make the folders that are missing. In a cluster drives are mounted, and some may be those of peers.
     if rules.is_single && folders.iter().any(is_others) {
-        drop(Folders::prepare(drives, rules, Arc::new(SystemClock::default()))?);
+        drop(Folders::prepare(
+            Arc::new(LocalStorage),
+            drives,
+            rules,
+            Arc::new(SystemClock::default()),
+        )?);
     }
     let (mut log_lines, mut strange) = (Vec::new(), Vec::new());
     for folder in folders.iter().filter(|folder| folder.exists()) {
         let is_others = is_others(folder);
         if is_others
             && store.is_none()
-            && let FolderContents::Unusable(why) = survey_folder(&folder.to_string_lossy())
+            && let FolderContents::Unusable(why) =
+                survey_folder(&LocalStorage, &folder.to_string_lossy())
         {
             strange.push(format!("cannot use drive {}: {why}", folder.display()));
             continue;

@@ -22,7 +22,7 @@ use std::{
 
 use futures::future::join_all;
 use holdfast_admin::reports::cluster::PeerList;
-use holdfast_drive::device::{read_file, real::RealDisk};
+use holdfast_drive::device::read_file;
 use holdfast_drive_api::DriveFacts;
 use holdfast_engine::{Engine, Places};
 use holdfast_fabric::RemoteNode;
@@ -36,8 +36,9 @@ use crate::drives::{
     file_names::INCARNATIONS,
     folder_contents::{FolderContents, survey_folder},
     folders::Folders,
-    mounts::{Mounts, is_memory},
+    mounts::is_memory,
     path_checks::needs_note,
+    storage::Storage,
 };
 
 /// The most bytes of the file. It names as many paths as the layout document.
@@ -119,17 +120,17 @@ struct KnownDrives {
 impl Incarnations {
     /// Reads the files in the folders. For each drive the highest count is right, for an older file has lower ones.
     #[must_use]
-    pub fn load(paths: &[String]) -> Arc<Self> {
+    pub fn load(storage: &dyn Storage, paths: &[String]) -> Arc<Self> {
         let incarnations = Self::default();
-        incarnations.read(paths);
+        incarnations.read(storage, paths);
         Arc::new(incarnations)
     }
 
     /// Reads the files in the folders, also of disks that were mounted since the start. Blocks.
-    pub fn read(&self, paths: &[String]) {
+    pub fn read(&self, storage: &dyn Storage, paths: &[String]) {
         for path in paths {
             let read =
-                RealDisk::new(path).and_then(|disk| read_file(&disk, INCARNATIONS, FILE_BYTES_MAX));
+                storage.open(path).and_then(|disk| read_file(&*disk, INCARNATIONS, FILE_BYTES_MAX));
             if let Ok(bytes) = read {
                 self.learn(parse(&bytes));
                 let text = String::from_utf8_lossy(&bytes);
@@ -179,14 +180,14 @@ impl Incarnations {
     }
 
     /// Finds out on which disks the drives of this node are, and leaves notes of their mount points. Blocks.
-    pub fn see(&self, own: &[(DriveId, Incarnation)]) {
-        let mounts = Mounts::read();
+    pub fn see(&self, storage: &dyn Storage, own: &[(DriveId, Incarnation)]) {
+        let Some(mounts) = storage.mounts() else { return };
         let find = |(drive, open): &(DriveId, Incarnation)| {
             let path = &open.place.as_ref()?.path;
             let ground = mounts.locate(Path::new(path))?;
             // Something may have been mounted over the drive since it was opened.
             let is_there = matches!(
-                survey_folder(path),
+                survey_folder(storage, path),
                 FolderContents::Formatted { drive: found, .. } if found == *drive
             );
             is_there.then_some((*drive, open.count, ground))
@@ -297,7 +298,7 @@ impl Incarnations {
         let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         if !folders.has_cluster() {
             // A disk that was mounted since the start may know more than what takes the place of its file.
-            self.read(folders.paths());
+            self.read(folders.storage(), folders.paths());
         }
         let text = {
             let mut known = self.known();
@@ -409,6 +410,7 @@ mod tests {
     use holdfast_types::mutant::torment;
 
     use super::*;
+    use crate::drives::local_storage::LocalStorage;
 
     fn open(count: u64, node: &str) -> Incarnation {
         let place = DriveLocation { node: node.to_owned(), path: "/mnt/with space".to_owned() };
@@ -442,7 +444,7 @@ mod tests {
             std::fs::write(format!("{path}/{INCARNATIONS}"), format!("{text}0000 torn"))
                 .expect("written");
         }
-        let read = Incarnations::load(&paths);
+        let read = Incarnations::load(&LocalStorage, &paths);
         assert_eq!([1, 2, 3, 5].map(|n| read.of(DriveId(n)).count), [4, 9, 1, 6]);
         assert_eq!(read.of(DriveId(1)), open(4, "http://a:1"));
     }

@@ -2,6 +2,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | [`storage`], [`local_storage`] | the interface to directories, and the real ones |
 //! | [`folders`] | the folders of this node: the steps of formatting, files that every drive keeps |
 //! | [`folder_contents`], [`file_names`] | what is in one folder |
 //! | [`bucket_folders`] | empty folders that ask for buckets, as with MinIO |
@@ -10,7 +11,7 @@
 //! | [`permissions`] | what keeps this user from a drive's files |
 //! | [`handover`] | the folders of a container's drives, given to the user that it serves as |
 //! | [`mounts`], [`expected_mounts`] | on which file system a folder is; mount points that wait for their disks |
-//! | [`opening`] | from a layout to open drives |
+//! | [`layout_document`] | the layout as drives keep it |
 //! | [`incarnations`] | how often each drive of the cluster was opened, and where it was opened last |
 //! | [`disk_locations`] | on which disk each drive was, and where in its file system |
 //! | [`failure_domains`] | drives that are lost together |
@@ -26,8 +27,10 @@ pub mod folder_contents;
 pub mod folders;
 pub mod handover;
 pub mod incarnations;
+pub mod layout_document;
+pub mod local_storage;
 pub mod mounts;
-pub mod opening;
 pub mod path_checks;
 pub mod permissions;
 pub mod quarantine_file;
+pub mod storage;

@@ -1,7 +1,7 @@
 //! Keeps the engine's record of versions that cannot be restored on every drive of the node, in the file `quarantine`
 //! of each drive's folder. So a restart does not lose since when they are short of shards.
 
-use holdfast_drive::device::{read_file, real::RealDisk};
+use holdfast_drive::device::read_file;
 use holdfast_types::view::QuarantineRow;
 
 use crate::drives::{file_names::QUARANTINE, folders::Folders};
@@ -14,8 +14,8 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 #[must_use]
 pub fn load(folders: &Folders) -> Vec<QuarantineRow> {
     let read = |path: &String| {
-        let disk = RealDisk::new(path).ok()?;
-        let bytes = read_file(&disk, QUARANTINE, FILE_BYTES_MAX).ok()?;
+        let disk = folders.storage().open(path).ok()?;
+        let bytes = read_file(&*disk, QUARANTINE, FILE_BYTES_MAX).ok()?;
         // A damaged file is ignored, for other drives have it, too.
         serde_json::from_slice::<Vec<QuarantineRow>>(&bytes).ok()
     };

@@ -29,12 +29,9 @@ use std::{
 };
 
 use holdfast_drive::device::Disk;
-use holdfast_fabric::{Dialer, TcpDialer};
-use holdfast_tls::Certs;
+use holdfast_fabric::Dialer;
 use holdfast_trace::Counter;
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::server::tls::TlsDialer;
 
 use disk::HangingDisk;
 use link::CutDialer;
@@ -125,12 +122,8 @@ impl Faults {
         }
     }
 
-    /// Connections of the node called `name`, over TLS with `certs`, whose links can be cut.
-    pub fn dialer(self: &Arc<Self>, name: &str, certs: Option<Arc<Certs>>) -> Arc<dyn Dialer> {
-        let dialer: Arc<dyn Dialer> = match certs {
-            Some(certs) => Arc::new(TlsDialer(certs)),
-            None => Arc::new(TcpDialer),
-        };
+    /// Wraps the dialer of the node called `name`, so that its links can be cut.
+    pub fn dialer(self: &Arc<Self>, name: &str, dialer: Arc<dyn Dialer>) -> Arc<dyn Dialer> {
         if self.folder.is_none() {
             return dialer;
         }

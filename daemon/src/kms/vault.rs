@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine::{
     ObjectStore,
     keys::{Key, RootKey, RootKeyError},
 };
+use holdfast_macros::dyn_async;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ impl Vault {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl RootKey for Vault {
     fn id(&self) -> &str {
         ID

@@ -38,7 +38,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::
 use http_body_util::Full;
 use tokio::sync::Semaphore;
 
-use crate::{events::EventMonitor, system::resources::NodeSizes};
+use crate::{events::EventMonitor, node_sizes::NodeSizes};
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
@@ -64,6 +64,8 @@ pub struct MetricSources {
     pub peers: PeerList,
     /// What it takes on at a time.
     pub sizes: Arc<NodeSizes>,
+    /// Whether the statistics of the process are this node's.
+    pub owns_process: bool,
     /// Its certificates; `None` without TLS.
     pub certs: Option<Arc<Certs>>,
     /// Counts the cluster's abandoned uploads; use it through `abandoned_counter`.
@@ -112,11 +114,13 @@ impl MetricSources {
     /// Measures drives and process. A drive may be deciding, so that this has a thread of its own.
     async fn measure(&self) -> Measured {
         let drives = self.drives.clone();
+        let owns_process = self.owns_process;
         let read = move || {
             let seats = drives.map(|drives| drives.figures()).unwrap_or_default();
-            Measured { seats, process: ProcessFigures::read() }
+            let process = owns_process.then(ProcessFigures::read);
+            Measured { seats, process: process.unwrap_or_default() }
         };
-        let measured = tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(read)).await;
+        let measured = tokio::time::timeout(TIMEOUT, holdfast_blocking::spawn(read)).await;
         measured.ok().and_then(Result::ok).unwrap_or_default()
     }
 

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_console::{CodeExchange, LoginProvider};
+use holdfast_macros::dyn_async;
 use holdfast_sigv4::text;
 use holdfast_types::seam::Clock;
 use http::{Request, Uri, header};
@@ -86,7 +86,7 @@ impl OpenIdClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl LoginProvider for OpenIdClient {
     async fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, String> {
         let (endpoint, _) = self.endpoints().await?;

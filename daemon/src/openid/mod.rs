@@ -15,7 +15,7 @@ mod token;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::seam::Clock;
 use http::Uri;
@@ -61,7 +61,7 @@ impl OpenId {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WebIdentity for OpenId {
     async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
         let token = IdToken::read(token).map_err(WebIdentityError::Invalid)?;

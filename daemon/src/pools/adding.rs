@@ -22,11 +22,8 @@ use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
 
 use super::{PoolManager, invalid, refused, shorten, view::plan_view};
 use crate::{
-    cluster::{
-        layout_discovery::{NodeInventory, StartupNode},
-        layout_document::LayoutDocument,
-    },
-    drives::folder_contents::FolderContents,
+    cluster::layout_discovery::{NodeInventory, StartupNode},
+    drives::{folder_contents::FolderContents, layout_document::LayoutDocument},
 };
 
 /// A new drive has this long to show that it is open.

@@ -1,8 +1,8 @@
 //! Operators' commands. Each is planned on the current layout, and stores a new map.
 
-use async_trait::async_trait;
 use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_engine::{ObjectStore as _, StoreError};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{
     Layout, MapReason, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState,
     parse_volumes,
@@ -24,7 +24,7 @@ use super::{
 /// A rebalance that changes no pool's share by this much is not worth scanning all buckets.
 const SHARE_CHANGE_MIN: f64 = 0.001;
 
-#[async_trait]
+#[dyn_async]
 impl PoolControl for PoolManager {
     async fn view(&self) -> PoolsView {
         describe(self).await

@@ -13,8 +13,9 @@ use super::{
     PoolManager, refused, retiring,
     view::{has_moved, pools_to_retire},
 };
-use crate::cluster::{
-    bootstrap::with_news, layout_discovery::StartupNode, layout_document::LayoutDocument,
+use crate::{
+    cluster::{bootstrap::with_news, layout_discovery::StartupNode},
+    drives::layout_document::LayoutDocument,
 };
 
 /// The time between two rounds, unless the layout changes.

@@ -7,11 +7,7 @@ use holdfast_engine::{Holdings, StoreError};
 use holdfast_types::{DriveId, DriveState, SetIndex};
 
 use crate::{
-    cluster::layout_document::LayoutDocument,
-    drives::{
-        folder_contents::{FolderContents, survey_folder},
-        folders::Folders,
-    },
+    drives::{folder_contents::FolderContents, folders::Folders, layout_document::LayoutDocument},
     reconciler::{
         Reconciler,
         action::SeatAction,
@@ -124,7 +120,7 @@ impl Reconciler {
             last.filter(|(node, last)| *node == self.me && !self.folders.paths().contains(last));
         let Some((_, last)) = last else { return Ok(()) };
         let directory = last.clone();
-        let survey = self.blocking(move |_| survey_folder(&directory));
+        let survey = self.blocking(move |folders| folders.contents(&directory));
         let verb = match tokio::time::timeout(UNLISTED_WAIT, survey).await {
             Ok(FolderContents::Formatted { drive, .. }) if drive == gone => "is still",
             Ok(FolderContents::Unusable(_)) | Err(_) => "may still be",
@@ -146,7 +142,7 @@ impl Reconciler {
     /// Opens a drive in a seat, by what is mounted there now.
     async fn open(&self, at: usize, seat: &SeatReport, drive: DriveId) {
         let (known, path) = (self.incarnations.clone(), seat.path.clone());
-        self.blocking(move |_| known.read(&[path])).await;
+        self.blocking(move |folders| known.read(folders.storage(), &[path])).await;
         self.sizes.measure().await;
         self.drives.reseat(at, drive);
     }

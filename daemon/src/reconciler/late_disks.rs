@@ -12,13 +12,13 @@ use holdfast_types::ClusterId;
 use crate::drives::{
     disk_locations::DiskLocation,
     folder_contents::{FolderContents, SurveyedFolder},
-    mounts::Mounts,
+    storage::Storage,
 };
 
 /// The folders over which something was mounted since the drives `were` there. Reads file systems, and may block.
 #[must_use]
-pub fn covered(were: BTreeMap<String, DiskLocation>) -> BTreeSet<String> {
-    let mounts = Mounts::read();
+pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> BTreeSet<String> {
+    let Some(mounts) = storage.mounts() else { return BTreeSet::new() };
     let is_covered = |(path, was): &(String, DiskLocation)| {
         mounts.locate(Path::new(path)).is_some_and(|now| was.is_covered(&now))
     };

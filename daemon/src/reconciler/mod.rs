@@ -25,27 +25,24 @@ use holdfast_placement::{Layout, PoolSpec};
 use holdfast_types::{DriveId, DriveState, NodeIndex, error::limit_message, seam::Random};
 
 use crate::{
-    cluster::{
-        bootstrap::NodeSurvey, layout_discovery::StartupNode, layout_document::LayoutDocument,
-    },
+    cluster::{bootstrap::NodeSurvey, layout_discovery::StartupNode},
     drives::{
         covering_mounts::KnownLocations,
         failure_domains,
         folder_contents::{FolderContents, SurveyedFolder},
         folders::Folders,
         incarnations::{self, Incarnations},
+        layout_document::LayoutDocument,
         quarantine_file,
     },
+    node_sizes::NodeSizes,
     reconciler::{
         action::{ObservedState, SeatAction},
         desired_state::{DesiredState, DesiredStates},
         drive_inventory::DriveInventory,
         history::History,
     },
-    system::{
-        ending::{EndOrders, Ending},
-        resources::NodeSizes,
-    },
+    system::ending::{EndOrders, Ending},
 };
 
 /// The time between two rounds.
@@ -203,7 +200,7 @@ impl Reconciler {
     async fn covered(&self) -> BTreeSet<String> {
         let was = |seat: SeatReport| Some((seat.path, self.incarnations.site_of(seat.drive?)?));
         let were = self.drives.seats().into_iter().filter_map(was).collect();
-        self.blocking(move |_| late_disks::covered(were)).await
+        self.blocking(move |folders| late_disks::covered(folders.storage(), were)).await
     }
 
     /// Whether a directory belongs to no pool in service. If so, its seat shows the reason.
@@ -398,7 +395,7 @@ impl Reconciler {
         let own = incarnations::of_facts(url, &self.drives.drives(ASK_WAIT).await);
         self.incarnations.learn(own.iter().cloned());
         let (known, seen) = (self.incarnations.clone(), own.clone());
-        self.blocking(move |_| known.see(&seen)).await;
+        self.blocking(move |folders| known.see(folders.storage(), &seen)).await;
         incarnations::exchange(&self.incarnations, &self.peers.now(), &own, COMPARE_WAIT).await;
         self.incarnations.retain(layout);
         let known = self.incarnations.clone();
@@ -453,7 +450,7 @@ impl Reconciler {
         work: impl FnOnce(&Folders) -> T + Send + 'static,
     ) -> T {
         let folders = self.folders.clone();
-        let done = tokio::task::spawn_blocking(move || work(&folders)).await;
+        let done = holdfast_blocking::spawn(move || work(&folders)).await;
         done.expect("looking at folders does not panic")
     }
 }

@@ -161,7 +161,7 @@ impl NodeParts {
             NodeFacts { node, release: RELEASE.to_owned(), owner, settings, unlike, facts }
         };
         one(async move {
-            match tokio::time::timeout(MACHINE_TIME, tokio::task::spawn_blocking(gather)).await {
+            match tokio::time::timeout(MACHINE_TIME, holdfast_blocking::spawn(gather)).await {
                 Ok(gathered) => {
                     gathered.map_err(|error| format!("cannot inspect the machine: {error}"))
                 }

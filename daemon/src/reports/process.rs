@@ -61,7 +61,7 @@ impl ProcessReports {
             };
             if ending != Some(Ending::Stop) {
                 let checking = orders.clone();
-                let checked = tokio::task::spawn_blocking(move || checking.check_restart()).await;
+                let checked = holdfast_blocking::spawn(move || checking.check_restart()).await;
                 let checked = checked.map_err(|error| error.to_string())?;
                 checked.as_ref().map_err(FatalError::line)?;
             }

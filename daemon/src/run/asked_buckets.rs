@@ -35,7 +35,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(String) -> T + Send + 'static,
 ) -> T {
     let path = path.to_owned();
-    tokio::task::spawn_blocking(move || work(path))
-        .await
-        .expect("looking at folders does not panic")
+    holdfast_blocking::spawn(move || work(path)).await.expect("looking at folders does not panic")
 }

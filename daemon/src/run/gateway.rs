@@ -27,6 +27,7 @@ use crate::{
     config::redacted,
     events::EventMonitor,
     metrics::{MetricSources, Metrics},
+    node_sizes::NodeSizes,
     openid::{OpenId, login::OpenIdClient},
     pools::PoolManager,
     reports::{
@@ -36,12 +37,12 @@ use crate::{
         speed::{self, SpeedTests},
     },
     server::{console::PeerS3Ports, router::RequestRouter},
-    system::{open_files, resources::NodeSizes},
+    system::{open_files, sizing::Sizes},
 };
 
 impl Process {
     /// What settings say of S3.
-    fn gateway_config(&self) -> GatewayConfig {
+    fn gateway_config(&self, bounds: &Sizes) -> GatewayConfig {
         let root = RootCredentials::new(self.root.user.as_str(), self.root.password.as_str());
         let mut config = GatewayConfig::new(root, self.clock.clone(), self.random.clone());
         let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
@@ -56,9 +57,14 @@ impl Process {
         config.cors_origins =
             self.config.cors_origins.clone().or(minio_default).unwrap_or_default();
         config.connections_max = open_files::connections(open_files::raise_open_files());
+        config.requests_max = bounds.requests;
+        config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
+        // Where sizes are scaled down, the days of lifecycle rules are, too.
+        config.lifecycle_day /= bounds.machine.scale.max(1);
         config.tls = self.certs.is_some();
         config.event_targets.clone_from(&self.config.event_targets.targets);
         config.outbound = self.config.outbound.clone();
+        config.target_network = self.platform.target_network();
         config.certs_dir.clone_from(&self.config.certs_dir);
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {
@@ -135,14 +141,9 @@ impl Process {
         pools: &Arc<PoolManager>,
     ) -> Arc<LocalReports> {
         let others = &pools.nodes.others;
-        let mut config = self.gateway_config();
+        let mut config = self.gateway_config(&sizes.current());
         config.encryption = self.start_encryption(engine);
-        let bounds = sizes.current();
-        config.requests_max = bounds.requests;
-        config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
-        // Where sizes are scaled down, the days of lifecycle rules are, too.
-        config.lifecycle_day /= bounds.machine.scale.max(1);
         let node = sizes.view().node;
         let clock = self.clock.clone();
         config.activity = Activity::new(clock.clone(), node.clone());
@@ -154,6 +155,7 @@ impl Process {
             activity: config.activity.clone(),
             engine: engine.clone(),
             drives,
+            owns_process: self.platform.owns_process(),
             peers: others.clone(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
@@ -161,7 +163,7 @@ impl Process {
             events: EventMonitor::new(gateway.notifier().clone(), self.clock.clone()),
         });
         tokio::spawn(deliver_events(sources.clone()));
-        speed::drives::clean(sizes);
+        speed::drives::clean(sizes, self.platform.storage());
         let parts = NodeParts {
             admin,
             sources: sources.clone(),

@@ -42,7 +42,7 @@ impl Process {
             // An operator who stops the next node now relies on the others knowing that these drives are back.
             tokio::time::sleep(2 * Knobs::default().probe_every).await;
         }
-        running.level.catch_up().await;
+        running.level.catch_up_at_startup().await;
         running.make_asked_buckets().await;
         running.router.set_ready(true);
         self.tell("READY=1");

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_admin::reports::cluster::PeerList;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
+use holdfast_macros::dyn_async;
 use holdfast_tls::{Certs, HTTP_1};
 use http::{Request, StatusCode};
 use parking_lot::Mutex;
@@ -23,6 +23,7 @@ use crate::{
         Listen,
         console::{ConsoleAddress, ConsoleSettings},
     },
+    platform::Listener,
     server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
     system::open_files,
     web_client,
@@ -97,6 +98,7 @@ impl ConsoleListener {
         let connections = connections.div_ceil(CONNECTIONS_SHARE);
         let sizes = crate::system::sizing::TransferSizes::SMALL;
         let stop = self.stop.subscribe();
+        let socket = Listener::Tcp(socket);
         let serving =
             listener::serve(socket, router, acceptor, connections, sizes, stop, Vec::new());
         *self.task.lock() = Some(tokio::spawn(serving));
@@ -155,7 +157,7 @@ impl PeerS3Ports {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl PeerGateways for PeerS3Ports {
     fn is_peer(&self, node: &str) -> bool {
         self.peers.now().iter().any(|peer| peer.name() == node)

@@ -95,7 +95,13 @@ impl HealthCheck {
             (Self::MinioLive, _) => bare(StatusCode::OK),
             (Self::MinioReady, _) => bare(ready),
             (Self::MinioCluster(question), Some(health)) => {
-                health.answer(question).await.map(|()| Full::default())
+                let mut answer = health.answer(question).await.map(|()| Full::default());
+                // `mc ready` waits for this check. A quorum is not enough for its next command,
+                // because a new cluster stores its level and its first buckets afterwards.
+                if answer.status().is_success() && !question.is_read && !question.stops {
+                    *answer.status_mut() = ready;
+                }
+                answer
             }
             (Self::MinioCluster(_), None) => bare(StatusCode::SERVICE_UNAVAILABLE),
         };
@@ -123,7 +129,13 @@ async fn serving(
 
 async fn may_stop(health: &ClusterHealth) -> Response<Full<Bytes>> {
     let why = match health.view().await.map(|view| sets_needing(&view, &health.node)) {
-        Some(sets) if sets.is_empty() => return plain(StatusCode::OK, "may stop\n"),
+        Some(sets) if sets.is_empty() => match health.awaited_repairs().await {
+            0 => return plain(StatusCode::OK, "may stop\n"),
+            repairs => format!(
+                "waiting for repairs on other nodes ({repairs} pending); \
+                 `adminctl status stop` lists the drives\n"
+            ),
+        },
         Some(sets) => format!("erasure sets {sets:?} would lose quorum without this node\n"),
         None => "the state of the cluster is not known yet; try again\n".to_owned(),
     };

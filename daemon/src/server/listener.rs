@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::TryFutureExt as _;
-use holdfast_fabric::{client::reads::READ_SHARDS_PATH, settings};
+use holdfast_fabric::{Connection, client::reads::READ_SHARDS_PATH, settings};
 use holdfast_types::limits;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use crate::{
     config::Listen,
     failure::FatalError,
+    platform::{AcceptedConnection, Listener},
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPermit},
         gathered_body::GatheredBody,
@@ -115,7 +116,7 @@ fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
 ///
 /// Connections are spread over this runtime and `other_runtimes`, and stay where they began.
 pub async fn serve(
-    listener: TcpListener,
+    mut listener: Listener,
     router: Arc<RequestRouter>,
     acceptor: Option<TlsAcceptor>,
     connections: usize,
@@ -152,6 +153,13 @@ pub async fn serve(
                 );
             }
             continue;
+        };
+        let stream = match stream {
+            AcceptedConnection::Tcp(stream) => stream,
+            AcceptedConnection::Stream(stream) => {
+                open.spawn(handler.clone().open_stream(stream, place, stop.clone()));
+                continue;
+            }
         };
         let idlest = elsewhere.iter().min_by_key(|(_, tasks)| tasks.len());
         match idlest.filter(|(_, tasks)| tasks.len() < open.len()) {
@@ -225,9 +233,18 @@ impl ConnectionHandler {
             () = client.has_to_leave() => return,
         };
         match shaken {
-            Ok(stream) => self.converse(stream, client, stop).await,
+            Ok(stream) => self.open_stream(Box::new(stream), place, stop).await,
             Err(error) => tracing::debug!("TLS handshake failed: {error}"),
         }
+    }
+
+    async fn open_stream(
+        self,
+        stream: Box<dyn Connection>,
+        place: ConnectionPermit,
+        stop: watch::Receiver<bool>,
+    ) {
+        self.converse(stream, place.0.clone(), stop).await;
     }
 
     async fn converse<S>(

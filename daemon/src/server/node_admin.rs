@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use holdfast_admin::{AdminAction, AdminView, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, Holdings, StoreError};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, NodeIndex, ScrubOrder,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
@@ -111,7 +111,7 @@ impl NodeAdmin {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for NodeAdmin {
     async fn cluster(&self) -> ClusterView {
         let mut view = self.engine.overview.cluster().await;
@@ -134,6 +134,10 @@ impl AdminView for NodeAdmin {
 
     async fn heal(&self) -> HealView {
         self.engine.overview.heal()
+    }
+
+    async fn repairs_before_stop(&self, node: &str) -> Vec<holdfast_engine::PendingRepairs> {
+        self.engine.overview.repairs_before_stop(node).await
     }
 
     async fn scrub(&self) -> ScrubView {

@@ -168,7 +168,7 @@ pub async fn renew(certs: Option<Arc<Certs>>) {
             tracing::info!("nothing to reload: no certificates are in use");
             continue;
         };
-        let reloading = tokio::task::spawn_blocking(move || (certs.reload(), certs)).await;
+        let reloading = holdfast_blocking::spawn(move || (certs.reload(), certs)).await;
         let (outcome, certs) = reloading.expect("reading certificates does not panic");
         match outcome {
             Ok(true) => {

@@ -2,7 +2,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`resources`] | the memory, processors and capacities that there are |
+//! | [`resources`] | the memory and processors that there are |
 //! | [`sizing`] | what is taken on at a time, and how large things are made |
 //! | [`runtimes`] | the tokio runtimes |
 //! | [`open_files`] | how many connections the open files allow |

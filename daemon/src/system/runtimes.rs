@@ -8,7 +8,8 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use crate::config::numbers::RUNTIMES_MAX;
+/// Every runtime opens its own connections to every peer, so their number is limited.
+pub(crate) const RUNTIMES_MAX: usize = 16;
 
 /// Smaller runtimes would send emptier frames to peers, and balance their load less well.
 const PROCESSORS_PER_RUNTIME: usize = 16;

@@ -108,6 +108,9 @@ fn is_harmless(name: &str) -> bool {
 /// A path or a key without the proofs of a signed URL whose question mark was escaped: they are as good there. All other
 /// names with question marks are shown whole.
 pub(crate) fn path(path: &str) -> Cow<'_, str> {
+    if !path.bytes().any(|byte| byte == b'?' || byte == b'%') {
+        return path.into();
+    }
     let ends = QUERY_BEGINS.iter().filter_map(|mark| path.find(mark).map(|at| at + mark.len()));
     let Some((name, query)) = ends.min().map(|at| path.split_at(at)) else { return path.into() };
     let query = query.to_ascii_lowercase().replace("%253d", "=").replace("%3d", "=");

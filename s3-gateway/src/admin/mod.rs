@@ -13,10 +13,10 @@ mod permissions;
 
 use std::borrow::Cow;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::BoxStream};
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use http::{HeaderMap, Method, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Serves the admin APIs.
-#[async_trait]
+#[dyn_async]
 pub trait Administration: Send + Sync + 'static {
     /// Authorizes a request and carries it out.
     async fn handle(

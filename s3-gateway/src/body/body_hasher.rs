@@ -104,6 +104,10 @@ impl BodyHasher {
 
     /// Sends the hashes of a long body elsewhere.
     fn send_away(&mut self) {
+        // The pool belongs to the process, so simulated nodes would share its workers.
+        if holdfast_blocking::is_simulated() {
+            return;
+        }
         self.state = match std::mem::replace(&mut self.state, HashingState::Gone) {
             HashingState::Here(hashes) if hashes.is_slow() => {
                 HashingState::Dedicated(DedicatedHasher::new(hashes))
@@ -163,7 +167,7 @@ impl DedicatedHasher {
         let Some(mut hashes) = self.hashes.take() else { return };
         let batch = std::mem::take(&mut self.backlog);
         self.backlog_bytes = 0;
-        self.away = Some(tokio::task::spawn_blocking(move || {
+        self.away = Some(holdfast_blocking::spawn(move || {
             batch.iter().for_each(|bytes| hashes.update(bytes));
             hashes
         }));

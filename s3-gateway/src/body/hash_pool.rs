@@ -271,7 +271,7 @@ impl HashPool {
             // The worker is made here, so that dropping it corrects the count even when it never runs. A worker that
             // panics marks the bodies in its lanes as lost.
             let worker = HashWorker { pool: self, counted: true, others_wait: false };
-            drop(tokio::task::spawn_blocking(move || worker.run()));
+            drop(holdfast_blocking::spawn(move || worker.run()));
         }
     }
 }

@@ -27,6 +27,8 @@ tokio::task_local! {
 pub(crate) struct RefusalLog {
     clock: Arc<dyn Clock>,
     window: Mutex<LogWindow>,
+    /// Separate, so that a flood of refusals cannot hide a defect.
+    failures: Mutex<LogWindow>,
 }
 
 #[derive(Default)]
@@ -53,7 +55,20 @@ impl LogWindow {
 
 impl RefusalLog {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { clock, window: Mutex::default() })
+        Arc::new(Self { clock, window: Mutex::default(), failures: Mutex::default() })
+    }
+
+    /// Logs a response with status 500, whichever layer produced it.
+    pub(crate) fn note_status(&self, request_info: &RequestInfo, status: StatusCode) {
+        if status != StatusCode::INTERNAL_SERVER_ERROR {
+            return;
+        }
+        let RequestInfo { request_id, method, path, .. } = request_info;
+        let admitted = self.failures.lock().admit(self.clock.monotonic_micros());
+        if let Some(left_out) = admitted {
+            let path = cut(path);
+            tracing::error!(%method, path, request_id, left_out, "request failed with status 500");
+        }
     }
 
     /// Runs `answering`. Refusals meanwhile are logged as refusals of `request_info`.

@@ -10,7 +10,6 @@ mod targets;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
@@ -21,6 +20,7 @@ use holdfast_engine::{
     events::{Event, EventNote, EventRecipient, EventSink},
     settings::{BucketSettings, NOTIFICATION},
 };
+use holdfast_macros::dyn_async;
 use holdfast_notify::{
     event::{EventOrigin, ObjectEvent},
     rules::NotificationRule,
@@ -153,7 +153,7 @@ impl Notifier {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl EventSink for Notifier {
     async fn deliver(&self, target: &str, events: &[Event]) -> Vec<bool> {
         let Some(target) = self.targets.get(target) else { return Vec::new() };

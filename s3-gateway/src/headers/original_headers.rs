@@ -154,6 +154,9 @@ fn no_source() -> s3s::S3Error {
 /// Headers whose text has to be changed: bytes that are not UTF-8 are read as Latin-1, and metadata that comes several
 /// times is joined with commas (S3 user guide, "Working with object metadata").
 fn in_one_text(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    if headers.len() == headers.keys_len() && headers.values().all(|it| it.as_bytes().is_ascii()) {
+        return Vec::new();
+    }
     let changed = headers.keys().filter_map(|name| {
         let values = headers.get_all(name);
         let is_joined = name.as_str().starts_with("x-amz-meta-") && values.iter().nth(1).is_some();
@@ -183,8 +186,10 @@ fn misread<'h>(
     headers: &'h HeaderMap,
 ) -> impl Iterator<Item = (&'h HeaderName, &'h HeaderValue, StandIn)> {
     let reads = *method == Method::GET || *method == Method::HEAD;
-    let once = headers.iter().filter(|(name, _)| headers.get_all(*name).iter().count() == 1);
-    once.filter_map(move |(name, value)| Some((name, value, stand_in(reads, name, value)?)))
+    headers
+        .iter()
+        .filter_map(move |(name, value)| Some((name, value, stand_in(reads, name, value)?)))
+        .filter(|(name, ..)| headers.get_all(*name).iter().count() == 1)
 }
 
 fn stand_in(reads: bool, name: &HeaderName, value: &HeaderValue) -> Option<StandIn> {

@@ -15,7 +15,6 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
@@ -26,6 +25,7 @@ use holdfast_engine::{
 use holdfast_iam::{
     Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal, directory::Directory,
 };
+use holdfast_macros::dyn_async;
 
 pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
@@ -517,7 +517,7 @@ fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Terms for Authority {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         // Whoever is refused gets no further, unless there are newer settings. A bulk delete was decided key by key before.

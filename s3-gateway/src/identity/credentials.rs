@@ -1,9 +1,9 @@
 //! The secrets that a node is started with, and the interface for looking up those of users.
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 
 /// Who may sign requests.
-#[async_trait]
+#[dyn_async]
 pub trait CredentialSource: Send + Sync + 'static {
     /// The secret that belongs to `access_key`; `None` when nobody has that key.
     async fn secret_key(&self, access_key: &str) -> Option<String>;

@@ -7,13 +7,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_engine::{ObjectStore, StoreError, api::Document};
 use holdfast_iam::directory::{
     ChangeError, Directory, SealingKey, SealingKeys,
     sessions::{self, Session, SessionError},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     OperationId,
     seam::{Clock, Random},
@@ -300,7 +300,7 @@ impl Users {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl CredentialSource for Users {
     async fn secret_key(&self, access_key: &str) -> Option<String> {
         self.signer(access_key, None).await.ok().flatten().map(|(_, secret)| secret)

@@ -16,7 +16,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine::{
@@ -26,6 +25,7 @@ use holdfast_engine::{
     meta::ObjectMeta,
     settings::{BucketSettings, Terms, Versioning},
 };
+use holdfast_macros::dyn_async;
 use holdfast_notify::event::EventOrigin;
 use holdfast_types::seam::Clock;
 use tokio::task::JoinHandle;
@@ -463,7 +463,7 @@ fn event_origin() -> EventOrigin {
 /// A bucket's rules are still these.
 struct Unchanged(String, Option<Arc<Notifier>>);
 
-#[async_trait]
+#[dyn_async]
 impl Terms for Unchanged {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         if settings.get(names::LIFECYCLE) == Some(&self.0) && !settings.is_importing() {

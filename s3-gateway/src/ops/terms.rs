@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_engine::{
     StoreError,
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
     settings::{BucketSettings, Terms},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::OperationId;
 
 use crate::{
@@ -37,7 +37,7 @@ pub(crate) struct DecidedTerms {
     pub(crate) allowed: Vec<AskedAction>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Terms for RequestTerms {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         self.authority.check(bucket, settings).await?;

@@ -36,7 +36,7 @@ impl S3Access for AccessCheck {
         let operation = allow_list::served(name).unwrap_or(activity::NOT_IMPLEMENTED);
         let request = context.extensions_mut().get::<Arc<RequestInfo>>().cloned();
         let request = request.ok_or_else(|| denied("AccessDenied", None, &[]))?;
-        let resource = request.resource.get().cloned().unwrap_or(Resource::Service);
+        let resource = request.resource.get().unwrap_or(&Resource::Service);
         request.activity.name_within(operation, resource.bucket());
         allow_list::check(context)?;
         let action = ops::action_of(context.s3_op().name());
@@ -50,7 +50,7 @@ impl S3Access for AccessCheck {
         let mut asked = match operation {
             // Each key is asked for by itself.
             "DeleteObjects" => Vec::new(),
-            _ => asks::of(action, &resource, &query, context.headers()),
+            _ => asks::of(action, resource, &query, context.headers()),
         };
         if context.extensions_mut().get::<NewBucketTags>().is_some() {
             let bucket = resource.bucket().unwrap_or_default();

@@ -122,7 +122,7 @@ pub(crate) fn without_port(host: &str) -> String {
         _ => host,
     };
     // The last piece of `::1` without brackets is no port.
-    let name = if host.parse::<IpAddr>().is_ok() { host } else { end };
+    let name = if end.contains(':') && host.parse::<IpAddr>().is_ok() { host } else { end };
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 

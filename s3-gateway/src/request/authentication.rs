@@ -118,7 +118,7 @@ pub(crate) async fn verify(
         .any(|name| value(query, name).is_some());
     refuse_other_schemes(headers, is_presigned, version_2::is_claimed(query))?;
     if version_2::is_claimed(query) {
-        return version_2::verify(parts, host, query, users, now).await;
+        return Box::pin(version_2::verify(parts, host, query, users, now)).await;
     }
     if !is_presigned && !headers.contains_key(header::AUTHORIZATION) {
         return VerifiedRequest::of_nobody(
@@ -397,8 +397,9 @@ fn is_true(
 ) -> bool {
     let Some(headers) = covered(&parts.headers, host, query, &signed.claim) else { return false };
     let query = signed_query(query);
-    let is_signed = |payload: &str| {
-        let sent = sent(parts, &query, headers.clone(), payload, &signed.date);
+    let mut sent = sent(parts, &query, headers, "", &signed.date);
+    let mut is_signed = |payload| {
+        sent.payload = payload;
         sent.is_signed(key, &signed.claim)
     };
     let said = signed.payload.unwrap_or(UNSIGNED_PAYLOAD);

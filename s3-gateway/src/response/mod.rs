@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use quick_xml::escape::unescape;
 use s3s::{S3Error, StdError};
@@ -125,8 +125,8 @@ pub(crate) fn finish(
     mut answer: Response<s3s::Body>,
 ) -> Response<s3s::Body> {
     if let Ok(id) = HeaderValue::from_str(&request_info.request_id) {
-        answer.headers_mut().insert("x-amz-id-2", id.clone());
-        answer.headers_mut().insert("x-amz-request-id", id);
+        answer.headers_mut().insert(const { HeaderName::from_static("x-amz-id-2") }, id.clone());
+        answer.headers_mut().insert(const { HeaderName::from_static("x-amz-request-id") }, id);
     }
     // Browsers must not guess the type of an object from its bytes: they might run it as a script.
     let nosniff = HeaderValue::from_static("nosniff");

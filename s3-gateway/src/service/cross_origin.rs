@@ -1,5 +1,7 @@
 //! What browsers are told: whether a script may send a request, and whether it may see the answer ([`crate::cors`]).
 
+use std::borrow::Cow;
+
 use holdfast_engine::StoreError;
 use http::{
     HeaderMap, Method, Response,
@@ -91,14 +93,14 @@ pub(super) async fn tell_browser<B>(
     if !is_script && !is_cached {
         return answer;
     }
-    let known = request_info.resource.get().cloned();
+    let known = request_info.resource.get().map(Cow::Borrowed);
     // Who was refused before his request was known is a stranger, and may be anybody.
     let (resource, _stranger) = match known {
         Some(resource) => (resource, None),
         None => {
             let address = inner.hosts.read(&request_info.host, &request_info.path);
             match (address, inner.admission.stranger_at_once()) {
-                (Ok(address), Ok(place)) => (address.resource, Some(place)),
+                (Ok(address), Ok(place)) => (Cow::Owned(address.resource), Some(place)),
                 _ => return answer,
             }
         }

@@ -15,12 +15,12 @@ mod role;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use async_trait::async_trait;
 use futures::StreamExt as _;
 use holdfast_iam::directory::{
     Directory, Parent, SealingKeys,
     sessions::{self, SessionError, SessionRequest},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::seam::{Clock, Random};
 use http::{HeaderValue, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -124,7 +124,7 @@ impl WebIdentityError {
 }
 
 /// Verifies tokens of the identity provider that the operator trusts.
-#[async_trait]
+#[dyn_async]
 pub trait WebIdentity: Send + Sync + 'static {
     /// What a token says.
     ///

@@ -112,12 +112,13 @@ fn write_entry(
     keys: KeyText,
     owner: &str,
 ) -> std::fmt::Result {
-    out.extend(["<Key>", &escape(&keys.shown(&object.key)[..]), "</Key>"]);
+    out.push_str("<Key>");
+    keys.write_xml(&object.key, out);
     // Whole seconds, as in the headers of an object.
     let seconds = object.meta.modified_micros / 1_000_000;
     let modified =
         humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_secs(seconds));
-    write!(out, "<LastModified>{modified}</LastModified>{owner}")
+    write!(out, "</Key><LastModified>{modified}</LastModified>{owner}")
 }
 
 /// An extension of MinIO: headers and metadata as elements, which its clients search.

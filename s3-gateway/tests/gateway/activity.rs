@@ -4,7 +4,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use crate::support::{Call, Harness, get, put, sign};
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     activity::{Activity, ClientAddress},
     sts::{WebClaims, WebIdentity, WebIdentityError},
@@ -306,7 +306,7 @@ async fn temporary_keys_are_told_with_why() {
 /// Vouches for eve, whatever comes.
 struct Vouching;
 
-#[async_trait]
+#[dyn_async]
 impl WebIdentity for Vouching {
     async fn verify(&self, _: &str) -> Result<WebClaims, WebIdentityError> {
         let (provider, subject) = ("idp.example".to_owned(), "eve".to_owned());

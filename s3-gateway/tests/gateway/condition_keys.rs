@@ -4,10 +4,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use async_trait::async_trait;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use holdfast_iam::directory::{Change, Directory};
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     TrustedProxies,
     activity::ClientAddress,
@@ -50,7 +50,7 @@ struct Entrance {
 
 struct Provider;
 
-#[async_trait]
+#[dyn_async]
 impl WebIdentity for Provider {
     async fn verify(&self, _: &str) -> Result<WebClaims, WebIdentityError> {
         let claims = jwt_keys().map(|key| (key.to_owned(), "claimed".to_owned()));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, now};
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
 
 /// A call with these parameters in its body.
@@ -166,7 +166,7 @@ async fn web_identity_obeys_a_deny() {
 /// An identity provider whose tokens are names of policies.
 struct Naming;
 
-#[async_trait]
+#[dyn_async]
 impl WebIdentity for Naming {
     async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
         let policies = token.split(',').map(str::to_owned).collect();

@@ -44,6 +44,8 @@ pub enum Bug {
     EarlyAck,
     /// Success is answered at `A_v - 1` holders: no spare shard.
     ThinAck,
+    /// A read returns a version that has no spare shard.
+    ThinRead,
     /// A restarted drive forgets its promises.
     VolatilePromises,
     /// Adoption keeps the old ballot.
@@ -196,9 +198,10 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 75] = [
+    pub const ALL: [(Self, &'static str, &'static str); 76] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
+        (Self::ThinRead, "thin-read", "a version is read before it has a spare shard"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
         (Self::AdoptOldBallot, "adopt-old-ballot", "adoption under the entry's old ballot"),
         (Self::RetryAfterRefusal, "retry-after-refusal", "written again after a partial refusal"),
@@ -301,6 +304,7 @@ impl Bug {
             | Self::NoFloor
             | Self::RebuildingCounts
             | Self::ThinSettle
+            | Self::ThinRead
             | Self::InstallUnread => Some(Faults::Wipe),
             Self::VolatilePromises | Self::RestartSaysNo | Self::BoundOfPromises => {
                 Some(Faults::Restarts)
@@ -315,6 +319,7 @@ impl Bug {
             Self::VolatilePromises => 15_800,
             Self::BoundOfPromises => 21_330,
             Self::NoSetEpoch => 37_150,
+            Self::ThinRead => 13_020,
             Self::NoFloor => 203_190,
             Self::SettledAcrossBallots => 33_350,
             Self::RebuildByHeads => 460,

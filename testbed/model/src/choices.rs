@@ -9,7 +9,7 @@ use super::{
 };
 
 /// All that may happen now, with weights.
-pub fn weigh(world: &World, out: &mut Vec<(u64, Event)>) {
+pub(crate) fn weigh(world: &World, out: &mut Vec<(u64, Event)>) {
     out.clear();
     client_events(world, out);
     message_events(world, out);

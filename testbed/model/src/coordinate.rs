@@ -118,8 +118,7 @@ impl World {
         let value = current.as_ref().and_then(value_of);
         self.tasks[at].saw = value;
         if let Some(value) = value {
-            self.read.insert(value);
-            self.excuse(value);
+            self.note_read(at, value);
         }
         let ask = self.history.ops[id].ask;
         let holds = match ask {
@@ -278,6 +277,11 @@ impl World {
             Ended::Read(Ok(Seen::Open(head))) if self.bug == Some(Bug::SkipOpen) => {
                 ClientResult::Value(self.below(at, &head))
             }
+            Ended::Read(Ok(Seen::Open(head)))
+                if self.bug == Some(Bug::ThinRead) && head.is_thin(self.quorum) =>
+            {
+                ClientResult::Value(value_of(&head))
+            }
             Ended::Read(Ok(Seen::Open(_))) => return self.resolve(at, id),
             Ended::Read(Ok(Seen::Found(head))) => {
                 ClientResult::Value(head.as_ref().and_then(value_of))
@@ -312,7 +316,7 @@ impl World {
         }
         self.say(|| format!("client {client} is told {id}: {result:?}"));
         if let ClientResult::Value(Some(value)) | ClientResult::Kept(Some(value)) = result {
-            self.read.insert(value);
+            self.note_read(at, value);
             self.check_shards(value);
         }
     }
@@ -334,7 +338,6 @@ impl World {
     /// What heads its register must be readable, in one of the shapes it has taken. (What was overtaken
     /// meanwhile may be gone: readers pin the bytes and start over when they come too late.)
     fn check_shards(&mut self, value: Id) {
-        self.excuse(value);
         let judgement =
             judge(Basis::Reads, self.quorum, &self.all_answers(), self.version_of(value));
         let Judgement::Found(head) = judgement else { return };
@@ -345,9 +348,14 @@ impl World {
         }
     }
 
-    /// A version that was never acknowledged has no spare shard by promise: when a drive was replaced or rotted
-    /// while a client read it, its loss is beyond what the store stands for, and the run is not judged.
-    fn excuse(&mut self, value: Id) {
+    /// A version that was read survives the loss of a drive (INV-QUORUM-3). If too few drives are
+    /// online for a spare shard, the engine encodes it again. The model lacks that step, so it does
+    /// not judge the loss of such a version.
+    fn note_read(&mut self, at: usize, value: Id) {
+        if self.tasks[at].drives.up.count() >= self.quorum.acknowledged(self.quorum.data()) {
+            return;
+        }
+        self.read.insert(value);
         let rotten = self.budgets.rots < self.config.budgets.rots;
         let replaced = rotten || self.drives.iter().any(|drive| drive.identity > 0);
         let acknowledged = self.history.ops[value].result == ClientResult::Done;

@@ -149,6 +149,7 @@ impl SimDrive {
         let held = self.state.registers.get(&version).and_then(|r| r.of_operation(entry.operation));
         let shard = match source {
             Source::NoData => ShardStatus::NoData,
+            Source::Omitted => ShardStatus::Missing,
             Source::Own | Source::Restore => ShardStatus::Present,
             Source::Held => held.map_or(ShardStatus::Missing, |held| held.shard),
         };

@@ -70,7 +70,7 @@ pub struct World {
     pub history: History,
     pub budgets: Budgets,
     pub epoch: SetEpoch,
-    /// Read by a client, though perhaps never acknowledged.
+    /// Read by a client while too few drives were online to add a spare shard.
     pub read: BTreeSet<Id>,
     /// What was acknowledged for a register under the highest ballot.
     pub acknowledged: BTreeMap<VersionId, (Ballot, OperationId)>,
@@ -377,8 +377,7 @@ impl World {
         self.drives.iter().map(view).collect()
     }
 
-    /// Whether the loss of a drive is within what is promised: a version that was read but never
-    /// acknowledged may have no spare shard yet: only `A_v` holders promise one.
+    /// Whether the loss of a drive leaves enough shards of the versions in [`Self::read`].
     pub(crate) fn may_wipe(&self, drive: u8) -> bool {
         let held = self.drives[usize::from(drive)].state.registers.values();
         held.flat_map(|register| &register.entries).all(|held| {

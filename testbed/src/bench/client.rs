@@ -15,6 +15,7 @@ use std::{
 use anyhow::Context as _;
 use base64::Engine as _;
 use bytes::Bytes;
+use holdfast_fabric::Connection;
 use holdfast_tls::{peer::explain, roots::server_name};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
@@ -24,7 +25,6 @@ use hyper_util::rt::TokioIo;
 use sha2::{Digest as _, Sha256};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
@@ -36,6 +36,7 @@ use super::{
         escape_path,
     },
 };
+use crate::machines::ClientHost;
 
 pub use super::failure::OpError;
 
@@ -129,6 +130,8 @@ pub struct Target {
     pub credentials: Arc<Credentials>,
     /// Whether object bodies are hashed and signed.
     pub sign_payload: bool,
+    /// The network and the clock.
+    pub host: ClientHost,
 }
 
 /// A page of a list.
@@ -382,9 +385,9 @@ impl Client {
             None => false,
         };
         if !usable {
-            let stream =
-                TcpStream::connect(&self.target.authority).await.map_err(OpError::transport)?;
-            stream.set_nodelay(true).map_err(OpError::transport)?;
+            let uri = format!("http://{}", self.target.authority).parse::<http::Uri>();
+            let dialed = self.target.host.dialer.connect(uri.map_err(OpError::transport)?);
+            let stream = dialed.await.map_err(OpError::transport)?;
             self.connection = Some(self.target.talk(stream).await?);
         }
         Ok(self.connection.as_mut().expect("just made or found usable"))
@@ -422,11 +425,15 @@ impl Target {
             bucket: bucket.to_owned(),
             credentials: Arc::clone(credentials),
             sign_payload,
+            host: ClientHost::real(),
         })
     }
 
     /// HTTP over a new connection, within TLS where that is wanted.
-    async fn talk(&self, stream: TcpStream) -> Result<http1::SendRequest<Payload>, OpError> {
+    async fn talk(
+        &self,
+        stream: Box<dyn Connection>,
+    ) -> Result<http1::SendRequest<Payload>, OpError> {
         let Some(tls) = &self.tls else { return talk(stream).await };
         let name = server_name(&self.authority).map_err(OpError::transport)?;
         let stream = tls.connect(name, stream).await.map_err(|error| {
@@ -455,7 +462,7 @@ impl Target {
             _ => payload.sha256(),
         };
         let length = payload.len().to_string();
-        let date = amz_date(time::OffsetDateTime::now_utc());
+        let date = amz_date(self.host.now());
         let mut signed: Vec<(&str, &str)> =
             vec![("host", &self.authority), ("x-amz-content-sha256", &hash), ("x-amz-date", &date)];
         signed.extend(headers.iter().map(|(name, value)| (*name, value.as_str())));

@@ -100,6 +100,7 @@ async fn cut_all(args: &Args, home: &Path, cluster: &Cluster, rig: &mut Rig) -> 
         report.checked = torture::settle::check_all(&shared) as u64;
         keep(&shared, home, rig, report.runs)?;
     }
+    report.violations.extend(torture::defects(home, &Vec::from_iter(1..=nodes))?);
     report.read = shared.book.counts().operations;
     report.violations.extend(shared.book.violations());
     Ok(report)

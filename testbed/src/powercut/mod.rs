@@ -272,19 +272,15 @@ impl Life<'_> {
         done
     }
 
-    /// This program; with a bug compiled in, its sibling that has it.
+    /// This program, if it can plant the bug.
     fn program(&self) -> Result<PathBuf> {
         let this = std::env::current_exe()?;
         let planted = match &self.args.sabotage {
             Some(name) => matches!(Control::named(name)?, Control::Planted(_)),
             None => false,
         };
-        let sibling = this.with_file_name("testbed-sabotage");
         if planted && !cfg!(feature = "sabotage") {
-            if !sibling.exists() {
-                bail!("this bug needs {}: a build with `--features sabotage`", sibling.display());
-            }
-            return Ok(sibling);
+            bail!("this bug needs the feature `sabotage`; run `cargo build --workspace`");
         }
         Ok(this)
     }

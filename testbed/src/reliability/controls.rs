@@ -1,104 +1,113 @@
 //! The planted bugs, each in the test that must catch it, in a bounded time.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use serde_json::Value as Json;
 
 use super::{Args, command, keep};
 
-/// A control: the bug, and the command that must exit with a violation.
-struct Control {
-    bug: &'static str,
-    line: &'static [&'static str],
-}
-
 /// Violations of a caught bug that its report keeps.
 const VIOLATIONS_KEPT: usize = 3;
 
-/// Seeds that are tried, one after the other, until the bug is caught. Whether a bug shows in one of them is chance.
-const SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
+/// The seeds that a test of real processes tries until it catches the bug.
+const REAL_SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 
-/// Every bug, with the faults under which it shows: others only take time.
-const CONTROLS: [Control; 15] = [
-    Control { bug: "skip-log-sync", line: &["powercut", "--runs", "40"] },
-    Control { bug: "skip-volume-sync", line: &["powercut", "--runs", "40"] },
-    Control { bug: "extent-reused-early", line: &["powercut", "--runs", "60"] },
-    Control { bug: "ack-early", line: &["torture", "--minutes", "1", "--faults", "dark,crash"] },
-    Control {
-        bug: "read-below-quorum",
-        line: &["torture", "--minutes", "1", "--faults", "kill,stop,isolate"],
-    },
-    Control {
-        bug: "heal-stale-shard",
-        line: &["torture", "--minutes", "1", "--faults", "kill,stop,isolate"],
-    },
-    Control {
-        bug: "repairs-dropped",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill,stop,isolate"],
-    },
-    Control { bug: "set-epoch-ignored", line: &["torture", "--minutes", "2", "--faults", "wipe"] },
-    Control {
-        bug: "bucket-epoch-ignored",
-        line: &["torture", "--minutes", "1", "--faults", "kill,isolate"],
-    },
-    Control {
-        bug: "retention-ignored",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill"],
-    },
-    Control {
-        bug: "tombstone-hides-older",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill"],
-    },
-    Control {
-        bug: "null-ranks-oldest",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--suspended"],
-    },
-    Control {
-        bug: "move-skips-last-pass",
-        line: &["torture", "--minutes", "1", "--faults", "kill", "--moves"],
-    },
-    Control {
-        bug: "move-drops-markers",
-        line: &["torture", "--minutes", "1", "--faults", "kill", "--moves"],
-    },
-    Control {
-        bug: "events-not-stored",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--events"],
-    },
+/// The same for the simulator. Which of them catches a bug changes with the code.
+const SIMULATED_SEEDS: &str = "1..300";
+
+/// Every bug, with the workloads and faults under which it shows. Others only take time.
+const CONTROLS: [(&str, &str); 19] = [
+    ("skip-log-sync", "powercut --runs 40"),
+    ("skip-volume-sync", "powercut --runs 40"),
+    ("extent-reused-early", "powercut --runs 60"),
+    ("ack-early", "simulate --shapes 4x1 --workloads objects --faults partition"),
+    ("read-below-quorum", "simulate --shapes 4x1 --workloads objects --faults partition"),
+    ("heal-stale-shard", "simulate --shapes 4x1 --workloads versions --faults kill"),
+    ("repairs-dropped", "simulate --shapes 4x1 --workloads versions --faults kill"),
+    ("set-epoch-ignored", "simulate --shapes 4x1 --workloads objects --faults wipe"),
+    ("bucket-epoch-ignored", "simulate --shapes 4x1 --workloads buckets --faults none"),
+    ("retention-ignored", "simulate --shapes 1x4 --workloads locks --faults none"),
+    ("tombstone-hides-older", "simulate --shapes 1x4 --workloads versions --faults none"),
+    ("null-ranks-oldest", "simulate --shapes 1x4 --workloads suspended --faults none"),
+    (
+        "move-skips-last-pass",
+        "simulate --shapes 1x4 --workloads pools,versions --faults none --clients 2",
+    ),
+    ("move-drops-markers", "simulate --shapes 1x4 --workloads pools,versions --faults none"),
+    ("events-not-stored", "simulate --shapes 1x4 --workloads events --faults kill"),
+    (
+        "reencode-only-latest",
+        "simulate --shapes 3x1 --workloads writers --faults rolling --overlap 1 --clients 5",
+    ),
+    (
+        "delete-needs-memory",
+        "simulate --shapes 4x1 --workloads writers --faults rolling --overlap 1 --clients 8",
+    ),
+    (
+        "ceiling-ignored",
+        "simulate --shapes 4x4 --workloads large --faults rolling --overlap 1 --clients 1",
+    ),
+    (
+        "failed-rounds-forgotten",
+        "simulate --shapes 4x1 --workloads writers --faults kill --overlap 1 --clients 6",
+    ),
 ];
 
-/// Runs them; the reports, one of each bug: of the seed that caught it, or of the last.
+/// Returns one report for each bug: of the seed that caught it, or of the last.
 pub fn run(args: &Args) -> Result<Vec<Json>> {
-    if let Some(wrong) =
-        args.bugs.iter().flatten().find(|bug| !CONTROLS.iter().any(|control| control.bug == **bug))
-    {
+    let is_known = |bug: &str| CONTROLS.iter().any(|control| control.0 == bug);
+    if let Some(wrong) = args.bugs.iter().flatten().find(|bug| !is_known(bug)) {
         bail!("no bug is called {wrong}");
     }
-    let wanted = |control: &&Control| {
-        args.bugs.as_ref().is_none_or(|bugs| bugs.iter().any(|bug| bug == control.bug))
-    };
     let mut reports = Vec::new();
-    for control in CONTROLS.iter().filter(wanted) {
-        let mut tries = 0;
-        let mut report = Json::Null;
-        for seed in SEEDS {
-            let line = [control.line, &["--seed", seed, "--sabotage", control.bug]].concat();
-            eprintln!("testbed: {}", line.join(" "));
-            // The bug is in the binaries that were built for it: --holdfastd names those without.
-            report = command(&Args { holdfastd: None, ..args.clone() }, &line)?;
-            tries += 1;
-            let caught = report["violations"].as_array().is_some_and(|all| !all.is_empty());
-            if caught || report["skipped"].is_string() {
-                break;
-            }
+    for (bug, test) in CONTROLS {
+        if args.bugs.as_ref().is_some_and(|bugs| bugs.iter().all(|wanted| wanted != bug)) {
+            continue;
         }
-        report["tries"] = tries.into();
+        eprintln!("testbed: {test} --sabotage {bug}");
+        let line: Vec<&str> = test.split(' ').collect();
+        let search = if line[0] == "simulate" { search_simulated } else { search_real };
+        let mut report = search(args, &line, bug)?;
+        report["command"] = test.into();
         // One bug breaks thousands of things; a few show that it is caught.
         if let Some(all) = report["violations"].as_array_mut() {
             all.truncate(VIOLATIONS_KEPT);
         }
-        reports.push(keep(args, &format!("control-{}", control.bug), report)?);
+        reports.push(keep(args, &format!("control-{bug}"), report)?);
     }
     Ok(reports)
+}
+
+/// The seed that catches the bug must pass without it.
+fn search_simulated(args: &Args, line: &[&str], bug: &str) -> Result<Json> {
+    let search = ["--seeds", SIMULATED_SEEDS, "--jobs", "1", "--until-failure", "--sabotage", bug];
+    let summary = command(args, &[line, &search].concat())?;
+    let seed = summary["seeds"].to_string();
+    let plain = command(args, &[line, &["--seeds", &seed]].concat())?;
+    ensure!(!has_violations(&plain), "seed {seed} also fails without {bug}");
+    Ok(serde_json::json!({
+        "kind": "simulate",
+        "sabotage": bug,
+        "seed": summary["seeds"],
+        "tries": summary["seeds"],
+        "cpu_seconds": summary["cpu_seconds"],
+        "violations": summary["violations"],
+    }))
+}
+
+fn search_real(args: &Args, line: &[&str], bug: &str) -> Result<Json> {
+    let mut report = Json::Null;
+    for (tries, seed) in (1..).zip(REAL_SEEDS) {
+        report = command(args, &[line, &["--seed", seed, "--sabotage", bug]].concat())?;
+        report["tries"] = Json::from(tries);
+        if has_violations(&report) || report["skipped"].is_string() {
+            break;
+        }
+    }
+    Ok(report)
+}
+
+fn has_violations(report: &Json) -> bool {
+    report["violations"].as_array().is_some_and(|all| !all.is_empty())
 }
 
 #[cfg(test)]
@@ -110,7 +119,7 @@ mod tests {
     /// Goal: every bug that can be planted has a control. Method: the product's own table.
     #[test]
     fn every_bug_has_a_control() {
-        let controlled: BTreeSet<&str> = CONTROLS.iter().map(|control| control.bug).collect();
+        let controlled: BTreeSet<&str> = CONTROLS.iter().map(|control| control.0).collect();
         assert_eq!(controlled.len(), CONTROLS.len());
         for (_, bug, _) in holdfast_types::sabotage::BUGS {
             assert!(controlled.contains(bug), "{bug} has none");

@@ -6,7 +6,8 @@ use anyhow::{Result, bail};
 use serde_json::Value as Json;
 
 /// What a report may be about.
-const KINDS: [&str; 6] = ["rebuild", "powercut", "powercut-cluster", "torture", "rot", "hang"];
+const KINDS: [&str; 7] =
+    ["simulate", "rebuild", "powercut", "powercut-cluster", "torture", "rot", "hang"];
 
 /// The message with which a node refuses requests until it is ready.
 const NODE_STARTING: &str = "The node is starting; try again.";
@@ -59,6 +60,7 @@ pub(super) fn document(reports: &[Json], commit: Option<&str>) -> Result<String>
     if let Some(commit) = commit {
         writeln!(out, "Measured at commit {commit}.")?;
     }
+    section(&mut out, "Simulation", &of(reports, "simulate", false), super::simulation::describe)?;
     section(&mut out, "Drives wiped under load", &of(reports, "rebuild", false), rebuild)?;
     let cuts = [of(reports, "powercut", false), of(reports, "powercut-cluster", false)];
     section(&mut out, "Power cuts", &cuts.concat(), |out, _| {
@@ -395,6 +397,7 @@ fn power(out: &mut String, reports: &[&Json], what: &str, unit: &str) -> Result<
 fn control(out: &mut String, kind: &str, report: &Json) -> Result<()> {
     let caught = if violations(report) > 0 { "yes" } else { "**no**" };
     let after = match kind {
+        "simulate" => format!("{:.0} CPU seconds", float(report, "cpu_seconds")),
         "torture" => format!("{:.1} minutes of load", float(report, "minutes")),
         _ => format!("{} cuts", number(report, "runs")),
     };
@@ -403,7 +406,8 @@ fn control(out: &mut String, kind: &str, report: &Json) -> Result<()> {
         tries => tries.to_string(),
     };
     let (bug, seed) = (text(report, "sabotage"), number(report, "seed"));
-    writeln!(out, "| {kind} | {bug} | {caught} | {seed} | {tries} | {after} |")?;
+    let test = report["command"].as_str().map_or(kind.to_owned(), |line| format!("`{line}`"));
+    writeln!(out, "| {test} | {bug} | {caught} | {seed} | {tries} | {after} |")?;
     Ok(())
 }
 

@@ -21,6 +21,7 @@ mod home;
 mod load;
 mod rebuild;
 mod rot;
+mod simulation;
 mod victims;
 
 use std::{
@@ -69,6 +70,9 @@ pub struct Args {
     /// moves: the seeds, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
     move_seeds: Vec<u64>,
+    /// simulate: the range of seeds.
+    #[arg(long, default_value = "1..2000")]
+    simulated_seeds: String,
     /// rot: number of 4 KiB blocks to corrupt.
     #[arg(long, default_value_t = 10_000)]
     blocks: usize,
@@ -109,6 +113,8 @@ fn positive(text: &str) -> Result<usize, String> {
 /// What can be run by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Section {
+    /// Simulated clusters.
+    Simulate,
     /// Drives wiped under load.
     Rebuild,
     /// Power cuts of one drive and of a whole cluster. Needs root.
@@ -121,12 +127,13 @@ enum Section {
     Rot,
     /// A hanging drive and a paused node.
     Hang,
-    /// Planted bugs, each of which must be caught. Needs the binaries named *-sabotage (docs/testbed.md).
+    /// Planted bugs, each of which must be caught. Needs a build of the whole workspace.
     Controls,
 }
 
 impl Section {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
+        Self::Simulate,
         Self::Rebuild,
         Self::Powercut,
         Self::Torture,
@@ -186,6 +193,10 @@ impl Section {
         let mut reports = Vec::new();
         match self {
             Self::Rebuild => reports.push(keep(args, "rebuild", inside(rebuild::run(args))?)?),
+            Self::Simulate => {
+                let line = ["simulate", "--seeds", &args.simulated_seeds];
+                reports.push(keep(args, "simulate", command(args, &line)?)?);
+            }
             Self::Rot => reports.push(keep(args, "rot", inside(rot::run(args))?)?),
             Self::Hang => reports.push(keep(args, "hang", inside(hang::run(args))?)?),
             Self::Powercut => {
@@ -237,7 +248,7 @@ fn command(args: &Args, line: &[&str]) -> Result<Json> {
     if let Some(holdfastd) = args.holdfastd.as_ref().filter(|_| cluster) {
         command.arg("--holdfastd").arg(holdfastd);
     }
-    if let Some(dir) = &args.dir {
+    if let Some(dir) = args.dir.as_ref().filter(|_| line[0] != "simulate") {
         command.arg("--dir").arg(dir.join(line.join("").replace(['-', '.'], "")));
     }
     let done = command.stderr(Stdio::inherit()).output()?;

@@ -56,6 +56,8 @@ struct Inner {
     /// Groups in use, and operations begun on each.
     active: Vec<(usize, usize)>,
     groups: usize,
+    /// The last result of [`Book::now`].
+    micros: u64,
     counts: Counts,
     violations: Vec<String>,
     /// Why there was no answer that says what happened: how often.
@@ -86,9 +88,12 @@ impl Book {
         Self { inner: Mutex::new(inner), begin: Instant::now() }
     }
 
-    /// Microseconds since the book was opened: the clock of all histories.
+    /// Microseconds since the book was opened: the clock of all histories. No two readings are
+    /// equal, because the checkers take equal times as concurrent.
     pub fn now(&self) -> u64 {
-        self.begin.elapsed().as_micros() as u64
+        let mut inner = self.inner();
+        inner.micros = (inner.micros + 1).max(self.begin.elapsed().as_micros() as u64);
+        inner.micros
     }
 
     /// No writer leaves it half changed.

@@ -1,8 +1,9 @@
 //! One client: draws operations, sends each to some node, writes what it did and saw into the book.
 
 use std::{
+    ops::Range,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -14,19 +15,25 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    book::{Book, GROUP_KEYS, group_prefix, key_name},
+    availability::{Availability, Explained, NO_RESPONSE, Outage, Purpose, Request},
+    book::{Book, group_prefix, key_name},
     checker::{
         Event,
         key::{KeyOp, Value, WriteResult},
     },
     left::Uploads,
-    outcome::Outcome,
-    plan::Lasting,
+    mix::Mix,
+    outcome::{Outcome, as_error, with_late_status},
+    pace::Pace,
+    plan::Shape,
 };
-use crate::bench::{
-    ask::{Answer, NoAnswer},
-    client::{Client, Payload, Target},
-    content::Content,
+use crate::{
+    admin::Admin,
+    bench::{
+        ask::{Answer, NoAnswer},
+        client::{Client, Payload, Target},
+        content::Content,
+    },
 };
 
 /// A request that takes longer has an unknown outcome. Above the product's own deadline for one call to
@@ -48,8 +55,11 @@ pub struct Shared {
     pub uploads: Uploads,
     /// The node, from 0, that gets no new requests; or [`NO_NODE`].
     pub drained: AtomicUsize,
-    /// The fault under which the cluster must keep serving.
-    pub lasting: Option<Lasting>,
+    /// How many nodes, from the first, were removed with their pool.
+    pub(crate) removed: AtomicUsize,
+    pub(crate) mix: Mix,
+    pub(crate) pace: Pace,
+    pub(crate) availability: Mutex<Availability>,
 }
 
 /// The value of [`Shared::drained`] while all nodes get requests.
@@ -63,7 +73,17 @@ impl Shared {
     pub fn new(seed: u64, targets: Vec<Target>) -> Self {
         let (book, uploads) = (Book::new(GROUPS), Uploads::default());
         let drained = AtomicUsize::new(NO_NODE);
-        Self { book, content: Content::new(seed), targets, uploads, drained, lasting: None }
+        Self {
+            book,
+            content: Content::new(seed),
+            targets,
+            uploads,
+            drained,
+            removed: AtomicUsize::new(0),
+            mix: Mix::default(),
+            pace: Pace::default(),
+            availability: Mutex::default(),
+        }
     }
 
     /// With so many small multipart uploads among 100 operations, besides those of the usual mix.
@@ -71,13 +91,39 @@ impl Shared {
         Self { uploads: Uploads::more(percent), ..self }
     }
 
-    /// Whether a node may respond to such a request with 503.
-    fn may_refuse(&self, node: usize, method: &Method) -> bool {
-        match self.lasting {
-            None => true,
-            Some(Lasting::Full) => *method == Method::PUT || *method == Method::POST,
-            Some(_) => node == self.drained.load(Ordering::Relaxed),
-        }
+    /// The nodes of the cluster, as indexes of `targets`.
+    pub(crate) fn nodes(&self) -> Range<usize> {
+        self.removed.load(Ordering::Relaxed)..self.targets.len()
+    }
+
+    /// An operator of those nodes.
+    pub(crate) fn admin(self: &Arc<Self>) -> Admin {
+        self.admin_of(self.nodes())
+    }
+
+    pub(super) fn admin_of(self: &Arc<Self>, nodes: Range<usize>) -> Admin {
+        let shared = self.clone();
+        Admin::new(&self.targets[nodes]).reporting_to(move |what| shared.book.violation(what))
+    }
+
+    pub(crate) fn availability(&self) -> MutexGuard<'_, Availability> {
+        self.availability.lock().expect("clients do not panic")
+    }
+
+    pub(crate) fn begin_outage(&self, outage: Outage) {
+        self.availability().begin(outage, self.book.now());
+    }
+
+    /// Records that `outage` ends after `delay`.
+    pub(crate) fn end_outage(&self, outage: Outage, delay: Duration) {
+        self.availability().end(outage, self.book.now() + delay.as_micros() as u64);
+    }
+
+    /// Records a violation for each request that failed without a cause.
+    pub(crate) fn check_availability(&self, shape: Shape) -> Explained {
+        let (explained, violations) = self.availability().check(shape);
+        violations.into_iter().for_each(|what| self.book.violation(what));
+        explained
     }
 
     /// The bytes of a value.
@@ -91,10 +137,6 @@ impl Shared {
     }
 }
 
-/// The error of a new version that a reader may have adopted below a newer one. The protocol allows
-/// it although enough drives are online (`docs/protocol.md`, "Overtaken writes").
-const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
-
 /// A client.
 pub struct Worker {
     pub(super) shared: Arc<Shared>,
@@ -102,49 +144,43 @@ pub struct Worker {
     pub(super) random: ChaCha8Rng,
     /// The node that was asked last.
     pub(super) node: usize,
-    /// Whether a lasting fault must not fail its requests. Clients that race to create and delete
-    /// a bucket are sometimes told to retry.
-    must_be_served: bool,
-    /// Whether its bucket has versioning, so that its writes may end as [`UNDETERMINED`].
-    adds_versions: bool,
+    bucket: String,
+    /// What a plain PUT does in that bucket.
+    writes: Purpose,
 }
 
 impl Worker {
     /// Client `number` of a run.
     pub fn new(shared: Arc<Shared>, seed: u64, number: u64) -> Self {
-        let targets = shared.targets.clone();
-        Self { must_be_served: true, ..Self::to(shared, targets, seed, number) }
+        let bucket = shared.targets[0].bucket.clone();
+        let clients = clients_of(&shared, &bucket);
+        let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(number));
+        let writes =
+            if shared.mix.is_suspended { Purpose::NullVersion } else { Purpose::OtherWrite };
+        Self { shared, clients, random, node: 0, bucket, writes }
     }
 
     /// The same client for a bucket with versioning.
     pub(super) fn of_bucket(self, bucket: &str) -> Self {
-        let client = |target: &Target| {
-            (Client::new(Target { bucket: bucket.to_owned(), ..target.clone() }), Instant::now())
-        };
-        let clients = self.shared.targets.iter().map(client).collect();
-        Self { clients, adds_versions: true, ..self }
+        let clients = clients_of(&self.shared, bucket);
+        Self { clients, bucket: bucket.to_owned(), writes: Purpose::NewVersion, ..self }
     }
 
-    /// A client of other buckets than the objects'.
-    pub fn to(shared: Arc<Shared>, targets: Vec<Target>, seed: u64, number: u64) -> Self {
-        let now = Instant::now();
-        let clients = targets.into_iter().map(|to| (Client::new(to), now)).collect();
-        let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(number));
-        Self { shared, clients, random, node: 0, must_be_served: false, adds_versions: false }
-    }
-
-    /// A client of the administrative paths.
-    pub fn admin(shared: Arc<Shared>) -> Self {
-        let mut targets = shared.targets.clone();
-        targets.iter_mut().for_each(|target| target.bucket = "_admin".to_owned());
-        Self::to(shared, targets, 0, 0)
+    /// The same client for a bucket that several clients create and delete.
+    pub(super) fn racing_for(self, bucket: &str) -> Self {
+        Self { writes: Purpose::BucketRace, ..self.of_bucket(bucket) }
     }
 
     /// Works until `end`.
     pub async fn work(mut self, end: Instant) {
-        while Instant::now() < end {
+        let mix = self.shared.mix;
+        while self.shared.pace.admit(end).await {
             let group = self.shared.book.group(self.random.random_range(0..64));
-            let key = self.random.random_range(0..GROUP_KEYS);
+            let key = self.random.random_range(0..mix.keys);
+            if self.random.random_bool(mix.large_upload_percent / 100.0) {
+                self.multipart(group, key).await;
+                continue;
+            }
             if self.wants_small_upload() {
                 self.small_upload(group, key).await;
                 continue;
@@ -153,11 +189,11 @@ impl Worker {
                 0..28 => self.get(group, key, None).await,
                 28..36 => self.head(group, key, None).await,
                 36..46 => self.list(group).await,
+                46..52 if mix.has_copies => self.copy(group, key).await,
                 46..70 => self.put(group, key).await,
                 70..78 => self.create(group, key).await,
                 78..86 => self.replace(group, key).await,
-                86..97 => self.delete(group, key).await,
-                _ => self.multipart(group, key).await,
+                _ => self.delete(group, key).await,
             }
         }
     }
@@ -174,7 +210,7 @@ impl Worker {
     ) -> Outcome {
         let now = Instant::now();
         let drained = self.shared.drained.load(Ordering::Relaxed);
-        let nodes: Vec<usize> = (0..self.clients.len()).filter(|node| *node != drained).collect();
+        let nodes: Vec<usize> = self.shared.nodes().filter(|node| *node != drained).collect();
         let usable: Vec<usize> =
             nodes.iter().copied().filter(|node| self.clients[*node].1 <= now).collect();
         self.node = match node {
@@ -183,28 +219,23 @@ impl Worker {
             None => usable[self.random.random_range(0..usable.len())],
         };
         let book = &self.shared.book;
-        let (client, shunned_until) = &mut self.clients[self.node];
         let called = book.now();
-        match client.ask(method.clone(), key, query, headers, payload, TIMEOUT).await {
+        let number = self.record_request(method.clone(), key, query, called);
+        let client = &mut self.clients[self.node].0;
+        let result = client.ask(method.clone(), key, query, headers, payload, TIMEOUT).await;
+        let result = result.map(|answer| with_late_status(&method, answer));
+        let returned = book.now();
+        self.shared.availability().complete(number, returned, failure_of(&result));
+        let shunned_until = &mut self.clients[self.node].1;
+        match result {
             Ok(answer) => {
-                let returned = book.now();
-                if answer.status == StatusCode::SERVICE_UNAVAILABLE
-                    || answer.status == StatusCode::INTERNAL_SERVER_ERROR
-                {
+                if answer.status.is_server_error() {
                     let why = answer.message.contains("may have taken effect");
                     book.count(
                         |counts| if why { counts.unknown += 1 } else { counts.refused += 1 },
                     );
-                    let is_overtaken = self.adds_versions
-                        && !query.iter().any(|(name, _)| *name == "versionId")
-                        && answer.message.contains(UNDETERMINED);
-                    let is_violation = self.must_be_served
-                        && !is_overtaken
-                        && !self.shared.may_refuse(self.node, &method);
-                    if answer.status == StatusCode::INTERNAL_SERVER_ERROR {
+                    if answer.status != StatusCode::SERVICE_UNAVAILABLE {
                         book.violation(format!("{key}: internal error: {}", answer.message));
-                    } else if is_violation {
-                        book.violation(format!("{method} {key} was refused: {}", answer.message));
                     }
                     book.cause(&answer.message);
                     // Whoever says no may be cut off.
@@ -231,9 +262,28 @@ impl Worker {
         }
     }
 
-    /// A GET of something that is no object, of the first node.
-    pub async fn look(&mut self, key: &str, query: &[(&str, &str)]) -> Outcome {
-        self.ask(Some(0), Method::GET, key, query, &[], Payload::EMPTY).await
+    /// Records a request for the availability check.
+    fn record_request(
+        &self,
+        method: Method,
+        key: &str,
+        query: &[(&str, &str)],
+        called: u64,
+    ) -> usize {
+        let time = called..u64::MAX;
+        let parameter = |name| query.iter().find(|it| it.0 == name).map(|it| it.1);
+        let purpose = match self.writes {
+            Purpose::BucketRace => Purpose::BucketRace,
+            _ if method.is_safe() => Purpose::Read,
+            _ if parameter("versionId").is_some() && method == Method::DELETE => {
+                Purpose::DeleteVersion
+            }
+            _ if parameter("versionId").is_some() => Purpose::OtherWrite,
+            writes => writes,
+        };
+        let path = format!("{}/{}", self.bucket, parameter("prefix").unwrap_or(key));
+        let request = Request { node: self.node + 1, method, path, purpose, time, failure: None };
+        self.shared.availability().record(request)
     }
 
     /// Records what a write came to: `op` by what it was told.
@@ -291,19 +341,41 @@ impl Worker {
 
     /// The size of an object.
     pub(super) fn size(&mut self) -> u64 {
-        match self.random.random_range(0..100) {
-            0..5 => self.random.random_range(1..200),
-            5..60 => self.random.random_range(200..16_000),
-            60..92 => self.random.random_range(16_000..400_000),
-            _ => self.random.random_range(900_000..2_500_000),
-        }
+        self.shared.mix.size(&mut self.random)
+    }
+
+    /// The encryption headers of a write.
+    pub(super) fn encryption(&mut self) -> Vec<(&'static str, String)> {
+        self.shared.mix.encryption(&mut self.random)
     }
 
     async fn put(&mut self, group: usize, key: usize) {
         let (value, body) = self.value(group, key);
         let name = key_name(group, key);
-        let outcome = self.ask(None, Method::PUT, &name, &[], &[], body).await;
+        let headers = self.encryption();
+        let outcome = self.ask(None, Method::PUT, &name, &[], &headers, body).await;
         self.wrote(group, key, outcome, Some(value), |_| KeyOp::Put(value));
+    }
+
+    /// Writes a value under a temporary key, and copies it. The copy must outlive its source.
+    async fn copy(&mut self, group: usize, key: usize) {
+        let (value, body) = self.value(group, key);
+        let name = key_name(group, key);
+        let source = format!("sources/{name}-{value:04}");
+        let headers = self.encryption();
+        let stored = self.ask(None, Method::PUT, &source, &[], &headers, body).await;
+        if let Outcome::Answered { .. } = stored {
+            let mut headers = self.encryption();
+            headers.push(("x-amz-copy-source", format!("{}/{source}", self.bucket)));
+            match as_error(self.ask(None, Method::PUT, &name, &[], &headers, Payload::EMPTY).await)
+            {
+                Outcome::Answered { answer, .. } if !answer.status.is_success() => {
+                    self.unexpected(group, key, &answer);
+                }
+                outcome => self.wrote(group, key, outcome, Some(value), |_| KeyOp::Put(value)),
+            }
+        }
+        self.ask(None, Method::DELETE, &source, &[], &[], Payload::EMPTY).await;
     }
 
     async fn create(&mut self, group: usize, key: usize) {
@@ -426,7 +498,7 @@ impl Worker {
         if !found.is_sorted_by(|one, two| one.0 < two.0) {
             book.violation(format!("{}: a list out of order", group_prefix(group)));
         }
-        for key in 0..GROUP_KEYS {
+        for key in 0..self.shared.mix.keys {
             let name = key_name(group, key);
             let entry = found.iter().find(|(listed, ..)| *listed == name);
             let value = entry.and_then(|(_, size, etag)| {
@@ -442,6 +514,23 @@ impl Worker {
             book.record(group, key, Event { called, returned: Some(returned), op });
         }
     }
+}
+
+/// Why a request that was sent has failed.
+fn failure_of(result: &Result<Answer, NoAnswer>) -> Option<String> {
+    match result {
+        Ok(answer) => answer.status.is_server_error().then(|| answer.message.clone()),
+        Err(NoAnswer::Lost(why)) => Some(format!("{NO_RESPONSE}: {why}")),
+        Err(NoAnswer::NotSent(_)) => None,
+    }
+}
+
+/// A client of `bucket` for each node, and the time from which it may be used.
+fn clients_of(shared: &Shared, bucket: &str) -> Vec<(Client, Instant)> {
+    let client = |target: &Target| {
+        (Client::new(Target { bucket: bucket.to_owned(), ..target.clone() }), Instant::now())
+    };
+    shared.targets.iter().map(client).collect()
 }
 
 /// Key, size and ETag of one entry of a list.

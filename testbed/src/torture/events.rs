@@ -4,7 +4,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    net::{Ipv4Addr, TcpListener},
     ops::Range,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::{Duration, Instant},
@@ -12,19 +11,22 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use futures::StreamExt as _;
+use holdfast_fabric::Connection;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
+use tokio::net::TcpListener;
 
 use super::{
     book::{KeyLog, key_name},
     checker::key::{KeyOp, Value, WriteResult},
     client::Shared,
 };
-use crate::bench::client::Client;
+use crate::{bench::client::Client, machines::Listener};
 
 const RULES: &str = "<NotificationConfiguration><QueueConfiguration>\
     <Queue>arn:minio:sqs::TORTURE:webhook</Queue>\
@@ -59,45 +61,51 @@ struct Inbox {
     violations: Vec<String>,
 }
 
-/// The webhook. It is bound before the nodes start, which need its address.
-pub(super) struct Webhook {
-    listener: TcpListener,
+/// The connections to a real port.
+pub(super) fn accept_from(listener: TcpListener) -> Listener {
+    Box::pin(futures::stream::poll_fn(move |context| {
+        let accepted = listener.poll_accept(context);
+        accepted.map_ok(|(stream, _)| Box::new(stream) as Box<dyn Connection>).map(Some)
+    }))
+}
+
+/// The webhook.
+#[derive(Default)]
+pub(crate) struct Webhook {
     outage: OnceLock<Range<Instant>>,
     inbox: Mutex<Inbox>,
 }
 
 impl Webhook {
-    pub(super) fn bind() -> Result<Arc<Self>> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("bind the webhook")?;
-        listener.set_nonblocking(true)?;
-        Ok(Arc::new(Self { listener, outage: OnceLock::new(), inbox: Mutex::default() }))
-    }
-
     /// The variables that make it a target of the nodes.
-    pub(super) fn env(&self) -> Result<[(String, String); 2]> {
+    pub(crate) fn env(address: &str) -> [(String, String); 2] {
         let name = |key: &str| format!("MINIO_NOTIFY_WEBHOOK_{key}_TORTURE");
-        let endpoint = format!("http://{}/", self.listener.local_addr()?);
-        Ok([(name("ENABLE"), "on".to_owned()), (name("ENDPOINT"), endpoint)])
+        let endpoint = format!("http://{address}/");
+        [(name("ENABLE"), "on".to_owned()), (name("ENDPOINT"), endpoint)]
     }
 
     /// Serves until the runtime ends, and gives the bucket its rule.
-    pub(super) async fn subscribe(self: &Arc<Self>, shared: &Shared) -> Result<()> {
-        let listener = tokio::net::TcpListener::from_std(self.listener.try_clone()?)?;
-        let webhook = self.clone();
+    pub(crate) async fn subscribe(mut listener: Listener, shared: &Shared) -> Result<Arc<Self>> {
+        let subscribed = Arc::new(Self::default());
+        let webhook = subscribed.clone();
         tokio::spawn(async move {
-            loop {
-                let Ok((stream, _)) = listener.accept().await else { continue };
+            while let Some(accepted) = listener.next().await {
+                let Ok(stream) = accepted else { continue };
                 let webhook = webhook.clone();
                 let service = service_fn(move |request| webhook.clone().respond(request));
                 tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
             }
         });
         let mut client = Client::new(shared.targets[0].clone());
-        client.configure("notification", RULES.to_owned()).await.context("add the bucket's rule")
+        client
+            .configure("notification", RULES.to_owned())
+            .await
+            .context("add the bucket's rule")?;
+        Ok(subscribed)
     }
 
     /// Plans the outage within a run that begins now.
-    pub(super) fn plan_outage(&self, end: Instant) {
+    pub(crate) fn plan_outage(&self, end: Instant) {
         let begin = Instant::now();
         let at = |percent: u32| begin + (end - begin) * percent / 100;
         self.outage.get_or_init(|| at(OUTAGE_PERCENT.start)..at(OUTAGE_PERCENT.end));
@@ -126,7 +134,7 @@ impl Webhook {
 
     /// Waits until the events explain all histories, or none arrives any more. Every key must have
     /// been read after its last write.
-    pub(super) async fn check(&self, shared: &Shared) -> Notifications {
+    pub(crate) async fn check(&self, shared: &Shared) -> Notifications {
         let mut delivered = 0;
         let mut last_arrival = Instant::now();
         loop {

@@ -2,19 +2,21 @@
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::Arc,
+    path::Path,
     time::{Duration, Instant},
 };
 
 use anyhow::Result;
 
 use super::{
-    client::{Shared, Worker},
+    injector::Injector,
     plan::{Episode, Kind},
     wiping,
 };
-use crate::fault::{Area, Fault, bring_about};
+use crate::{
+    fault::{Fault, bring_about},
+    machines::{Action, DriveAction, LinkAction, NodeAction},
+};
 
 /// Blocks that rot in one episode.
 const ROTTEN_BLOCKS: usize = 60;
@@ -28,14 +30,14 @@ pub type Done = BTreeMap<Kind, u32>;
 /// Runs `episodes` from now on until `end`. A fault that cannot be brought about, or a node that does
 /// not come back, is a violation: it was promised that it does.
 pub async fn run(
-    dir: PathBuf,
+    injector: Injector,
+    secret: String,
     episodes: Vec<Episode>,
     nodes: usize,
-    shared: Arc<Shared>,
     end: Instant,
 ) -> Done {
     let begin = Instant::now();
-    let mut admin = Worker::admin(shared.clone());
+    let shared = &injector.shared;
     let mut done = Done::new();
     for episode in episodes {
         let at = begin + Duration::from_millis(episode.at_ms);
@@ -47,23 +49,22 @@ pub async fn run(
         if Instant::now() >= end {
             break;
         }
-        let wiped = match episode.kind {
+        let wiped = match (episode.kind, episode.drives.first()) {
             // A drive that is wiped while another is away or not rebuilt is more than was promised.
-            Kind::Wipe => match wiping::before(&mut admin, &dir, &episode).await {
+            (Kind::Wipe, Some(&(node, drive))) => match wiping::before(shared, node, drive).await {
                 Some(wiped) => Some(wiped),
                 None => continue,
             },
             _ => None,
         };
         eprintln!("testbed: {:6.1} s {}", begin.elapsed().as_secs_f64(), describe(&episode));
-        let (folder, kind) = (dir.clone(), episode.kind);
-        let acted = tokio::task::spawn_blocking(move || act(&folder, &episode, nodes)).await;
-        match acted.expect("faults do not panic") {
+        let kind = episode.kind;
+        match act(&injector, &episode, nodes).await {
             Ok(()) => *done.entry(kind).or_default() += 1,
             Err(error) => shared.book.violation(format!("{kind:?}: {error:#}")),
         }
         if let Some(wiped) = wiped
-            && let Err(why) = wiping::after(&mut admin, &dir, &wiped).await
+            && let Err(why) = wiping::after(shared, &secret, &wiped).await
         {
             shared.book.violation(why);
         }
@@ -83,66 +84,60 @@ fn describe(episode: &Episode) -> String {
 }
 
 /// One episode, from its beginning to its end.
-fn act(dir: &Path, episode: &Episode, nodes: usize) -> Result<()> {
-    let Episode { kind, node, other, drives, .. } = episode;
-    let (node, other) = (*node, *other);
-    let each = |make: fn(usize, usize) -> Fault| {
-        drives.iter().map(move |(node, drive)| make(*node, *drive)).collect::<Vec<_>>()
-    };
-    let hang = each(|node, drive| Fault::HangDrive { node, drive });
-    let resume = each(|node, drive| Fault::ResumeDrive { node, drive });
-    let others = (1..=nodes).filter(|other| *other != node);
-    let all = 1..=nodes;
-    let (begin, mend) = match kind {
-        Kind::Kill => (vec![Fault::KillNode { node }], vec![Fault::StartNode { node }]),
-        Kind::Stop => (vec![Fault::StopNode { node }], vec![Fault::StartNode { node }]),
-        Kind::Pause => (vec![Fault::PauseNode { node }], vec![Fault::ResumeNode { node }]),
-        Kind::Hang => (hang, resume),
-        Kind::Cut => (vec![Fault::CutLink { node, other }], vec![Fault::MendLink { node, other }]),
-        Kind::Isolate => (
-            others.clone().map(|other| Fault::CutLink { node, other }).collect(),
-            others.map(|other| Fault::MendLink { node, other }).collect(),
-        ),
-        Kind::Scribble => {
-            let scribble = each(|node, drive| Fault::ScribbleIndex { node, drive });
-            let begin = std::iter::once(Fault::StopNode { node }).chain(scribble);
-            (begin.collect(), vec![Fault::StartNode { node }])
-        }
-        Kind::Dark => {
-            let begin = hang.into_iter().chain([Fault::KillNode { node }]);
-            // As often as not everything dies before the drive goes on, and what waits in it is lost;
-            // else it comes late, to a cluster that has refused it.
-            let mend = if dies(episode) {
-                let rest = all.clone().filter(|alive| *alive != node);
-                rest.map(|node| Fault::KillNode { node }).chain(resume).collect()
-            } else {
-                resume.into_iter().chain([Fault::StartNode { node }]).collect()
-            };
-            (begin.collect(), mend)
-        }
-        Kind::Crash => (all.clone().map(|node| Fault::KillNode { node }).collect(), Vec::new()),
-        Kind::Rot => {
-            let rot = drives.iter().map(|(node, drive)| Fault::Rot {
-                node: *node,
-                drive: *drive,
-                count: ROTTEN_BLOCKS,
-                area: Area::Volumes,
-            });
-            (rot.collect(), Vec::new())
-        }
-        Kind::Wipe => (each(|node, drive| Fault::WipeDrive { node, drive }), Vec::new()),
-    };
-    let bring = |fault: Fault| bring_about(dir, fault).map(drop);
-    let began = begin.into_iter().try_for_each(bring);
-    std::thread::sleep(Duration::from_millis(episode.lasts_ms));
+async fn act(injector: &Injector, episode: &Episode, nodes: usize) -> Result<()> {
+    let kind = episode.kind;
+    let (begin, mend) = steps(episode, nodes);
+    let mut began = Ok(());
+    for action in begin {
+        began = began.and(injector.apply(action).await);
+    }
+    tokio::time::sleep(Duration::from_millis(episode.lasts_ms)).await;
     // Whatever failed: what follows must not meet a node that is still away.
-    let mending: Vec<Result<()>> = mend.into_iter().map(bring).collect();
-    let mut mended = mending.into_iter().collect::<Result<()>>();
-    if *kind == Kind::Crash || (*kind == Kind::Dark && dies(episode)) {
-        mended = mended.and(start_all(dir, all.collect()));
+    let mut mended = Ok(());
+    for action in mend {
+        mended = mended.and(injector.apply(action).await);
+    }
+    if kind == Kind::Crash || (kind == Kind::Dark && dies(episode)) {
+        let starts = (1..=nodes).map(|node| Action::Node(node, NodeAction::Start)).collect();
+        mended = mended.and(injector.apply_all(starts).await);
     }
     // A drive that has no large shards has nothing that can rot, an index not flushed yet no files.
     if matches!(kind, Kind::Rot | Kind::Scribble) { mended } else { began.and(mended) }
+}
+
+/// The actions that begin an episode, and those that end it.
+fn steps(episode: &Episode, nodes: usize) -> (Vec<Action>, Vec<Action>) {
+    use DriveAction::{Corrupt, Hang, Restore, ScribbleIndex, Wipe};
+    use NodeAction::{Kill, Pause, Resume, Start, Stop};
+    let others = || (1..=nodes).filter(|other| *other != episode.node);
+    let node = |action| vec![Action::Node(episode.node, action)];
+    let drives = |action| -> Vec<_> {
+        episode.drives.iter().map(|(node, drive)| Action::Drive(*node, *drive, action)).collect()
+    };
+    let links = |action| -> Vec<_> {
+        let peers = others().filter(|peer| episode.kind == Kind::Isolate || *peer == episode.other);
+        peers.map(|peer| Action::Link(episode.node, peer, action)).collect()
+    };
+    let kill_others: Vec<_> = others().map(|other| Action::Node(other, Kill)).collect();
+    match episode.kind {
+        Kind::Kill => (node(Kill), node(Start)),
+        Kind::Stop => (node(Stop), node(Start)),
+        Kind::Pause => (node(Pause), node(Resume)),
+        Kind::Hang => (drives(Hang), drives(Restore)),
+        Kind::Cut | Kind::Isolate => (links(LinkAction::Hold), links(LinkAction::Release)),
+        Kind::Scribble => ([node(Stop), drives(ScribbleIndex)].concat(), node(Start)),
+        Kind::Dark => {
+            // The requests that wait in the drive are either lost, or carried out late.
+            let mend = match dies(episode) {
+                true => [kill_others, drives(Restore)],
+                false => [drives(Restore), node(Start)],
+            };
+            ([drives(Hang), node(Kill)].concat(), mend.concat())
+        }
+        Kind::Crash => ([node(Kill), kill_others].concat(), Vec::new()),
+        Kind::Rot => (drives(Corrupt(ROTTEN_BLOCKS)), Vec::new()),
+        Kind::Wipe => (drives(Wipe), Vec::new()),
+    }
 }
 
 /// Whether a dark episode ends with the death of all nodes.

@@ -2,7 +2,6 @@
 //! days, the drives are full, or the nodes are restarted one after the other under load.
 
 use std::{
-    path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -11,15 +10,16 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use http::Method;
 
 use super::{
+    availability::Outage,
     client::{NO_NODE, Shared, Worker},
+    injector::{Injector, NOTICED_WITHIN},
     outcome::Outcome,
     plan::Lasting,
     small_drives::SmallDrives,
 };
 use crate::{
-    admin::Admin,
     bench::client::Payload,
-    fault::{Fault, bring_about},
+    machines::{Action, NodeAction},
 };
 
 /// All drives are healthy this long after a node or drive came back.
@@ -36,7 +36,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// A cluster under a lasting fault.
 pub struct Degraded {
-    pub dir: PathBuf,
+    pub injector: Injector,
     pub shared: Arc<Shared>,
     pub seed: u64,
     /// The file systems of [`Lasting::Full`].
@@ -50,7 +50,7 @@ impl Degraded {
         let node = 2 + self.seed as usize % (self.shared.targets.len() - 1);
         let outcome = match fault {
             Lasting::Drive => self.drive_offline(node, end).await,
-            Lasting::Node => self.restart(Fault::KillNode { node }, node, end).await,
+            Lasting::Node => self.restart(NodeAction::Kill, node, end).await,
             Lasting::Full => self.full(end).await,
             Lasting::Rolling => self.rolling(end).await,
         };
@@ -60,7 +60,7 @@ impl Degraded {
     }
 
     async fn drive_offline(&self, node: usize, end: Instant) -> Result<()> {
-        let mut admin = Admin::new(&self.shared.targets);
+        let mut admin = self.shared.admin();
         let url = format!("http://{}", self.shared.targets[node - 1].authority);
         let drives = admin.drives(0).await;
         let drive = drives.iter().find(|drive| drive["node"] == url.as_str());
@@ -74,10 +74,12 @@ impl Degraded {
 
     async fn full(&self, end: Instant) -> Result<()> {
         let drives = self.drives.as_ref().context("the drives are not small")?;
+        self.shared.begin_outage(Outage::Full);
         drives.fill()?;
         let filled = self.fill_with_objects().await;
         tokio::time::sleep_until(end.into()).await;
         drives.release()?;
+        self.shared.end_outage(Outage::Full, NOTICED_WITHIN);
         filled?;
         // Drives learn of free space once a second.
         tokio::time::sleep(4 * POLL).await;
@@ -108,20 +110,20 @@ impl Degraded {
             if Instant::now() >= end {
                 break;
             }
-            self.restart(Fault::StopNode { node }, node, Instant::now()).await?;
+            self.restart(NodeAction::Stop, node, Instant::now()).await?;
         }
         Ok(())
     }
 
     /// Takes a node away from the clients as a load balancer does, ends it by `stop`, and starts it
     /// again at `until`.
-    async fn restart(&self, stop: Fault, node: usize, until: Instant) -> Result<()> {
+    async fn restart(&self, stop: NodeAction, node: usize, until: Instant) -> Result<()> {
         self.shared.drained.store(node - 1, Ordering::Relaxed);
         tokio::time::sleep(DRAIN).await;
-        eprintln!("testbed: {stop:?}");
-        cause(&self.dir, stop).await?;
+        eprintln!("testbed: {stop:?} node {node}");
+        self.injector.apply(Action::Node(node, stop)).await?;
         tokio::time::sleep_until(until.into()).await;
-        cause(&self.dir, Fault::StartNode { node }).await?;
+        self.injector.apply(Action::Node(node, NodeAction::Start)).await?;
         self.wait_healthy().await?;
         self.shared.drained.store(NO_NODE, Ordering::Relaxed);
         Ok(())
@@ -129,7 +131,7 @@ impl Degraded {
 
     /// Waits until every node reports all drives as healthy.
     async fn wait_healthy(&self) -> Result<()> {
-        let mut admin = Admin::new(&self.shared.targets);
+        let mut admin = self.shared.admin();
         let begin = Instant::now();
         for node in 0..self.shared.targets.len() {
             loop {
@@ -146,9 +148,4 @@ impl Degraded {
         }
         Ok(())
     }
-}
-
-async fn cause(dir: &Path, fault: Fault) -> Result<()> {
-    let dir = dir.to_owned();
-    tokio::task::spawn_blocking(move || bring_about(&dir, fault).map(drop)).await?
 }

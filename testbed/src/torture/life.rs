@@ -37,12 +37,12 @@ const NODES_MAX: usize = 2_000_000;
 /// Lives until `end`, one after the other; how many there were.
 pub async fn live(shared: Arc<Shared>, seed: u64, end: Instant) -> usize {
     let mut lives = 0;
-    while Instant::now() < end {
+    while shared.pace.admit(end).await {
         let name = format!("life-{seed}-{lives}");
         let history: Arc<Mutex<Vec<Event<BucketOp>>>> = Arc::default();
         let users = (0..USERS).map(|number| {
             let user = User::new(&shared, &name, seed ^ lives as u64, number, &history);
-            tokio::spawn(user.work())
+            tokio::spawn(user.work(end))
         });
         for user in users.collect::<Vec<_>>() {
             // A user that panics is a defect of this program, and shows as such.
@@ -79,15 +79,16 @@ impl User {
         number: u64,
         history: &Arc<Mutex<Vec<Event<BucketOp>>>>,
     ) -> Self {
-        let mut targets = shared.targets.clone();
-        targets.iter_mut().for_each(|target| target.bucket = bucket.to_owned());
         let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(number));
-        let worker = Worker::to(shared.clone(), targets, seed, 1_000 + number);
+        let worker = Worker::new(shared.clone(), seed, 1_000 + number).racing_for(bucket);
         Self { worker, random, history: history.clone(), shared: shared.clone() }
     }
 
-    async fn work(mut self) {
+    async fn work(mut self, end: Instant) {
         for _ in 0..OPS {
+            if !self.shared.pace.admit(end).await {
+                return;
+            }
             let key = self.random.random_range(0..KEYS);
             let name = format!("k{key}");
             match self.random.random_range(0..12) {

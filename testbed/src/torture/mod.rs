@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`plan`] | which faults, drawn from the seed |
 //! | [`faults`] | brings them into effect |
+//! | [`injector`], [`processes`] | applies and records each step; real daemons |
 //! | [`lasting`], [`small_drives`] | faults that last for the whole run instead |
 //! | [`moves`] | pool commands during the run |
 //! | [`wiping`] | waits for what a wiped drive needs before and after |
@@ -15,12 +16,16 @@
 //! | [`versions`] | clients of a bucket with versioning and object lock |
 //! | [`suspended`] | older versions below the objects, with `--suspended` |
 //! | [`events`] | a webhook and the check of its events, with `--events` |
+//! | [`lifecycle`] | a client that watches a lifecycle rule, in the simulator |
+//! | [`mix`], [`pace`] | which requests the clients send, and when |
+//! | [`availability`] | whether each failed request had a cause |
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
 //! | [`resources`] | after that: no leaked space, CPU, memory or log |
 
 use std::{
+    net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -29,48 +34,59 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use futures::future::OptionFuture;
-use holdfast_types::{Quorum, sabotage};
+use holdfast_types::sabotage;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
 pub use self::client::{Shared, Worker};
-pub(crate) use self::{book::key_name, faults::start_all};
+pub(crate) use self::{book::key_name, faults::start_all, processes::defects};
 
 use self::{
     events::{Notifications, Webhook},
+    injector::Injector,
     lasting::Degraded,
+    mix::Mix,
     plan::{Episode, Kind, Lasting, Shape},
+    processes::Processes,
     small_drives::SmallDrives,
     versions::{VersionBook, VersionCounts},
 };
 use crate::{
     bench::{client::Client, client::Target, sign::Credentials},
     cluster::Cluster,
-    down, strangers, up,
+    down,
+    machines::ClientHost,
+    pool, strangers, up,
 };
 
-mod book;
+pub(crate) mod availability;
+pub(crate) mod book;
 mod checker;
 mod client;
 mod epochs;
-mod events;
+pub(crate) mod events;
 mod faults;
+pub(crate) mod injector;
 mod lasting;
 mod left;
-mod life;
-mod moves;
+pub(crate) mod life;
+pub(crate) mod lifecycle;
+pub(crate) mod mix;
+pub(crate) mod moves;
 mod outcome;
-mod plan;
-mod resources;
+pub(crate) mod pace;
+pub(crate) mod plan;
+mod processes;
+pub(crate) mod resources;
 pub mod settle;
 mod small_drives;
-mod suspended;
+pub(crate) mod suspended;
 mod uploads;
-mod versions;
-mod wiping;
+pub(crate) mod versions;
+pub(crate) mod wiping;
 
 /// The bucket of the objects.
-const BUCKET: &str = "torture";
+pub(crate) const BUCKET: &str = "torture";
 
 /// Connections of strangers at a time.
 const STRANGERS: u64 = 100;
@@ -111,8 +127,7 @@ pub struct Args {
     /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
-    /// A bug to plant, or `list`. Needs `holdfastd-sabotage` beside this binary: a copy of the daemon
-    /// built with `--features sabotage`.
+    /// A bug to plant, or `list`. Needs a daemon with the feature `sabotage`.
     #[arg(long)]
     sabotage: Option<String>,
     /// Print JSON.
@@ -167,6 +182,8 @@ pub struct Report {
     pub scrub: settle::Scrubbed,
     /// Why there was no answer that says what happened: how often.
     pub causes: std::collections::BTreeMap<String, u64>,
+    /// Failed requests, by the fault or the exception in the manual that explains them.
+    pub explained: availability::Explained,
     /// What must not be.
     pub violations: Vec<String>,
 }
@@ -184,9 +201,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         }
     };
     let mut up = up_args(args, &dir)?;
-    let webhook = args.events.then(Webhook::bind).transpose()?;
+    let webhook = args.events.then(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).transpose()?;
     if let Some(webhook) = &webhook {
-        up.env.extend(webhook.env()?);
+        webhook.set_nonblocking(true)?;
+        up.env.extend(Webhook::env(&webhook.local_addr()?.to_string()));
     }
     let is_full = args.lasting == Some(Lasting::Full);
     let drives = is_full.then(|| SmallDrives::mount(up.drive_paths())).transpose()?.map(Arc::new);
@@ -224,9 +242,6 @@ fn up_args(args: &Args, dir: &Path) -> Result<up::Args> {
     if let Some(name) = &args.sabotage {
         sabotage::named(name)
             .with_context(|| format!("no bug is called {name}: see --sabotage list"))?;
-        if up.holdfastd.is_none() {
-            up.holdfastd = Some(std::env::current_exe()?.with_file_name("holdfastd-sabotage"));
-        }
         up.env.push(("HOLDFAST_SABOTAGE".to_owned(), name.clone()));
     }
     Ok(up)
@@ -266,6 +281,7 @@ fn show(args: &Args, report: &Report) -> Result<()> {
             used.log_bytes >> 10
         );
     }
+    say!("failed requests: {:?}", report.explained);
     say!("{} violations", report.violations.len());
     Ok(())
 }
@@ -286,6 +302,7 @@ pub fn targets(cluster: &Cluster) -> Result<Vec<Target>> {
             bucket: BUCKET.to_owned(),
             credentials: credentials.clone(),
             sign_payload: true,
+            host: ClientHost::real(),
         })
     };
     cluster.endpoints.iter().map(target).collect()
@@ -294,9 +311,10 @@ pub fn targets(cluster: &Cluster) -> Result<Vec<Target>> {
 fn shape_of(cluster: &Cluster) -> Result<Shape> {
     let drives = cluster.nodes.iter().map(|node| node.drives.len()).max().unwrap_or(0);
     let nodes = cluster.nodes.len();
-    let set = u8::try_from(nodes * drives).ok().filter(|n| (2..=16).contains(n));
-    let Some(set) = set else { bail!("the schedule is made for one set of up to 16 drives") };
-    Ok(Shape { nodes, drives, away: Quorum::of(set).away().into() })
+    if !(2..=16).contains(&(nodes * drives)) {
+        bail!("the schedule is made for one set of up to 16 drives");
+    }
+    Ok(Shape::of(nodes, drives))
 }
 
 fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {
@@ -317,17 +335,21 @@ fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {
 async fn disturb(
     args: &Args,
     dir: &Path,
-    shared: &Arc<Shared>,
+    injector: &Injector,
 ) -> Result<(Instant, JoinHandle<(faults::Done, Vec<&'static str>)>)> {
-    let shape = shape_of(&Cluster::load(dir)?)?;
+    let shared = &injector.shared;
+    let cluster = Cluster::load(dir)?;
+    let shape = shape_of(&cluster)?;
+    let secret = cluster.env["HOLDFAST_CLUSTER_SECRET"].clone();
     if args.moves {
-        moves::add_pool(dir, shared, shape).await?;
+        let volumes = pool::start(dir, shape.nodes as u16, shape.drives as u16, false)?;
+        moves::add_pool(shared, &volumes).await?;
     }
     let length = Duration::from_secs_f64(args.minutes * 60.0);
     let nodes = Cluster::load(dir)?.nodes.len();
     let end = Instant::now() + length;
     let episodes = schedule(args, shape, length);
-    let faults = faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end);
+    let faults = faults::run(injector.clone(), secret, episodes, nodes, end);
     let shared = shared.clone();
     let has_moves = args.moves;
     let seed = args.seed;
@@ -361,7 +383,8 @@ async fn prepare(args: &Args, cluster: &Cluster) -> Result<Arc<Shared>> {
     // Leaks of multipart objects show only when many are overwritten.
     let uploads = if args.lasting.is_some() { 10 } else { 0 };
     let shared = Shared::new(args.seed, targets).with_uploads(uploads);
-    Ok(Arc::new(Shared { lasting: args.lasting, ..shared }))
+    let mix = Mix { is_suspended: args.suspended, ..Mix::default() };
+    Ok(Arc::new(Shared { mix, ..shared }))
 }
 
 /// Runs all clients until `end`. Returns how many buckets came and went, and how many anonymous
@@ -386,32 +409,58 @@ async fn run_clients(
     Ok((lives.await?, strangers.await?.values().sum()))
 }
 
+/// The fields of [`Report`] that describe the load and the faults.
+struct Activity {
+    bucket_lives: usize,
+    strangers: u64,
+    faults: faults::Done,
+    pool_commands: Vec<&'static str>,
+}
+
+/// Runs the clients and the faults to their end.
+async fn run_load(
+    args: &Args,
+    dir: &Path,
+    shared: &Arc<Shared>,
+    version_book: &Arc<VersionBook>,
+    drives: Option<Arc<SmallDrives>>,
+    webhook: Option<&Webhook>,
+) -> Result<Activity> {
+    let cluster = Cluster::load(dir)?;
+    let injector =
+        Injector { machines: Arc::new(Processes(dir.to_owned())), shared: shared.clone() };
+    let (end, disturbances) = disturb(args, dir, &injector).await?;
+    webhook.iter().for_each(|webhook| webhook.plan_outage(end));
+    let degraded = Degraded { injector, shared: shared.clone(), seed: args.seed, drives };
+    let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
+    let (bucket_lives, strangers) = run_clients(args, &cluster, shared, version_book, end).await?;
+    let (faults, pool_commands) = disturbances.await?;
+    OptionFuture::from(lasting).await.transpose()?;
+    Ok(Activity { bucket_lives, strangers, faults, pool_commands })
+}
+
 async fn torture(
     args: &Args,
     dir: &Path,
     drives: Option<Arc<SmallDrives>>,
-    webhook: Option<Arc<Webhook>>,
+    webhook: Option<TcpListener>,
 ) -> Result<Report> {
     let cluster = Cluster::load(dir)?;
     let shared = prepare(args, &cluster).await?;
+    let _probes = processes::watch_stalls(dir, &shared)?;
     // Versions would never free the space that clients of full drives wait for.
     let version_clients = if drives.is_some() { 0 } else { args.version_clients };
     let version_book = VersionBook::create(&shared, version_clients).await?;
-    let older = if args.suspended { suspended::prepare(&shared).await? } else { Vec::new() };
-    if let Some(webhook) = &webhook {
-        webhook.subscribe(&shared).await?;
-    }
-    let (end, disturbances) = disturb(args, dir, &shared).await?;
-    webhook.iter().for_each(|webhook| webhook.plan_outage(end));
-    let degraded =
-        Degraded { dir: dir.to_owned(), shared: shared.clone(), seed: args.seed, drives };
-    let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
-    let (bucket_lives, strangers) =
-        run_clients(args, &cluster, &shared, &version_book, end).await?;
-    let (faults, pool_commands) = disturbances.await?;
-    if let Some(lasting) = lasting {
-        lasting.await?;
-    }
+    let older = if args.suspended {
+        suspended::prepare(&shared, suspended::GROUPS).await?
+    } else {
+        Vec::new()
+    };
+    let listener = webhook.map(tokio::net::TcpListener::from_std).transpose()?;
+    let webhook = listener.map(|it| Webhook::subscribe(events::accept_from(it), &shared));
+    let webhook = OptionFuture::from(webhook).await.transpose()?;
+    let Activity { bucket_lives, strangers, faults, pool_commands } =
+        run_load(args, dir, &shared, &version_book, drives, webhook.as_deref()).await?;
     let counts = shared.book.counts();
     settle::finish_uploads(&shared, args.seed).await;
     let scrub = settle::scrub_to_full_width(&shared).await;
@@ -426,6 +475,10 @@ async fn torture(
         true => Some(resources::check(dir, &shared, &version_book, args.minutes).await?),
         false => None,
     };
+    let shape = shape_of(&cluster)?;
+    let explained = shared.check_availability(shape);
+    let failing = shared.availability().nodes_with_io_errors(shape);
+    defects(dir, &failing)?.into_iter().for_each(|what| shared.book.violation(what));
     Ok(Report {
         kind: "torture",
         seed: args.seed,
@@ -449,6 +502,7 @@ async fn torture(
         full_width_seconds: scrub.seconds,
         scrub,
         causes: shared.book.causes(),
+        explained,
         violations: shared.book.violations(),
     })
 }

@@ -2,7 +2,7 @@
 //! pool.
 
 use std::{
-    path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -15,7 +15,7 @@ use super::{
     client::Shared,
     plan::{Episode, Shape},
 };
-use crate::{admin::Admin, pool};
+use crate::admin::Admin;
 
 /// A pool joins or retires within this time once there are no faults.
 const FINISHED_WITHIN: Duration = Duration::from_secs(240);
@@ -30,7 +30,7 @@ const FILL: Duration = Duration::from_secs(2);
 const CANCEL_WITHIN_MS: u64 = 2_500;
 
 /// The weights of the rebalances, in turn. Each change moves 80 % of the keys.
-const WEIGHTS: [&str; 2] = ["0=1,1=9", "0=9,1=1"];
+pub(crate) const WEIGHTS: [&str; 2] = ["0=1,1=9", "0=9,1=1"];
 
 /// Rebalances begin until this percentage of the run has passed.
 const REBALANCE_UNTIL_PERCENT: u32 = 60;
@@ -38,10 +38,10 @@ const REBALANCE_UNTIL_PERCENT: u32 = 60;
 /// The last command is given at this percentage of the run at the latest.
 const LAST_COMMAND_PERCENT: u32 = 85;
 
-/// Starts and adds a pool like the first one, and waits until it is active, because a node that
+/// Adds a pool whose nodes are running, and waits until it is active, because a node that
 /// is killed before that would not become ready. Its move is paused until there are objects.
-pub(super) async fn add_pool(dir: &Path, shared: &Shared, shape: Shape) -> Result<()> {
-    let volumes = pool::start(dir, shape.nodes as u16, shape.drives as u16, false)?.join("\n");
+pub(crate) async fn add_pool(shared: &Arc<Shared>, volumes: &[String]) -> Result<()> {
+    let volumes = volumes.join("\n");
     let mut operator = PoolOperator::new(shared, 0);
     let end = Instant::now() + FINISHED_WITHIN;
     operator.insist("pause", &[], end).await;
@@ -64,7 +64,7 @@ pub(super) fn spread(episodes: &mut [Episode], shape: Shape) {
 }
 
 /// Gives the commands during the run, and returns the names of those that took effect.
-pub(super) async fn run(shared: &Shared, seed: u64, end: Instant) -> Vec<&'static str> {
+pub(super) async fn run(shared: &Arc<Shared>, seed: u64, end: Instant) -> Vec<&'static str> {
     let begin = Instant::now();
     let at = |percent: u32| begin + (end - begin) * percent / 100;
     let rebalance_until = at(REBALANCE_UNTIL_PERCENT);
@@ -90,7 +90,7 @@ pub(super) async fn run(shared: &Shared, seed: u64, end: Instant) -> Vec<&'stati
 }
 
 /// After the last fault, the first pool must retire.
-pub(super) async fn finish(shared: &Shared) {
+pub(super) async fn finish(shared: &Arc<Shared>) {
     let mut operator = PoolOperator::new(shared, 0);
     let end = Instant::now() + FINISHED_WITHIN;
     operator.insist("resume", &[], end).await;
@@ -102,7 +102,7 @@ pub(super) async fn finish(shared: &Shared) {
 }
 
 /// Sends pool commands to one node after the other, because any of them may be down.
-struct PoolOperator {
+pub(crate) struct PoolOperator {
     admin: Admin,
     nodes: usize,
     node: usize,
@@ -114,9 +114,9 @@ struct PoolOperator {
 }
 
 impl PoolOperator {
-    fn new(shared: &Shared, seed: u64) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, seed: u64) -> Self {
         Self {
-            admin: Admin::new(&shared.targets),
+            admin: shared.admin(),
             nodes: shared.targets.len(),
             node: 0,
             random: ChaCha8Rng::seed_from_u64(seed),
@@ -126,7 +126,12 @@ impl PoolOperator {
     }
 
     /// Sends a command until a node accepts it, refuses it as invalid, or `end` has passed.
-    async fn insist(&mut self, name: &'static str, query: &[(&str, &str)], end: Instant) {
+    pub(crate) async fn insist(
+        &mut self,
+        name: &'static str,
+        query: &[(&str, &str)],
+        end: Instant,
+    ) {
         loop {
             match self.admin.post(self.node, &format!("v1/pool/{name}"), query).await {
                 Ok(reply) => {
@@ -150,7 +155,7 @@ impl PoolOperator {
 
     /// Decommissions the first pool. If the second one is still empty since its addition was
     /// cancelled, it gets a weight first.
-    async fn decommission(&mut self, end: Instant) {
+    pub(crate) async fn decommission(&mut self, end: Instant) {
         if self.wait_for(has_second_pool, Instant::now()).await.is_err() {
             self.insist("rebalance", &[("weights", WEIGHTS[0])], end).await;
         }
@@ -158,7 +163,7 @@ impl PoolOperator {
     }
 
     /// Cancels the move in progress after a random time.
-    async fn cancel_soon(&mut self) {
+    pub(crate) async fn cancel_soon(&mut self) {
         let millis = self.random.random_range(0..CANCEL_WITHIN_MS);
         tokio::time::sleep(Duration::from_millis(millis)).await;
         self.insist("cancel", &[], Instant::now() + self.nodes as u32 * RETRY).await;
@@ -170,7 +175,11 @@ impl PoolOperator {
     }
 
     /// Waits for a state of the pools. The error describes what was seen instead.
-    async fn wait_for(&mut self, is_so: fn(&Json) -> bool, end: Instant) -> Result<(), String> {
+    pub(crate) async fn wait_for(
+        &mut self,
+        is_so: fn(&Json) -> bool,
+        end: Instant,
+    ) -> Result<(), String> {
         let mut view = Json::Null;
         loop {
             match self.admin.get(self.node, "v1/pools", &[]).await {

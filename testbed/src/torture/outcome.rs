@@ -1,6 +1,6 @@
 //! What became of a request.
 
-use http::StatusCode;
+use http::{Method, StatusCode};
 
 use crate::bench::ask::Answer;
 
@@ -24,6 +24,19 @@ pub enum Outcome {
         /// The answer.
         answer: Answer,
     },
+}
+
+/// Gives a slow copy or completion the status of the server error in its body.
+pub(super) fn with_late_status(method: &Method, answer: Answer) -> Answer {
+    if method.is_safe() || answer.status != StatusCode::OK {
+        return answer;
+    }
+    let status = match answer.texts("Code").pop().as_deref() {
+        Some("InternalError") => StatusCode::INTERNAL_SERVER_ERROR,
+        Some("ServiceUnavailable" | "SlowDown") => StatusCode::SERVICE_UNAVAILABLE,
+        _ => return answer,
+    };
+    Answer { status, message: answer.texts("Message").concat(), ..answer }
 }
 
 /// S3: CompleteMultipartUpload may answer 200 and then an error in its body.

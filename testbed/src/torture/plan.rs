@@ -7,6 +7,7 @@
 //! all nodes at once. What rots is never more than m drives' worth of shards; a drive is wiped only when
 //! everything is at full width.
 
+use holdfast_types::Quorum;
 use rand::{Rng, SeedableRng as _, seq::SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -120,6 +121,24 @@ pub struct Shape {
     pub drives: usize,
     /// Drives that may be away.
     pub away: usize,
+}
+
+impl Shape {
+    /// One erasure set, of at most 16 drives.
+    pub(crate) const fn of(nodes: usize, drives: usize) -> Self {
+        Self { nodes, drives, away: Quorum::of((nodes * drives) as u8).away() as usize }
+    }
+
+    /// Whether an object that was written while one node was down can be read without a second.
+    pub(super) fn survives_next_node(self) -> bool {
+        let drives = self.nodes * self.drives;
+        let needed = Quorum::of(drives as u8).data_shards(self.drives as u8);
+        usize::from(needed) + 2 * self.drives <= drives
+    }
+
+    pub(super) const fn parity(self) -> usize {
+        Quorum::of((self.nodes * self.drives) as u8).parity() as usize
+    }
 }
 
 /// The faults of a run of `millis`.

@@ -71,7 +71,7 @@ pub async fn check(
     let cluster = Cluster::load(dir)?;
     let mut seen = Resources::default();
     let outcomes = [
-        check_space(shared, versions, &mut seen).await,
+        check_space(shared, versions, EMPTY_BYTES_MAX, &mut seen).await,
         check_idle_cpu(&cluster, &mut seen).await,
         check_memory(&cluster, &mut seen),
         check_logs(&cluster, minutes, &mut seen),
@@ -84,12 +84,13 @@ pub async fn check(
 
 /// Objects written while drives were offline have more parity, so their size on the drives is not
 /// known exactly. Deleting all of them shows exactly what belongs to none.
-async fn check_space(
+pub(crate) async fn check_space(
     shared: &Arc<Shared>,
     versions: &Arc<VersionBook>,
+    empty_bytes_max: u64,
     seen: &mut Resources,
 ) -> Result<()> {
-    let mut admin = Admin::new(&shared.targets);
+    let mut admin = shared.admin();
     let mut client = Worker::new(shared.clone(), 0, 6_000);
     abort_uploads(&mut client).await?;
     seen.used_bytes = used_bytes(&mut admin).await?;
@@ -100,7 +101,7 @@ async fn check_space(
     let begin = Instant::now();
     loop {
         seen.used_bytes_when_empty = used_bytes(&mut admin).await?;
-        if seen.used_bytes_when_empty <= EMPTY_BYTES_MAX {
+        if seen.used_bytes_when_empty <= empty_bytes_max {
             return Ok(());
         }
         if begin.elapsed() > CALM_WITHIN {

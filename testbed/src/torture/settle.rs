@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -18,7 +18,7 @@ use super::{
     },
     client::{Shared, Worker},
 };
-use crate::admin::{Admin, Passes};
+use crate::admin::Passes;
 
 /// Everything is at full width this long after the last fault, or something is never repaired.
 const FULL_WIDTH_WITHIN: Duration = Duration::from_secs(180);
@@ -56,7 +56,7 @@ pub(crate) struct Scrubbed {
 /// every drive is what was written.
 pub(crate) async fn scrub_to_full_width(shared: &Arc<Shared>) -> Scrubbed {
     let begin = Instant::now();
-    let mut admin = Admin::new(&shared.targets);
+    let mut admin = shared.admin();
     let mut scrubbed = Scrubbed::default();
     while scrubbed.scrubs < SCRUBS_MAX {
         let passes = match admin.scrub().await {
@@ -84,7 +84,7 @@ pub async fn full_width(shared: &Arc<Shared>) -> Duration {
     let begin = Instant::now();
     let mut short: Vec<(usize, usize)> = shared.book.keys();
     let mut why = String::new();
-    let mut admin = Admin::new(&shared.targets);
+    let mut admin = shared.admin();
     while !short.is_empty() && begin.elapsed() < FULL_WIDTH_WITHIN {
         let mut left = Vec::new();
         for (group, key) in short {
@@ -135,14 +135,14 @@ pub(crate) async fn read_recent(shared: &Arc<Shared>, seed: u64) {
 async fn read(shared: &Arc<Shared>, seed: u64, keys: Vec<(usize, usize)>) {
     let groups: BTreeSet<usize> = keys.iter().map(|(group, _)| *group).collect();
     let (keys, next) = (Arc::new(keys), Arc::new(AtomicUsize::new(0)));
-    let nodes = shared.targets.len();
     let readers = (0..READERS).map(|number| {
         let (keys, next) = (keys.clone(), next.clone());
+        let nodes = shared.nodes();
         let mut worker = Worker::new(shared.clone(), seed, 3_000 + number as u64);
         tokio::spawn(async move {
             while let Some((group, key)) = keys.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-                worker.get(group, key, Some((group + key) % nodes)).await;
-                for node in 0..nodes {
+                worker.get(group, key, Some(nodes.start + (group + key) % nodes.len())).await;
+                for node in nodes.clone() {
                     worker.head(group, key, Some(node)).await;
                 }
             }
@@ -160,20 +160,10 @@ async fn read(shared: &Arc<Shared>, seed: u64, keys: Vec<(usize, usize)>) {
 /// Checks every history; how many events there were.
 pub fn check_all(shared: &Shared) -> usize {
     let (events, found) = shared.book.with_histories(|histories| {
-        let all: Vec<_> = histories.iter().collect();
-        let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-        std::thread::scope(|scope| {
-            for _ in 0..2 {
-                scope.spawn(|| {
-                    while let Some((place, log)) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        let what = check_one(**place, log);
-                        found.lock().expect("checks do not panic").extend(what);
-                    }
-                });
-            }
-        });
+        let found: Vec<_> =
+            histories.iter().filter_map(|(key, log)| check_one(*key, log)).collect();
         let events = histories.values().map(|log| log.events.len()).sum();
-        (events, found.into_inner().expect("checks do not panic"))
+        (events, found)
     });
     found.into_iter().for_each(|what| shared.book.violation(what));
     events

@@ -9,33 +9,33 @@ use anyhow::{Context as _, Result};
 use http::Method;
 
 use super::{
-    book::{GROUP_KEYS, key_name},
+    book::key_name,
     client::{Shared, Worker},
     resources::request,
 };
 use crate::bench::client::Client;
 
 /// The groups of keys that get older versions. Keys of later groups have only `null`.
-const GROUPS: usize = 6;
+pub(super) const GROUPS: usize = 6;
 
 /// The size of an older version.
 const SIZE: u64 = 5_000;
 
 /// The versions of a key before the run.
-pub(super) struct OlderVersions {
+pub(crate) struct OlderVersions {
     key: String,
     /// A delete marker, so that the key starts as absent, and the version below it.
     ids: Vec<String>,
 }
 
 /// Writes the older versions, and suspends versioning.
-pub(super) async fn prepare(shared: &Arc<Shared>) -> Result<Vec<OlderVersions>> {
+pub(crate) async fn prepare(shared: &Arc<Shared>, groups: usize) -> Result<Vec<OlderVersions>> {
     let mut client = Client::new(shared.targets[0].clone());
     let mut worker = Worker::new(shared.clone(), 0, 8_000);
     client.set_versioning("Enabled").await?;
     let mut older = Vec::new();
-    for number in 0..GROUPS * GROUP_KEYS {
-        let key = key_name(number / GROUP_KEYS, number % GROUP_KEYS);
+    for number in 0..groups * shared.mix.keys {
+        let key = key_name(number / shared.mix.keys, number % shared.mix.keys);
         client.put(&key, shared.content.of(&key, SIZE)).await?;
         client.delete(&key).await?;
         older.push(OlderVersions { ids: list(&mut worker, &key).await?, key });
@@ -46,7 +46,7 @@ pub(super) async fn prepare(shared: &Arc<Shared>) -> Result<Vec<OlderVersions>> 
 
 /// Checks that each key has its older versions below at most one `null`. Deletes them unless there
 /// is a violation to explain.
-pub(super) async fn check(shared: &Arc<Shared>, older: &[OlderVersions]) -> Result<()> {
+pub(crate) async fn check(shared: &Arc<Shared>, older: &[OlderVersions]) -> Result<()> {
     let mut worker = Worker::new(shared.clone(), 0, 8_001);
     for OlderVersions { key, ids } in older {
         let listed = list(&mut worker, key).await?;

@@ -45,8 +45,9 @@ impl Worker {
         let (value, size) = self.shared.book.new_value(group, key, size);
         let name = key_name(group, key);
         let mut bytes = self.shared.bytes(&name, value, size);
+        let headers = self.encryption();
         let begun =
-            self.ask(None, Method::POST, &name, &[("uploads", "")], &[], Payload::EMPTY).await;
+            self.ask(None, Method::POST, &name, &[("uploads", "")], &headers, Payload::EMPTY).await;
         let Outcome::Answered { answer, .. } = &begun else { return };
         let Some(id) = answer.texts("UploadId").into_iter().next() else {
             return self.unexpected(group, key, answer);

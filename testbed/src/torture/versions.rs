@@ -28,16 +28,10 @@ use super::{
 };
 use crate::bench::{ask::Answer, client::Payload};
 
-const BUCKET: &str = "torture-versions";
-
-/// Keys in use at a time.
-const KEYS: u64 = 3;
+pub(super) const BUCKET: &str = "torture-versions";
 
 /// After this many operations the clients move on to new keys, so that histories stay short.
 const OPERATIONS_A_ROUND: u64 = 240;
-
-/// The longest compliance retention. None outlasts the run, so that the leak check can delete all.
-const COMPLIANCE_MAX: Duration = Duration::from_secs(30);
 
 /// Governance retention outlasts any run. Only the leak check bypasses it.
 const GOVERNANCE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -48,7 +42,7 @@ const RETRY_WITHIN: Duration = Duration::from_secs(150);
 type Headers = Vec<(&'static str, String)>;
 
 /// The histories of all keys of the bucket.
-pub(super) struct VersionBook {
+pub(crate) struct VersionBook {
     shared: Arc<Shared>,
     /// The number of clients. Without any there is no bucket.
     clients: u64,
@@ -128,12 +122,21 @@ impl VersionBook {
         by_id.into_values().collect()
     }
 
+    fn last_written(&self, key: &str) -> Option<Version> {
+        self.histories().get(key)?.iter().rev().find_map(|event| match &event.op {
+            VersionOp::Write { id: Some(id), size, .. } => {
+                Some(Version { id: id.clone(), size: *size })
+            }
+            _ => None,
+        })
+    }
+
     /// Lists every key at every node, reads every version, and checks all histories.
     pub async fn check_all(self: &Arc<Self>, seed: u64) -> VersionCounts {
         let keys: Vec<String> = self.histories().keys().cloned().collect();
         let mut client = self.client(seed, 999);
         for key in &keys {
-            for node in 0..self.shared.targets.len() {
+            for node in self.shared.nodes() {
                 client.node = Some(node);
                 client.list(key).await;
                 client.get(key, None).await;
@@ -168,6 +171,7 @@ impl VersionBook {
         }
         let mut client = self.client(0, 998);
         let mut sizes = BTreeMap::new();
+        let mut is_retry = false;
         let end = Instant::now() + RETRY_WITHIN;
         while Instant::now() < end {
             let has_uploads = client.abort_uploads().await;
@@ -177,7 +181,7 @@ impl VersionBook {
                 return Ok(sizes.values().sum());
             }
             for Listed { key, version, .. } in entries {
-                if version.size.is_some() {
+                if version.size.is_some() && is_retry {
                     client.hold(&key, &version.id, false).await;
                 }
                 let query = [("versionId", version.id.as_str())];
@@ -185,8 +189,11 @@ impl VersionBook {
                 client.send(Method::DELETE, &key, &query, bypass, Bytes::new()).await;
                 sizes.insert((key, version.id), version.size.unwrap_or(0));
             }
-            // Compliance retention may take some more seconds to end.
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            if is_retry {
+                // Compliance retention may take some more seconds to end.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            is_retry = true;
         }
         bail!("the versions in {BUCKET} cannot all be deleted after the run")
     }
@@ -203,10 +210,17 @@ struct VersionClient {
 impl VersionClient {
     /// Works until `end`.
     async fn work(mut self, end: Instant) {
-        while Instant::now() < end {
+        let mix = self.book.shared.mix;
+        while self.book.shared.pace.admit(end).await {
             let round = self.book.operations.fetch_add(1, Ordering::Relaxed) / OPERATIONS_A_ROUND;
-            let key = format!("r{round:05}-{}", self.worker.random.random_range(0..KEYS));
-            let known = self.book.known(&key).choose(&mut self.worker.random).cloned();
+            let key =
+                format!("r{round:05}-{}", self.worker.random.random_range(0..mix.versioned_keys));
+            let known = self.book.known(&key);
+            // Clients often pick the newest version, so that they compete for it.
+            let known = match self.worker.random.random() {
+                true => self.book.last_written(&key),
+                false => known.choose(&mut self.worker.random).cloned(),
+            };
             let Some(Version { id, size }) = known else {
                 self.put(&key, end).await;
                 continue;
@@ -216,8 +230,10 @@ impl VersionClient {
                 22..25 => self.upload(&key).await,
                 25..31 => self.write_marker(&key).await,
                 31..51 => self.delete(&key, &id).await,
-                51..56 if size.is_some() => self.hold(&key, &id, true).await,
-                56..61 if size.is_some() => self.hold(&key, &id, false).await,
+                51..56 if mix.has_locks && size.is_some() => self.hold(&key, &id, true).await,
+                56..61 if mix.has_locks && size.is_some() => self.hold(&key, &id, false).await,
+                80.. if !mix.has_version_reads => self.delete(&key, &id).await,
+                _ if !mix.has_version_reads => self.put(&key, end).await,
                 61..75 => self.get(&key, Some(&id)).await,
                 75..85 => self.list(&key).await,
                 _ => self.get(&key, None).await,
@@ -236,8 +252,7 @@ impl VersionClient {
     ) -> Outcome {
         let is_upload = query.iter().any(|(name, _)| *name == "uploadId");
         if !body.is_empty() && !is_upload {
-            let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(&body));
-            headers.push(("x-amz-checksum-sha256", digest));
+            headers.push(checksum(&body));
         }
         let payload = Payload::Whole((!body.is_empty()).then_some(body));
         self.worker.ask(self.node, method, key, query, &headers, payload).await
@@ -299,15 +314,21 @@ impl VersionClient {
     }
 
     async fn put(&mut self, key: &str, end: Instant) {
-        let left = end.saturating_duration_since(Instant::now()).min(COMPLIANCE_MAX);
+        // No compliance retention outlasts the run, so that the leak check can delete all.
+        let longest = self.book.shared.mix.compliance_max;
+        let left = end.saturating_duration_since(Instant::now()).min(longest);
         let now = self.worker.shared.book.now();
-        let (headers, retained_until) = match self.worker.random.random_range(0..10) {
-            0 => (retention("GOVERNANCE", GOVERNANCE), NEVER),
-            1 if left > COMPLIANCE_MAX / 6 => {
-                (retention("COMPLIANCE", left), now + left.as_micros() as u64)
-            }
+        let date = self.book.shared.targets[0].host.now();
+        let (mut headers, retained_until) = match self.worker.random.random_range(0..10) {
+            _ if !self.book.shared.mix.has_locks => (Vec::new(), 0),
+            0 => (retention("GOVERNANCE", date + GOVERNANCE), NEVER),
+            1 if left > longest / 6 => (
+                retention("COMPLIANCE", date + left + self.book.shared.mix.skew),
+                now + left.as_micros() as u64,
+            ),
             _ => (Vec::new(), 0),
         };
+        headers.extend(self.worker.encryption());
         let body = self.content(key);
         let size = body.len() as u64;
         match self.send(Method::PUT, key, &[], headers, body).await {
@@ -418,7 +439,8 @@ impl VersionClient {
     /// Lists the versions of a key in small pages, each from any node.
     async fn list(&mut self, key: &str) {
         let called = self.worker.shared.book.now();
-        let most = self.worker.random.random_range(2..20).to_string();
+        let most = if self.node.is_some() { 100 } else { self.worker.random.random_range(2..20) };
+        let most = most.to_string();
         let mut entries = Vec::new();
         let mut markers: Option<(String, String)> = None;
         loop {
@@ -461,13 +483,19 @@ fn content_of(shared: &Shared, key: &str, size: u64) -> Bytes {
     shared.bytes(key, size as u32, size)
 }
 
+/// The checksum header of a body.
+pub(super) fn checksum(body: &[u8]) -> (&'static str, String) {
+    let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(body));
+    ("x-amz-checksum-sha256", digest)
+}
+
 fn is_missing(answer: &Answer) -> bool {
     ["NoSuchKey", "NoSuchVersion"].contains(&answer.code.as_str())
 }
 
-/// The headers of a retention that lasts at least `length`.
-fn retention(mode: &str, length: Duration) -> Headers {
-    let until = OffsetDateTime::now_utc() + length + Duration::from_secs(1);
+/// The headers of a retention that lasts at least until `end`.
+fn retention(mode: &str, end: OffsetDateTime) -> Headers {
+    let until = end + Duration::from_secs(1);
     let until = until.replace_nanosecond(0).expect("zero is a valid nanosecond");
     vec![
         ("x-amz-object-lock-mode", mode.to_owned()),

@@ -1,16 +1,14 @@
-//! A drive is wiped only when all drives are healthy, and nothing else happens until it is rebuilt: it
-//! must be, unasked, under a new identity.
+//! A drive is wiped only when its set is healthy. It must then be rebuilt under a new identity,
+//! without a command.
 
 use std::{
-    path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use serde_json::Value as Json;
 
-use crate::cluster::Cluster;
-
-use super::{client::Worker, epochs, outcome::Outcome, plan::Episode};
+use super::{availability::Outage, client::Shared, epochs, injector::NOTICED_WITHIN};
 
 /// All drives are healthy within this time after an earlier episode, or the wipe is left out.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
@@ -23,23 +21,18 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// A drive about to be wiped.
 pub(crate) struct Wiped {
-    path: String,
-    identity: String,
+    node: usize,
+    drive: usize,
+    identity: Json,
 }
 
-/// Waits until all drives are healthy; which drive is going to be wiped.
-pub async fn before(admin: &mut Worker, dir: &Path, episode: &Episode) -> Option<Wiped> {
-    let (node, drive) = *episode.drives.first()?;
-    let path = Cluster::load(dir).ok()?.nodes.get(node - 1)?.drives.get(drive - 1)?.clone();
-    let path = path.display().to_string();
+/// Waits until the set of a drive that is going to be wiped is healthy.
+pub async fn before(shared: &Arc<Shared>, node: usize, drive: usize) -> Option<Wiped> {
     let begin = Instant::now();
     while begin.elapsed() < HEALTHY_WITHIN {
-        let drives = drives(admin).await;
-        if unhealthy(&drives).is_none()
-            && let Some(found) = drives.iter().find(|drive| drive["path"] == path.as_str())
-        {
-            let identity = found["drive"].as_str().unwrap_or_default().to_owned();
-            return Some(Wiped { path, identity });
+        let (identity, drives) = identity_and_set(shared, node, drive).await;
+        if unhealthy(&drives).is_none() {
+            return Some(Wiped { node, drive, identity });
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
@@ -51,17 +44,17 @@ pub async fn before(admin: &mut Worker, dir: &Path, episode: &Episode) -> Option
 ///
 /// # Errors
 /// What is missing after [`REBUILT_WITHIN`], or who listens.
-pub async fn after(admin: &mut Worker, dir: &Path, wiped: &Wiped) -> Result<(), String> {
+pub async fn after(shared: &Arc<Shared>, secret: &str, wiped: &Wiped) -> Result<(), String> {
+    let Wiped { node, drive, .. } = *wiped;
     let begin = Instant::now();
     let mut why = String::new();
     while begin.elapsed() < REBUILT_WITHIN {
-        let drives = drives(admin).await;
-        let there = drives.iter().find(|drive| drive["path"] == wiped.path.as_str());
-        let old = there.is_none_or(|drive| drive["drive"] == wiped.identity.as_str());
+        let (identity, drives) = identity_and_set(shared, node, drive).await;
         match unhealthy(&drives) {
-            None if !old => {
-                let cluster = Cluster::load(dir).map_err(|error| format!("{error:#}"))?;
-                let refused = epochs::former_ones_are_refused(&cluster, &drives).await;
+            None if identity != wiped.identity => {
+                shared.end_outage(Outage::Wiped(node, drive), NOTICED_WITHIN);
+                let host = &shared.targets[0].host;
+                let refused = epochs::former_ones_are_refused(host, secret, &drives).await;
                 return refused.map_err(|error| format!("after a wipe: {error:#}"));
             }
             None => why = "it has its old identity".to_owned(),
@@ -70,22 +63,26 @@ pub async fn after(admin: &mut Worker, dir: &Path, wiped: &Wiped) -> Result<(), 
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     let seconds = REBUILT_WITHIN.as_secs();
-    Err(format!("{} was wiped and not rebuilt within {seconds} s: {why}", wiped.path))
+    Err(format!("wiped drive {drive} of node {node} was not rebuilt within {seconds} s: {why}"))
 }
 
-/// All drives, as the first node tells; none when it does not answer.
-async fn drives(admin: &mut Worker) -> Vec<Json> {
-    let Outcome::Answered { answer, .. } = admin.look("v1/drives", &[]).await else {
-        return Vec::new();
+/// A drive's identity and all drives of its set, as its node reports them.
+async fn identity_and_set(shared: &Arc<Shared>, node: usize, drive: usize) -> (Json, Vec<Json>) {
+    let mut drives = shared.admin_of(node - 1..node).drives(0).await;
+    let url = format!("http://{}", shared.targets[node - 1].authority);
+    let name = format!("/drive{drive}");
+    let is_it = |row: &&Json| {
+        row["node"] == url && row["path"].as_str().is_some_and(|path| path.ends_with(&name))
     };
-    let all: Json = serde_json::from_slice(&answer.body).unwrap_or_default();
-    all.as_array().cloned().unwrap_or_default()
+    let found = drives.iter().find(is_it).cloned().unwrap_or_default();
+    drives.retain(|row| row["set"] == found["set"]);
+    (found["drive"].clone(), drives)
 }
 
 /// A drive that is not healthy, and why; `None` when all are.
-fn unhealthy(drives: &[Json]) -> Option<String> {
+pub(crate) fn unhealthy(drives: &[Json]) -> Option<String> {
     if drives.is_empty() {
-        return Some("the first node does not tell of its drives".to_owned());
+        return Some("the node does not report its drives".to_owned());
     }
     let ill = drives.iter().find(|drive| drive["state"] != "healthy")?;
     Some(format!("{} is {}: {}", ill["path"], ill["state"], ill["detail"]))

@@ -1,5 +1,5 @@
-//! The gateway flows one way: from the service through the request to the operations and the
-//! engine. Its modules are in one order, and none imports from a module above it.
+//! The modules of the gateway, and those of the daemon, are in one order, and none imports from a
+//! module above it.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,10 @@ use crate::{imports, is_test_file, product, report, sources};
 const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle events usage \
     inventory cached_count sse config sts proxies identity settings_cache cors xml convert \
     extra_checksums body post_form headers error idle_timeout context query dates activity";
+
+/// The daemon's top-level modules. Only `main` can name the real machine, `linux`.
+const DAEMON_LAYERS: &str = "main linux faults run server reconciler reports metrics pools cluster \
+    events kms openid audit observe web_client node_sizes platform drives config system failure";
 
 /// The imports that go upward, and the modules that have no place in `layers`.
 fn upward_imports(layers: &str, files: &BTreeMap<String, String>) -> Vec<String> {
@@ -25,13 +29,24 @@ fn upward_imports(layers: &str, files: &BTreeMap<String, String>) -> Vec<String>
     broken
 }
 
-#[test]
-fn the_gateway_has_no_upward_imports() {
-    let of_gateway = |(name, text): (String, String)| {
-        let file = name.strip_prefix("s3-gateway/src/").filter(|_| !is_test_file(&name))?;
+/// The product code below `directory`, by relative path.
+fn product_files(directory: &str) -> BTreeMap<String, String> {
+    let within = |(name, text): (String, String)| {
+        let file = name.strip_prefix(directory).filter(|_| !is_test_file(&name))?;
         Some((file.to_owned(), product(&text).to_owned()))
     };
-    let files = sources().into_iter().filter_map(of_gateway).collect();
+    sources().into_iter().filter_map(within).collect()
+}
+
+#[test]
+fn the_daemon_has_no_upward_imports() {
+    let files = product_files("daemon/src/");
+    report("against DAEMON_LAYERS", &upward_imports(DAEMON_LAYERS, &files));
+}
+
+#[test]
+fn the_gateway_has_no_upward_imports() {
+    let files = product_files("s3-gateway/src/");
     report("against GATEWAY_LAYERS", &upward_imports(GATEWAY_LAYERS, &files));
 }
 

@@ -24,6 +24,8 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 /// Which crates of ours each crate may depend on (ARCHITECTURE.md, "Edges").
 const EDGES: &[(&str, &[&str])] = &[
+    ("crates/macros", &[]),
+    ("crates/blocking", &[]),
     ("crates/types", &[]),
     ("crates/erasure", &["types"]),
     ("crates/placement", &["types"]),
@@ -107,6 +109,17 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Code that starts threads only outside a simulation.
+const REAL_THREADS: &[&str] = &[
+    "crates/blocking/",
+    "crates/drive/src/host/supervisor/start.rs",
+    "crates/drive/src/index/sled",
+    "crates/preflight/",
+    "daemon/",
+    "testbed/",
+    "admin-cli/",
+];
+
 /// Calls that belong to one home each: everything else gets them through a seam.
 /// (needle, why, path prefixes that may use it)
 const BANNED: &[(&str, &str, &[&str])] = &[
@@ -120,6 +133,10 @@ const BANNED: &[(&str, &str, &[&str])] = &[
         "time comes through types::seam::Clock",
         &["daemon/", "testbed/", "admin-cli/"],
     ),
+    ("spawn_blocking", "use holdfast_blocking::spawn", &["crates/blocking/", "testbed/"]),
+    ("thread::spawn", "use holdfast_blocking::Thread", REAL_THREADS),
+    ("thread::Builder", "use holdfast_blocking::Thread", REAL_THREADS),
+    ("thread::scope", "use holdfast_blocking::Thread", REAL_THREADS),
     ("thread_rng", "randomness comes through types::seam::Random", &[]),
     ("panic = \"abort\"", "a drive's panic must not take the node down", &[]),
     ("SyncArbiter", "it dies on a panic and its queue is unbounded", &[]),
@@ -233,7 +250,7 @@ fn crates_depend_one_way() {
                 continue;
             }
             let dependency = dependency.split(['.', ' ', '=']).next().unwrap_or(dependency);
-            if !allowed.contains(&dependency) {
+            if !["macros", "blocking"].contains(&dependency) && !allowed.contains(&dependency) {
                 broken.push(format!("{member} -> {dependency}"));
             }
         }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::{StreamExt, future::join_all};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::RemoteNode;
+use holdfast_macros::dyn_async;
 use holdfast_types::{node_url::authority_of, view::NodeQuestion};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -80,7 +80,7 @@ impl ClusterReports {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl NodeReports for ClusterReports {
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
         NodeReport { node: self.here.node().to_owned(), report: self.here.answer(question) }

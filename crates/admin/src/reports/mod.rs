@@ -20,13 +20,13 @@ pub mod requests;
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
     future::join_all,
     stream::{self, BoxStream},
 };
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::AdminBody;
 use holdfast_types::view::NodeQuestion;
 use serde::de::DeserializeOwned;
@@ -87,7 +87,7 @@ pub(crate) async fn first_documents(
 }
 
 /// Asks the nodes of the cluster.
-#[async_trait]
+#[dyn_async]
 pub trait NodeReports: Send + Sync + 'static {
     /// What this node answers.
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport;

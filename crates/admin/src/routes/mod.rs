@@ -8,6 +8,7 @@
 //! | `/_admin/v1/object?bucket=&key=` | [`ObjectView`] |
 //! | `/_admin/v1/usage?bucket=` | a `BucketUsageView` for each bucket, or for one |
 //! | `/_admin/v1/heal` | [`HealView`] of the node asked |
+//! | `/_admin/v1/repairs?node=` | the `PendingRepairs` that should finish before that node stops |
 //! | `/_admin/v1/scrub` | [`ScrubView`] of the drives of all nodes |
 //! | `/_admin/v1/quarantine` | [`QuarantineView`] of the node asked |
 //! | `/_admin/v1/level` | [`LevelView`](holdfast_types::view::LevelView) |
@@ -93,6 +94,7 @@ async fn show(
         "scrub" => json(&view.scrub().await),
         "quarantine" => json(&view.quarantine().await),
         "heal" => json(&view.heal().await),
+        "repairs" => json(&view.repairs_before_stop(request.required("node")?).await),
         "level" => json(&admin.level()?.view().await?),
         "sizes" => json(&(admin.sizes)()),
         "ticket" => {

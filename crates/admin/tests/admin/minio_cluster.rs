@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use crate::support::{Answer, Call, Harness, put};
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_admin::{
@@ -12,6 +11,7 @@ use holdfast_admin::{
     reports::{NodeReport, NodeReports},
 };
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveState,
     view::{
@@ -43,7 +43,7 @@ fn drive(index: usize) -> DriveView {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for FourDrives {
     async fn cluster(&self) -> ClusterView {
         let node = |index: usize| NodeView {
@@ -93,7 +93,7 @@ impl AdminView for FourDrives {
 /// The first node tells of its process and its log, the second is away.
 struct OneAnswers;
 
-#[async_trait]
+#[dyn_async]
 impl NodeReports for OneAnswers {
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
         let (node, version) = (NODES[0].to_owned(), "7.1".to_owned());

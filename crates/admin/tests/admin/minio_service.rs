@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex};
 
 use crate::support::{Answer, Call, Harness};
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_admin::{
@@ -12,6 +11,7 @@ use holdfast_admin::{
     reports::{NodeReport, NodeReports},
 };
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::view::{
     ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView, SetView,
 };
@@ -60,7 +60,7 @@ impl Three {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl NodeReports for Three {
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
         self.ask(NODES[0], question).await
@@ -82,7 +82,7 @@ impl NodeReports for Three {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for Three {
     async fn cluster(&self) -> ClusterView {
         let drive = |node: &str| DriveView {

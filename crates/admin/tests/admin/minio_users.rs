@@ -11,9 +11,9 @@ use aes_gcm::{
     Aes256Gcm, KeyInit as _,
     aead::{Aead as _, Payload},
 };
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use holdfast_admin::reports::{NodeReport, NodeReports};
+use holdfast_macros::dyn_async;
 use holdfast_types::view::NodeQuestion;
 use serde_json::{Value, json};
 use sha2::Sha256;
@@ -314,7 +314,7 @@ async fn roots_name_opens_no_buckets() {
 /// A node that was given an identity provider.
 struct Trusting;
 
-#[async_trait]
+#[dyn_async]
 impl NodeReports for Trusting {
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
         assert_eq!(*question, NodeQuestion::Settings);

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use crate::support::{Call, Harness, get};
-use async_trait::async_trait;
 use holdfast_admin::{AdminAction, AdminView};
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveState,
     view::{ClusterView, DriveView, ObjectView, TicketView},
@@ -14,7 +14,7 @@ use holdfast_types::{
 
 struct OneDrive;
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for OneDrive {
     async fn cluster(&self) -> ClusterView {
         let drive = DriveView {

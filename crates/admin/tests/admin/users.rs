@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, put};
-use async_trait::async_trait;
 use holdfast_admin::AdminView;
 use holdfast_engine::{StoreError, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Secret};
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, identity::Users};
 use holdfast_types::{
     ClusterLevel,
@@ -32,7 +32,7 @@ const ALL: &str = r#"{"Version": "2012-10-17", "Statement": [
 /// Tickets are given where there is a cluster to administer.
 struct Bare;
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for Bare {
     async fn cluster(&self) -> ClusterView {
         ClusterView::default()

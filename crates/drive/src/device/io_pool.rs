@@ -2,17 +2,14 @@
 //! nobody else's (docs/drive.md).
 //!
 //! Three bounded queues, taken in order of [`Priority`]. A full queue refuses: callers answer
-//! `Overloaded`.
+//! `Overloaded`. Jobs are futures that suspend only in a simulation: see [`Thread`].
 
-use std::{
-    collections::VecDeque,
-    io,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-    thread::JoinHandle,
-};
+use std::{collections::VecDeque, io, panic::AssertUnwindSafe, sync::Arc, task::Poll};
 
+use futures::{FutureExt as _, future::BoxFuture};
+use holdfast_blocking::Thread;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::Notify;
 
 /// What comes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd, Ord)]
@@ -38,7 +35,7 @@ pub enum PoolRefusal {
     Closed,
 }
 
-type IoWork = Box<dyn FnOnce() + Send>;
+type IoWork = BoxFuture<'static, ()>;
 
 #[derive(Default)]
 struct IoPoolState {
@@ -51,6 +48,8 @@ struct IoPoolState {
 struct IoPoolShared {
     state: Mutex<IoPoolState>,
     woken: Condvar,
+    /// Replaces `woken` in a simulation.
+    woken_tasks: Option<Notify>,
     depth: usize,
     /// At most this many threads work in the background, so that one is always free for clients.
     background_max: usize,
@@ -60,7 +59,7 @@ struct IoPoolShared {
 #[derive(Clone)]
 pub struct IoPool {
     shared: Arc<IoPoolShared>,
-    threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
+    threads: Arc<Mutex<Vec<Thread>>>,
 }
 
 impl IoPool {
@@ -73,15 +72,14 @@ impl IoPool {
         let shared = Arc::new(IoPoolShared {
             state: Mutex::default(),
             woken: Condvar::new(),
+            woken_tasks: holdfast_blocking::is_simulated().then(Notify::new),
             depth,
             background_max: threads.saturating_sub(1).max(1),
         });
         let pool = Self { shared, threads: Arc::default() };
         for _ in 0..threads {
-            let shared = Arc::clone(&pool.shared);
-            let started =
-                std::thread::Builder::new().name(name.to_owned()).spawn(move || shared.work());
-            match started {
+            let worker = IoWorker(Arc::clone(&pool.shared));
+            match Thread::spawn(name, worker.run()) {
                 Ok(thread) => pool.threads.lock().push(thread),
                 Err(error) => {
                     pool.close();
@@ -99,7 +97,7 @@ impl IoPool {
     pub fn submit(
         &self,
         priority: Priority,
-        job: impl FnOnce() + Send + 'static,
+        job: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), PoolRefusal> {
         self.queue(priority, self.shared.depth, job)
     }
@@ -111,7 +109,7 @@ impl IoPool {
     pub(crate) fn submit_own(
         &self,
         priority: Priority,
-        job: impl FnOnce() + Send + 'static,
+        job: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), PoolRefusal> {
         self.queue(priority, usize::MAX, job)
     }
@@ -120,7 +118,7 @@ impl IoPool {
         &self,
         priority: Priority,
         depth: usize,
-        job: impl FnOnce() + Send + 'static,
+        job: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), PoolRefusal> {
         let mut state = self.shared.state.lock();
         if state.closed {
@@ -130,31 +128,24 @@ impl IoPool {
         if queue.len() >= depth {
             return Err(PoolRefusal::Full);
         }
-        queue.push_back(Box::new(job));
+        queue.push_back(Box::pin(job));
         drop(state);
-        self.shared.woken.notify_one();
+        self.shared.wake_one();
         Ok(())
     }
 
     /// Drops what waits, takes nothing more, and lets the threads end after their job.
     pub fn close(&self) {
-        let dropped = {
-            let mut state = self.shared.state.lock();
-            state.closed = true;
-            std::mem::take(&mut state.queues)
-        };
-        self.shared.woken.notify_all();
-        // Jobs own completions; dropping them answers, which must not happen under the lock.
-        drop(dropped);
+        self.shared.close();
     }
 
     /// Closes and waits until every thread is gone: nothing touches the device any more. Blocks, for
     /// ever on a hung device.
-    pub fn close_and_join(&self) {
+    pub async fn close_and_join(&self) {
         self.close();
-        for thread in std::mem::take(&mut *self.threads.lock()) {
-            // Jobs' panics are caught: a thread ends well.
-            let _ = thread.join();
+        let threads = std::mem::take(&mut *self.threads.lock());
+        for thread in threads {
+            thread.join().await;
         }
     }
 
@@ -165,32 +156,79 @@ impl IoPool {
     }
 }
 
-impl IoPoolShared {
-    fn work(&self) {
-        while let Some((job, priority)) = self.next() {
-            if catch_unwind(AssertUnwindSafe(job)).is_err() {
+/// One of a pool's threads.
+struct IoWorker(Arc<IoPoolShared>);
+
+impl IoWorker {
+    async fn run(self) {
+        while let Some((job, priority)) = self.0.next().await {
+            if AssertUnwindSafe(job).catch_unwind().await.is_err() {
                 tracing::error!("a job on an I/O thread panicked");
             }
             if priority > 0 {
-                self.state.lock().background -= 1;
-                self.woken.notify_one();
+                self.0.state.lock().background -= 1;
+                self.0.wake_one();
+            }
+        }
+    }
+}
+
+impl Drop for IoWorker {
+    /// Killing a simulated node drops its tasks. Queued jobs would keep their drive in memory.
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl IoPoolShared {
+    fn wake_one(&self) {
+        if let Some(tasks) = &self.woken_tasks {
+            tasks.notify_one();
+        } else {
+            self.woken.notify_one();
+        }
+    }
+
+    fn close(&self) {
+        let dropped = {
+            let mut state = self.state.lock();
+            state.closed = true;
+            std::mem::take(&mut state.queues)
+        };
+        self.woken.notify_all();
+        if let Some(tasks) = &self.woken_tasks {
+            tasks.notify_waiters();
+        }
+        // Jobs own completions; dropping them answers, which must not happen under the lock.
+        drop(dropped);
+    }
+
+    /// Waits for the next job; `None` when the pool is closed.
+    async fn next(&self) -> Option<(IoWork, usize)> {
+        loop {
+            match self.poll_next() {
+                Poll::Ready(next) => return next,
+                Poll::Pending => self.woken_tasks.as_ref()?.notified().await,
             }
         }
     }
 
-    /// Waits for the next job; `None` when the pool is closed.
-    fn next(&self) -> Option<(IoWork, usize)> {
+    /// Blocks until there is a job, except in a simulation.
+    fn poll_next(&self) -> Poll<Option<(IoWork, usize)>> {
         let mut state = self.state.lock();
         loop {
             if state.closed {
-                return None;
+                return Poll::Ready(None);
             }
             let room = state.background < self.background_max;
             let open = if room { PRIORITIES } else { 1 };
             let found = (0..open).find_map(|at| Some((state.queues[at].pop_front()?, at)));
             if let Some((job, priority)) = found {
                 state.background += usize::from(priority > 0);
-                return Some((job, priority));
+                return Poll::Ready(Some((job, priority)));
+            }
+            if self.woken_tasks.is_some() {
+                return Poll::Pending;
             }
             self.woken.wait(&mut state);
         }
@@ -216,7 +254,7 @@ mod tests {
         let pool = IoPool::start("test", 1, 2).unwrap();
         let (release, held) = sync_channel::<()>(0);
         let (started, running) = sync_channel::<()>(0);
-        pool.submit(Priority::Foreground, move || {
+        pool.submit(Priority::Foreground, async move {
             started.send(()).unwrap();
             held.recv().unwrap();
         })
@@ -231,16 +269,16 @@ mod tests {
             (Priority::Heal, 4),
         ] {
             let order = order.clone();
-            pool.submit(priority, move || order.send(number).unwrap()).unwrap();
+            pool.submit(priority, async move { order.send(number).unwrap() }).unwrap();
         }
-        assert_eq!(pool.submit(Priority::Heal, || ()), Err(PoolRefusal::Full));
+        assert_eq!(pool.submit(Priority::Heal, async {}), Err(PoolRefusal::Full));
         let own = order.clone();
-        pool.submit_own(Priority::Heal, move || own.send(6).unwrap()).unwrap();
+        pool.submit_own(Priority::Heal, async move { own.send(6).unwrap() }).unwrap();
         drop(order);
         release.send(()).unwrap();
         assert_eq!(seen.iter().collect::<Vec<_>>(), [1, 2, 3, 4, 6, 5]);
-        pool.close_and_join();
-        assert_eq!(pool.submit(Priority::Heal, || ()), Err(PoolRefusal::Closed));
+        pool.close_and_join().now_or_never().unwrap();
+        assert_eq!(pool.submit(Priority::Heal, async {}), Err(PoolRefusal::Closed));
     }
 
     /// Goal: background work never takes the last thread, and a panic costs no thread. Method: two
@@ -250,17 +288,17 @@ mod tests {
         let pool = IoPool::start("test", 2, 8).unwrap();
         let (release, held) = sync_channel::<()>(0);
         let (done, background_done) = channel();
-        pool.submit(Priority::Scrub, move || held.recv().unwrap()).unwrap();
-        pool.submit(Priority::Scrub, move || done.send(()).unwrap()).unwrap();
+        pool.submit(Priority::Scrub, async move { held.recv().unwrap() }).unwrap();
+        pool.submit(Priority::Scrub, async move { done.send(()).unwrap() }).unwrap();
         for _ in 0..4 {
-            pool.submit(Priority::Foreground, || panic!("caught")).unwrap();
+            pool.submit(Priority::Foreground, async { panic!("caught") }).unwrap();
         }
         let (answer, answered) = channel();
-        pool.submit(Priority::Foreground, move || answer.send(7).unwrap()).unwrap();
+        pool.submit(Priority::Foreground, async move { answer.send(7).unwrap() }).unwrap();
         assert_eq!(answered.recv(), Ok(7));
         assert!(background_done.try_recv().is_err(), "the second one waits for the first");
         release.send(()).unwrap();
         background_done.recv().unwrap();
-        pool.close_and_join();
+        pool.close_and_join().now_or_never().unwrap();
     }
 }

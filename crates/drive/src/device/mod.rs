@@ -16,6 +16,7 @@
 //! on I/O threads.
 
 pub mod claim;
+pub mod delay;
 pub(crate) mod identity;
 pub mod io_pool;
 pub mod open_files;
@@ -229,6 +230,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// The folder on a real file system, for sled, which opens its files itself; `None` when simulated.
     fn local_path(&self) -> Option<&Path>;
+
+    /// What jobs wait for in a simulation, where calls cannot block.
+    fn delay(&self) -> delay::Delay {
+        delay::Delay::default()
+    }
 
     /// Opens an existing file for reading and writing.
     ///

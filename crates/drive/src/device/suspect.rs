@@ -19,6 +19,8 @@ use holdfast_trace::Counter;
 use holdfast_types::{DriveIo, seam::Clock};
 use parking_lot::{Mutex, RwLock};
 
+use super::delay::Delay;
+
 /// How often drives are judged.
 pub const WINDOW_MICROS: u64 = 1_000_000;
 
@@ -144,6 +146,7 @@ pub struct DeviceCalls {
 /// Measures the calls to one drive's device, and tells its verdict to whoever asks the drive.
 pub struct Meter {
     clock: Arc<dyn Clock>,
+    delay: Delay,
     state: Mutex<MeterState>,
     verdict: RwLock<Option<String>>,
 }
@@ -170,9 +173,20 @@ pub struct Call {
 impl Meter {
     /// A meter that has seen nothing.
     #[must_use]
-    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(clock: Arc<dyn Clock>, delay: Delay) -> Arc<Self> {
         let (state, verdict) = (Mutex::default(), RwLock::new(None));
-        Arc::new(Self { clock, state, verdict })
+        Arc::new(Self { clock, delay, state, verdict })
+    }
+
+    /// The device's latency in a simulation.
+    pub(crate) const fn delay(&self) -> &Delay {
+        &self.delay
+    }
+
+    /// Runs and measures a call to the device.
+    pub(crate) async fn measure<T>(self: &Arc<Self>, call: impl FnOnce() -> T) -> T {
+        let _call = self.begin();
+        self.delay.around(call).await
     }
 
     /// A call begins.
@@ -341,7 +355,7 @@ mod tests {
     #[test]
     fn the_meter_measures() {
         let clock = ManualClock::at(1_000_000);
-        let meter = Meter::new(Arc::new(clock.clone()));
+        let meter = Meter::new(Arc::new(clock.clone()), Delay::default());
         assert_eq!(meter.window(), Latency::default());
         for n in 0..100 {
             let call = meter.begin();

@@ -221,8 +221,7 @@ impl IndexKeeper {
     fn close(&self, index: Arc<dyn MetaIndex>) {
         if matches!(self.backend, IndexBackend::Sled { .. }) {
             // Closing a sled that met rot may hang: not on a thread that anybody needs.
-            let closing = std::thread::Builder::new().name("sled-close".to_owned());
-            drop(closing.spawn(move || drop(index)));
+            drop(holdfast_blocking::Thread::spawn("sled-close", async move { drop(index) }));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
 const PASSED_MAX: usize = 16;
 
 /// Which versions of each key a scan reads.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Depth {
     /// All of them.
     All,
@@ -315,5 +315,6 @@ fn in_memory<F, T>(
 }
 
 fn pair(item: RunItem) -> Option<(Bytes, Bytes)> {
-    Some((item.key.clone(), item.into_value()?))
+    let RunContent::Value { bytes, .. } = item.content else { return None };
+    Some((item.key, bytes))
 }

@@ -6,7 +6,7 @@
 //! memtable set aside becomes part of the base (only then does the base's answer for a key change
 //! without the memtable covering the key); what was loaded in an earlier one is dropped.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -20,10 +20,10 @@ use crate::{
 pub struct Prefetched {
     /// The generation of the base, read before the base was.
     generation: u64,
-    keys: HashMap<Bytes, Option<Arc<Value>>>,
+    keys: BTreeMap<Bytes, Option<Arc<Value>>>,
     /// At most one for each attempt to decide.
     spans: Vec<(VersionSpan, BasePage)>,
-    pages: HashMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
+    pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
 }
 
 impl Prefetched {
@@ -86,6 +86,7 @@ impl Prefetched {
     }
 
     pub(crate) fn add_span(&mut self, span: VersionSpan, page: BasePage) {
+        self.spans.reserve_exact(1);
         self.spans.push((span, page));
     }
 

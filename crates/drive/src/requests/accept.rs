@@ -9,7 +9,8 @@ use holdfast_register::{
 use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, VersionId, limits};
 
 use crate::{
-    log::record::Record,
+    log::record::{NewShard, Record},
+    lsm::front::key_of,
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -32,7 +33,8 @@ impl Decide for Accept {
         if let Some(guard) = &self.guard {
             check_guard(core, guard, basis)?;
         }
-        let key = Bytes::from(self.key.encode());
+        let encoded = Bytes::from(self.key.encode_register(version));
+        let key = encoded.slice_ref(key_of(&encoded));
         let mut found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         core.promises.complete_at(&key, entry.ballot, &mut found.state);
@@ -40,20 +42,25 @@ impl Decide for Accept {
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
+        // The ballot is checked first, because a sender retries only if it learns of a higher one.
+        let view = core.view(&self.scope);
+        let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
             // The shard was here when the sender looked, and a Settle has dropped it since. Taken as
             // missing, the entry could be chosen with fewer shards than restore it.
             return Err(Refusal::UploadLost.into());
         }
-        let view = core.view(&self.scope);
-        let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if verdict == AcceptVerdict::Already {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_room()?;
         // Completing a multipart upload only names parts that are stored already. If it were
         // refused, the upload would stay frozen and could not be aborted for a while.
-        let class = if self.guard.is_some() && !entry.parts.is_empty() {
+        let is_completion = self.guard.is_some() && !entry.parts.is_empty();
+        // Reads, listings and conditional deletes of a key wait for the adoption of its entry.
+        let is_held = register.is_some_and(|it| it.of_operation(entry.operation).is_some());
+        let is_adoption = is_held || (self.source == ShardSource::Missing && entry.is_rewritten());
+        let class = if is_completion || (is_adoption && matches!(incoming.shard, NewShard::None)) {
             SpaceClass::of_record(entry)
         } else {
             SpaceClass::of(self.key.space, entry, register.is_some())
@@ -67,7 +74,7 @@ impl Decide for Accept {
             settled: false,
             holders: HolderMask::default(),
         };
-        let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
+        let status = incoming.store(core, encoded, (held, note), basis)?;
         let remembered = Remembered { operation: entry.operation, ballot: entry.ballot, at };
         core.promises.accepted(&key, remembered);
         core.bounds.note(&key, version, entry.ballot, basis.batch());
@@ -80,13 +87,13 @@ impl Decide for Install {
         core.admit(&self.scope, false, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
-        let key = Bytes::from(self.key.encode());
+        let encoded = Bytes::from(self.key.encode_register(version));
+        let key = encoded.slice_ref(key_of(&encoded));
         let found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
-        let encoded = Bytes::from(self.key.encode_register(version));
         let view = core.view(&self.scope);
         let view = core.rechecks.context(view, &encoded, entry.ballot, self.recheck);
         let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
@@ -104,7 +111,7 @@ impl Decide for Install {
             settled: true,
             holders: self.holders,
         };
-        let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
+        let status = incoming.store(core, encoded.clone(), (held, note), basis)?;
         core.rechecks.cancel(&encoded);
         core.bounds.note(&key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
@@ -131,6 +138,8 @@ impl Decide for Settle {
         if record.at(self.operation).is_none() {
             return Ok(DriveReply::Done);
         }
+        // A shared register would be copied instead of changed in place.
+        drop(record);
         let &Self { operation, holders, set_size, .. } = self;
         let record = Record::Settle { register, operation, holders, set_size, drop_below };
         core.record(&record, false)?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{ShardSource, UploadHandle};
 use holdfast_erasure::{Salt, open_block};
 use holdfast_register::{Held, Refusal, RegisterState, ShardStatus};
-use holdfast_types::{ClusterLevel, DriveId, Entry, RegisterKey, ShardIndex, VersionId, limits};
+use holdfast_types::{ClusterLevel, DriveId, Entry, ShardIndex, limits};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -97,12 +97,11 @@ impl IncomingShard {
     pub fn store(
         self,
         core: &mut Core,
-        (key, version): (&RegisterKey, VersionId),
+        register: Bytes,
         (held, note): (Held, Note),
         basis: &mut BasisBatch,
     ) -> Result<ShardStatus, Rejection> {
         assert_eq!(held.shard, self.status, "an entry is held as its shard was found");
-        let register = Bytes::from(key.encode_register(version));
         let record = Record::Accept { register, held, note, shard: self.shard };
         basis.add(core.record(&record, true)?.batch);
         if let Some(handle) = self.upload {

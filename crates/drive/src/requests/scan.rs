@@ -1,6 +1,6 @@
 //! Scan: a page of a bucket's keys in order, each with its front or all its versions.
 
-use std::{ops::Range, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -18,7 +18,7 @@ use crate::{
     lsm::front::{key_of, version_of},
     lsm::layers::{
         BaseError, Depth, Layers,
-        deleted::{LiveWalk, WalkItem},
+        deleted::{LiveWalk, SCOPE_BYTES, WalkItem},
         prefix_end,
     },
     state::{
@@ -296,7 +296,7 @@ impl FoundKeys {
         if self.scan.digest {
             let mut input = DigestInput::default();
             for key in shown {
-                input.add(&RegisterKey::name_in(&key.register)?, key.more, self.registers(key));
+                input.add(&borrowed_name(&key.register)?, key.more, self.registers(key));
             }
             digest = Some(xxh3_128(input.bytes()).to_be_bytes());
         } else {
@@ -358,6 +358,14 @@ const fn state_of(value: &Value) -> Option<&RegisterState> {
 /// The name in an encoded key, or in anything that begins with one.
 fn name_in(position: &Bytes) -> Result<Bytes, Rejection> {
     RegisterKey::name_in(position).map_err(unreadable)
+}
+
+/// The name in a register, without the reference counting of [`RegisterKey::name_in`].
+fn borrowed_name(register: &Bytes) -> Result<Cow<'_, [u8]>, CodecError> {
+    match key_of(register).get(SCOPE_BYTES..) {
+        Some([name @ .., 0, 1]) if !name.contains(&0) => Ok(Cow::Borrowed(name)),
+        _ => Ok(Cow::Owned(RegisterKey::name_in(register)?.into())),
+    }
 }
 
 /// The lowest name whose register of version null is at or behind `position`.

@@ -8,7 +8,7 @@ use holdfast_register::{KeyState, Remembered, state::MEMORY_MAX};
 use holdfast_types::{Ballot, HybridTime, OperationId, limits};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::pieces::Pieces;
+use super::{id_map::IdMap, pieces::Pieces};
 
 /// Promises kept by key; beyond them all become a floor for the whole drive. Bounds memory at some
 /// 20 MB; promises that led to an Accept are not kept, so only abandoned writes count.
@@ -42,7 +42,7 @@ pub(crate) struct Promises {
     accepts: Pieces<Accepted>,
     first: u64,
     /// The number of each key's last accept.
-    last: Vec<HashMap<u128, u64>>,
+    last: Vec<IdMap<u128, u64>>,
     /// By group of keys: the latest ballot time that was forgotten before its time. Empty when none was.
     forgot: Vec<HybridTime>,
     accepts_max: usize,
@@ -82,7 +82,7 @@ impl Promises {
             promises: HashMap::new(),
             accepts: Pieces::new(),
             first: 0,
-            last: vec![HashMap::new(); PARTS],
+            last: vec![IdMap::default(); PARTS],
             forgot: Vec::new(),
             accepts_max: REMEMBERED_MAX,
             // So that nobody chooses names whose checksums are alike.

@@ -7,11 +7,11 @@
 //! |---|---|---|
 //! | volume | 1 | new volumes for clients' large objects |
 //! | client | 1/2 | all writes of clients' data |
-//! | repair | 1/4 | healing, rebuilding, resolving interrupted writes, new buckets |
+//! | repair | 1/4 | healing, rebuilding, shards of interrupted writes, new buckets |
 //! | record | 1/8 | large records of the cluster |
 //!
-//! The rest is for deletes, small records of the cluster, compaction, runs, manifests and spare
-//! segments. Free segments beyond the spare ones count as free bytes.
+//! The rest is for deletes, adoptions that add no shard, small records of the cluster, compaction,
+//! runs, manifests and spare segments. Free segments beyond the spare ones count as free bytes.
 //!
 //! INV-SPACE-1. The floors rise with the runs, so there is always space for the last merge, which
 //! turns deletes into free space. The device's free bytes are a second old at most, and segments
@@ -55,8 +55,7 @@ impl SpaceClass {
             Keyspace::Bucket => Self::Repair,
             // An import must not use up the space for healing.
             Keyspace::Object if entry.has_replica_order() && !is_update => Self::Client,
-            // An interrupted write is accepted again under a new ballot. Reads and lists of its key
-            // fail until that is done.
+            // An interrupted write is accepted again under a new ballot.
             _ if entry.ballot != entry.order => Self::Repair,
             Keyspace::Object | Keyspace::Upload | Keyspace::Part => Self::Client,
         }

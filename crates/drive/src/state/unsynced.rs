@@ -1,17 +1,20 @@
 //! [`Unsynced`]: what is kept until a batch of the log is durable.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_types::OperationId;
 
-use crate::{state::table::Dropped, value::PlaceRecord};
+use crate::{
+    state::{id_map::IdMap, table::Dropped},
+    value::PlaceRecord,
+};
 
 /// Shards that come or go with batches that are not durable yet.
 #[derive(Default)]
 pub(crate) struct Unsynced {
     /// Inline shards with their batch. They are read from here, for they may not be written yet.
-    inline: HashMap<OperationId, (u64, Bytes)>,
+    inline: IdMap<OperationId, (u64, Bytes)>,
     /// Dropped shards by the batch that drops them. Until it is durable a crash brings them back, so nobody may have their place.
     dropped: BTreeMap<u64, Vec<Dropped>>,
 }

@@ -106,10 +106,14 @@ impl RegisterRecord {
     /// Stores an accepted or installed entry; returns the entries it replaced.
     pub fn accept(&mut self, held: Held, note: Note) -> Vec<Held> {
         let operation = held.entry.operation;
-        let known = self.note_of(operation).copied();
+        let known = self.at(operation).map(|at| self.notes.remove(at));
         let note =
             Note { set_size: note.set_size.max(known.map_or(0, |known| known.set_size)), ..note };
-        self.transition(|state| state.accept(held), Some((operation, note)))
+        let gone = self.state.accept(held);
+        self.notes.reserve_exact(1);
+        self.notes.insert(self.at(operation).expect("it was just accepted"), note);
+        assert_eq!(self.state.entries.len(), self.notes.len(), "each entry has its note");
+        gone
     }
 
     /// Marks an operation settled; returns the entries dropped below it.
@@ -120,14 +124,18 @@ impl RegisterRecord {
         set_size: u8,
         drop_below: bool,
     ) -> Vec<Held> {
-        let note = self.note_of(operation).map(|note| Note { set_size, ..*note });
-        let apply = |state: &mut RegisterState| state.settle(operation, holders, drop_below);
-        self.transition(apply, note.map(|note| (operation, note)))
+        let Some(at) = self.at(operation) else { return Vec::new() };
+        self.notes[at].set_size = set_size;
+        let gone = self.state.settle(operation, holders, drop_below);
+        self.notes.truncate(self.state.entries.len());
+        gone
     }
 
     /// Removes entries up to `ballot`; returns them.
     pub fn purge(&mut self, ballot: Ballot) -> Vec<Held> {
-        self.transition(|state| state.purge(ballot), None)
+        let gone = self.state.purge(ballot);
+        self.notes.truncate(self.state.entries.len());
+        gone
     }
 
     /// Notes that an operation's shard is not here any more: the entry's own, or a part's. Nothing is
@@ -146,31 +154,6 @@ impl RegisterRecord {
     #[must_use]
     pub(crate) fn takes_loss_of_part(&self, operation: OperationId) -> bool {
         self.state.entries.iter().any(|held| lacks_by_part(held, operation))
-    }
-
-    /// Applies one of the protocol's transitions, and brings the notes back into the order of the entries.
-    fn transition(
-        &mut self,
-        apply: impl FnOnce(&mut RegisterState) -> Vec<Held>,
-        noted: Option<(OperationId, Note)>,
-    ) -> Vec<Held> {
-        assert_eq!(self.state.entries.len(), self.notes.len(), "each entry has its note");
-        let before: Vec<(OperationId, Note)> = self
-            .state
-            .entries
-            .iter()
-            .map(|h| h.entry.operation)
-            .zip(self.notes.drain(..))
-            .collect();
-        let gone = apply(&mut self.state);
-        let note_of = |operation: OperationId| {
-            let all = noted.iter().chain(&before);
-            all.copied().find(|(other, _)| *other == operation).map(|(_, note)| note)
-        };
-        self.notes.reserve_exact(self.state.entries.len());
-        let entries = self.state.entries.iter();
-        self.notes.extend(entries.map(|held| note_of(held.entry.operation).unwrap_or_default()));
-        gone
     }
 
     /// Shards of the settled entry that are missing somewhere, once the set's size is known.

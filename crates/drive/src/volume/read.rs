@@ -10,7 +10,11 @@ use holdfast_types::{DriveId, ErrorClass, Geometry, RegisterKey, geometry::CHECK
 use crate::{
     device::{AlignedBuf, BLOCK, BLOCK_U64, DiskError, DiskFile},
     value::{Extent, Place},
-    volume::{VolumeSet, extent::ExtentHeader, read_buffer::ReadBuffer},
+    volume::{
+        VolumeSet,
+        extent::ExtentHeader,
+        read_buffer::{POOLED_BYTES_MIN, ReadBuffer},
+    },
 };
 
 /// Bytes read at once while a whole shard is verified; one block when that is longer.
@@ -197,9 +201,15 @@ impl ShardReader {
         if len > self.source.len() {
             return None;
         }
-        let mut bytes = vec![0; len as usize];
-        let ready = self.source.try_read(&mut bytes);
-        (ready && self.verify(0, self.block_count(), &bytes).is_ok()).then(|| bytes.into())
+        let fill = |bytes: &mut [u8]| {
+            self.source.try_read(bytes) && self.verify(0, self.block_count(), bytes).is_ok()
+        };
+        if len < POOLED_BYTES_MIN as u64 {
+            let mut bytes = vec![0; len as usize];
+            return fill(&mut bytes).then(|| bytes.into());
+        }
+        let mut buffer = ReadBuffer::take(len as usize);
+        fill(buffer.as_mut()).then(|| buffer.freeze())
     }
 
     /// Verifies the blocks from `first` to before `end`, which `bytes` begins with.

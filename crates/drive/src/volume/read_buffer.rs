@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use crate::device::{AlignedBuf, BufPool};
 
-/// Shorter buffers are allocated exactly, so that none holds more than twice its length.
-const POOLED_BYTES_MIN: usize = 64 << 10;
+/// Shorter buffers are allocated exactly, so that none holds more than four times its length.
+pub(super) const POOLED_BYTES_MIN: usize = 32 << 10;
 
 /// Pools for 128 KiB to 1 MiB, which all drives share. They keep at most 8 MiB of unused buffers,
 /// and 32 MiB on nodes that read large chunks.
@@ -27,8 +27,8 @@ pub(super) struct ReadBuffer {
 impl ReadBuffer {
     /// A buffer of `len` bytes. It may hold an earlier read, so the caller has to fill all of it.
     pub(super) fn take(len: usize) -> Self {
-        let class = (len.saturating_sub(1) / POOLED_BYTES_MIN).checked_ilog2();
-        let pool = class.and_then(|class| POOLS.get(class as usize));
+        let class = len.div_ceil(128 << 10).next_power_of_two().ilog2();
+        let pool = POOLS.get(class as usize).filter(|_| len >= POOLED_BYTES_MIN);
         let buffer = pool.map_or_else(|| AlignedBuf::zeroed(len), |pool| pool.take(len));
         Self { buffer: Some(buffer), pool }
     }

@@ -98,12 +98,15 @@ impl Model {
         };
         let named = matches!(accept.source, ShardSource::Upload(_) | ShardSource::Held);
         let lost = named && status == ShardStatus::Missing;
-        if lost {
+        if lost && accept.source != ShardSource::Held {
             return Err(Refusal::UploadLost);
         }
         let mut state = self.key(&accept.key);
         let bounded = self.bounded(&accept.key);
         let verdict = decide_accept(&bounded, &self.view(now), accept.version, entry, status)?;
+        if lost {
+            return Err(Refusal::UploadLost);
+        }
         if verdict == AcceptVerdict::Already {
             let held = state.registers.get(&accept.version);
             let held = held.and_then(|register| register.of_operation(entry.operation));

@@ -42,7 +42,9 @@ fn at_work() -> DriveHandle {
     holdfast_drive::drive::run_jobs(&mut rig.drive);
     assert!(rig.drive.log_jobs().is_none() && !rig.drive.is_batch_due());
     let clock = Arc::new(rig.clock.clone());
-    DriveHandle::new(DriveParts::start(rig.drive, clock, 1, 8, Arc::new(|_| ())).unwrap())
+    DriveHandle::new(
+        DriveParts::start(rig.drive, clock, Default::default(), 1, 8, Arc::new(|_| ())).unwrap(),
+    )
 }
 
 /// Goal: who finds a drive idle has its answer without another thread, unless it must wait for the log; and batches follow each other

@@ -17,6 +17,7 @@ mod recycling;
 mod reserve;
 mod rig;
 mod search;
+mod simulated;
 mod size;
 mod space;
 mod tombstones;

@@ -28,7 +28,7 @@ use holdfast_types::{
     SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
-const CLUSTER: ClusterId = ClusterId(1);
+pub(crate) const CLUSTER: ClusterId = ClusterId(1);
 const START_MICROS: u64 = 1_700_000_000_000_000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -50,7 +50,7 @@ fn running_clock() -> ManualClock {
     clock
 }
 
-fn options() -> DriveOptions {
+pub(crate) fn options() -> DriveOptions {
     DriveOptions {
         segment_bytes: 4 << 20,
         volumes: VolumeSizes { first: 16 << 20, max: 64 << 20, reserve: 0 },
@@ -63,7 +63,7 @@ fn format(path: &Path, drive: DriveId, cluster: ClusterId) {
     Drive::format(&disk, &identity(drive, cluster), &options()).unwrap();
 }
 
-fn identity(drive: DriveId, cluster: ClusterId) -> Identity {
+pub(crate) fn identity(drive: DriveId, cluster: ClusterId) -> Identity {
     Identity { drive, cluster, set: Some(SetIndex(0)), formatted_at: START_MICROS }
 }
 
@@ -73,7 +73,7 @@ fn seat(path: PathBuf, expected: Option<DriveId>) -> Seat {
     Seat { path: named, disk: Arc::new(disk), expected, options: None }
 }
 
-fn config(seats: Vec<Seat>, clock: &ManualClock) -> NodeConfig {
+pub(crate) fn config(seats: Vec<Seat>, clock: &ManualClock) -> NodeConfig {
     NodeConfig {
         remembered: Arc::new(|_| 0),
         name: "http://node1:9000".to_owned(),

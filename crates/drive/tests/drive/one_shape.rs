@@ -99,3 +99,18 @@ fn a_shard_believed_held_must_be_there() {
     let mut drive = open();
     assert_eq!(call(&mut drive, accept(1, 12, true)), lost());
 }
+
+/// A conditional PUT adopted an entry that a newer write had just replaced. The drives reported
+/// only the missing shard, so the PUT returned 503 on a healthy set instead of retrying.
+#[test]
+fn adopting_a_replaced_entry_is_refused_with_the_higher_ballot() {
+    let mut drive = open();
+    let DriveRequest::Accept(mut newer) = accept(2, 12, false) else { panic!("not an Accept") };
+    newer.entry.operation = OperationId(8);
+    newer.entry.geometry = Geometry::EMPTY;
+    newer.source = ShardSource::NoData;
+    let refusal = Refusal::Stale { highest: newer.entry.ballot };
+    call(&mut drive, DriveRequest::Accept(newer)).unwrap();
+    let adopted = call(&mut drive, accept(1, 12, true));
+    assert_eq!(adopted, Err(DriveError::Refused { drive: DRIVE, refusal }));
+}

@@ -95,6 +95,26 @@ fn each_kind_of_write_has_its_share_of_the_reserve() {
     }
 }
 
+/// The story: a listing got 503 during a mass expiration, because it had to adopt a rejected PUT.
+#[test]
+fn an_adoption_that_adds_no_shard_needs_no_free_space() {
+    let (disk, mut rig) = drive_with_reserve();
+    let held = inline_put("held", fresh(&rig), b"interrupted");
+    send(&mut rig, held.clone()).unwrap();
+    leave_free(&disk, &mut rig, RESERVE / 16);
+    let missed = inline_put("missed", fresh(&rig), b"interrupted");
+    assert_eq!(send(&mut rig, Accept { source: ShardSource::Missing, ..missed.clone() }), FULL);
+    for (first, source, expected) in [
+        (&held, ShardSource::Held, Ok(())),
+        (&held, held.source.clone(), Ok(())),
+        (&missed, ShardSource::Missing, Ok(())),
+        (&missed, missed.source.clone(), FULL),
+    ] {
+        let entry = first.entry.adopted_under(ballot(fresh(&rig)));
+        assert_eq!(send(&mut rig, Accept { entry, source, ..first.clone() }), expected);
+    }
+}
+
 /// Goal: a users' directory that is too large for the log is stored, too, and clients cannot use
 /// the volume that it takes from the reserve.
 #[test]

@@ -135,8 +135,9 @@ fn caller_searches_for_requests_that_it_queues() {
     write(&mut rig, "b", 2);
     flush(&mut rig);
     let clock = Arc::new(rig.clock.clone());
-    let drive =
-        DriveHandle::new(DriveParts::start(rig.drive, clock, 1, 8, Arc::new(|_| ())).unwrap());
+    let drive = DriveHandle::new(
+        DriveParts::start(rig.drive, clock, Default::default(), 1, 8, Arc::new(|_| ())).unwrap(),
+    );
     let plain = |name| {
         let extent = KeyExtent::Front;
         DriveRequest::Read(Read {

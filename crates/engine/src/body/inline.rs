@@ -1,8 +1,8 @@
 //! Bodies whose shards ride in the drives' logs: decoded from what came along with the answers.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard};
 use holdfast_erasure::{decode_stripe, open_block};
 use holdfast_register::{Candidate, HolderMask};
@@ -19,7 +19,11 @@ use crate::{
     error::StoreError,
 };
 
-use super::rides_inline;
+use super::{rides_inline, stripes::trim};
+
+/// Shorter responses are copied into one piece. That is cheap, and frees the frames in which their
+/// shards came, which a slow client would otherwise keep in memory.
+const JOINED_BYTES_MAX: u64 = 128 << 10;
 
 /// A body of one stripe, while its shards are gathered.
 pub(crate) struct InlineBody<'a> {
@@ -55,15 +59,35 @@ impl<'a> InlineBody<'a> {
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than k shards can be had.
-    pub(crate) async fn read(mut self, came: Vec<InlineShard>) -> Result<Bytes, StoreError> {
+    pub(crate) async fn read(
+        mut self,
+        came: Vec<InlineShard>,
+        range: Range<u64>,
+    ) -> Result<Vec<Bytes>, StoreError> {
         let k = usize::from(self.candidate.entry.geometry.data_shards);
         let some_came = !came.is_empty();
         self.take(came);
         // A drive that says that it holds the shard brings it along with its answer, or cannot read it.
         let silent = self.candidate.shards.iter().filter(|shard| !self.heard.has(*shard));
         silent.filter(|_| some_came).for_each(|shard| self.suspect(shard));
-        let mut others =
-            preference::for_body(self.drives, &self.question.route, self.candidate, k as u8);
+        if self.payloads.iter().flatten().count() < k {
+            Box::pin(self.fetch_missing(k)).await?;
+        }
+        let failed = |e| StoreError::Internal { message: format!("decode body failed: {e}") };
+        let pieces = decode_stripe(&self.candidate.entry.geometry, 0, &self.payloads);
+        let pieces = trim(pieces.map_err(failed)?, 0, &range);
+        if pieces.len() > 1 && range.end - range.start <= JOINED_BYTES_MAX {
+            return Ok(vec![pieces.concat().into()]);
+        }
+        Ok(pieces)
+    }
+
+    /// Asks further drives until `k` shards are there. They are chosen node by node, because
+    /// restoring a small shard costs less than a message.
+    async fn fetch_missing(&mut self, k: usize) -> Result<(), StoreError> {
+        let mut others = preference::for_key(self.drives, &self.question.route);
+        let all = HolderMask::full(self.drives.n());
+        others.extend(others.iter().copied().fold(all, HolderMask::without).iter());
         others.retain(|shard| !self.heard.has(*shard));
         let mut others = others.into_iter();
         let mut calls = Calls::default();
@@ -72,7 +96,7 @@ impl<'a> InlineBody<'a> {
         loop {
             let have = self.payloads.iter().flatten().count();
             if have >= k {
-                return self.decode();
+                return Ok(());
             }
             let next = others.by_ref().take((k - have).saturating_sub(awaited));
             awaited += self.ask(next, &mut calls);
@@ -92,19 +116,6 @@ impl<'a> InlineBody<'a> {
                 None => awaited = 0,
             }
         }
-    }
-
-    fn decode(&self) -> Result<Bytes, StoreError> {
-        let geometry = self.candidate.entry.geometry;
-        let failed = |e| StoreError::Internal { message: format!("decode body failed: {e}") };
-        let mut pieces = decode_stripe(&geometry, 0, &self.payloads).map_err(failed)?;
-        if pieces.len() == 1 {
-            return Ok(pieces.swap_remove(0));
-        }
-        let mut body = BytesMut::with_capacity(geometry.size as usize);
-        pieces.iter().for_each(|piece| body.extend_from_slice(piece));
-        debug_assert_eq!(body.len() as u64, geometry.size, "a body has the size of its entry");
-        Ok(body.freeze())
     }
 
     /// Asks the drives of `shards` for theirs; answers how many they are.
@@ -147,13 +158,14 @@ impl<'a> InlineBody<'a> {
         let operation = self.candidate.entry.operation;
         let (drives, route) = (self.drives, &self.question.route);
         let known = |shard: &InlineShard| shard.shard.0 < drives.n();
-        for held in shards.into_iter().filter(|s| s.operation == operation && known(s)) {
+        for mut held in shards.into_iter().filter(|s| s.operation == operation && known(s)) {
             self.heard = self.heard.with(held.shard.0);
             let salt = drives.salt(route, operation, held.shard.0);
             match open_block(&salt, 0, &held.bytes) {
                 Ok(payload) => {
-                    let payload = held.bytes.slice(..payload.len());
-                    self.payloads[held.shard.get()] = Some(payload);
+                    let len = payload.len();
+                    held.bytes.truncate(len);
+                    self.payloads[held.shard.get()] = Some(held.bytes);
                 }
                 Err(error) => {
                     let slot = route.slot_of(held.shard.0);

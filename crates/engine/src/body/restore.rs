@@ -28,6 +28,8 @@ use super::{
 #[derive(Default)]
 pub(crate) struct Restored {
     sources: BTreeMap<u8, ShardSource>,
+    /// Why drives did not store their shards.
+    pub(crate) errors: BTreeMap<u8, DriveError>,
 }
 
 impl Restored {
@@ -55,6 +57,9 @@ impl Bodies {
         let mut sources = RestoreSources::open(body, shards).await?;
         let mut sinks = Sinks::open(body, shards).await;
         for stripe in 0..geometry.stripe_count() {
+            if sinks.errors.len() == shards.len() {
+                break;
+            }
             let payloads = sources.next(stripe).await?;
             for shard in shards {
                 let wanted = ShardIndex(*shard);
@@ -75,7 +80,7 @@ impl Bodies {
                 sinks.push(*shard, block).await;
             }
         }
-        Ok(Restored { sources: sinks.finish().await })
+        Ok(sinks.finish().await)
     }
 }
 
@@ -180,14 +185,16 @@ async fn next_of(
 }
 
 /// Where restored shards go.
+#[derive(Default)]
 struct Sinks {
     inline: BTreeMap<u8, BytesMut>,
     uploads: BTreeMap<u8, Box<dyn ShardUpload>>,
+    errors: BTreeMap<u8, DriveError>,
 }
 
 impl Sinks {
     async fn open(body: &StoredBody, shards: &[u8]) -> Self {
-        let mut sinks = Self { inline: BTreeMap::new(), uploads: BTreeMap::new() };
+        let mut sinks = Self::default();
         if rides_inline(&body.geometry) {
             sinks.inline = shards.iter().map(|shard| (*shard, BytesMut::new())).collect();
             return sinks;
@@ -205,7 +212,7 @@ impl Sinks {
             };
             match drives.node_of(slot).upload(vec![upload]).await {
                 Ok(stream) => drop(sinks.uploads.insert(*shard, stream)),
-                Err(error) => tracing::debug!(%error, "no drive accepted the restored shard"),
+                Err(error) => drop(sinks.errors.insert(*shard, error)),
             }
         }
         sinks
@@ -217,21 +224,24 @@ impl Sinks {
         }
         if let Some(stream) = self.uploads.get_mut(&shard) {
             let sent: Result<(), DriveError> = stream.send(0, block).await;
-            if sent.is_err() {
+            if let Err(error) = sent {
+                self.errors.insert(shard, error);
                 self.uploads.remove(&shard);
             }
         }
     }
 
-    async fn finish(self) -> BTreeMap<u8, ShardSource> {
+    async fn finish(mut self) -> Restored {
         let inline = self.inline.into_iter();
         let mut sources: BTreeMap<u8, ShardSource> =
             inline.map(|(shard, bytes)| (shard, ShardSource::Inline(bytes.freeze()))).collect();
         for (shard, stream) in self.uploads {
-            if let Some(Ok(handle)) = stream.finish().await.pop() {
-                sources.insert(shard, ShardSource::Upload(handle));
+            match stream.finish().await.pop() {
+                Some(Ok(handle)) => drop(sources.insert(shard, ShardSource::Upload(handle))),
+                Some(Err(error)) => drop(self.errors.insert(shard, error)),
+                None => {}
             }
         }
-        sources
+        Restored { sources, errors: self.errors }
     }
 }

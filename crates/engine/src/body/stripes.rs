@@ -656,7 +656,7 @@ async fn fetch_excerpt(
 }
 
 /// Cuts a stripe's pieces, which begin at `start` of the body, down to what is wanted of it.
-fn trim(pieces: Vec<Bytes>, start: u64, wanted: &Range<u64>) -> Vec<Bytes> {
+pub(super) fn trim(pieces: Vec<Bytes>, start: u64, wanted: &Range<u64>) -> Vec<Bytes> {
     let mut at = start;
     let mut kept = Vec::with_capacity(pieces.len());
     for piece in pieces {

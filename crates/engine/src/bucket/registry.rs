@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveRequest};
+use holdfast_macros::dyn_async;
 use holdfast_register::{
     Refusal,
     bucket::{BucketChange, BucketRequest, Registration},
@@ -340,7 +340,7 @@ impl fmt::Debug for BucketClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reconsider for BucketClient {
     async fn reconsider(
         &self,

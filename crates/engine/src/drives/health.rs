@@ -22,6 +22,8 @@ use std::{
 };
 
 use holdfast_drive_api::DriveRequest;
+use holdfast_register::HolderMask;
+use holdfast_types::quorum::DRIVES_MAX;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, futures::Notified},
@@ -111,10 +113,10 @@ impl SetHealth {
         self.changed.notify_waiters();
     }
 
-    /// How long to wait. `is_near` tells the slots whose drives are of this node.
-    pub(super) fn deadline(&self, wait: Wait, is_near: impl Fn(usize) -> bool) -> Duration {
+    /// How long to wait. `local` returns the slots whose drives are of this node.
+    pub(super) fn deadline(&self, wait: Wait, local: impl FnOnce() -> HolderMask) -> Duration {
         match wait {
-            Wait::Spare(kind) => self.spare_after(kind, is_near),
+            Wait::Spare(kind) => self.spare_after(kind, local),
             Wait::Sign => self.knobs.silent_after,
             Wait::Stuck => self.knobs.stuck_after,
             Wait::Call => self.knobs.call,
@@ -126,20 +128,28 @@ impl SetHealth {
     /// When an answer is late, by what was seen of the drives that are up: when one of another node would be, and one of
     /// this node. Either may take longer: others are further away, and this node is asked for more at once. But a few slow
     /// drives make nobody patient, though they be all that a node has.
-    fn spare_after(&self, kind: AnswerKind, is_near: impl Fn(usize) -> bool) -> Duration {
+    fn spare_after(&self, kind: AnswerKind, local: impl FnOnce() -> HolderMask) -> Duration {
+        let is_quick = |of_drive: &[SharedLatencies; 3]| {
+            of_drive[kind as usize].late().is_some_and(|late| late <= self.knobs.hedge_min)
+        };
+        if self.latencies.iter().all(is_quick) {
+            return self.knobs.hedge_min;
+        }
         let view = self.view();
-        let up = (0..self.latencies.len()).filter(|slot| !view.is_down(*slot));
-        let (near, away): (Vec<usize>, Vec<usize>) = up.partition(|slot| is_near(*slot));
+        let up = (0..self.latencies.len() as u8).filter(|slot| !view.is_down((*slot).into()));
+        let up = up.fold(HolderMask::default(), HolderMask::with);
+        let near = up.intersection(local());
+        let away = near.iter().fold(up, HolderMask::without);
         let unknown = self.knobs.hedge_unknown;
-        let of = |slots: &[usize]| {
+        let of = |slots: HolderMask| {
             if slots.is_empty() {
                 Duration::ZERO
             } else {
                 self.late(kind, slots).unwrap_or(unknown)
             }
         };
-        let late = of(&near).max(of(&away));
-        let usual = self.late(kind, &[near, away].concat()).unwrap_or(unknown);
+        let late = of(near).max(of(away));
+        let usual = self.late(kind, up).unwrap_or(unknown);
         late.min(SPREAD * usual).max(self.knobs.hedge_min)
     }
 
@@ -174,9 +184,15 @@ impl SetHealth {
 
     /// When an answer of `kind` is late among drives `slots`: the median of what is late for each of
     /// them, the lower one of two, which a slow one cannot raise. `None` while too little was seen.
-    fn late(&self, kind: AnswerKind, slots: &[usize]) -> Option<Duration> {
-        let of = |slot: &usize| self.latencies[*slot][kind as usize].late();
-        let mut seen: Vec<Duration> = slots.iter().filter_map(of).collect();
+    fn late(&self, kind: AnswerKind, slots: HolderMask) -> Option<Duration> {
+        let of = |slot: u8| self.latencies[usize::from(slot)][kind as usize].late();
+        let mut seen = [Duration::ZERO; DRIVES_MAX as usize];
+        let mut count = 0;
+        for late in slots.iter().filter_map(of) {
+            seen[count] = late;
+            count += 1;
+        }
+        let seen = &mut seen[..count];
         seen.sort_unstable();
         seen.get(seen.len().saturating_sub(1) / 2).copied()
     }

@@ -45,6 +45,15 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     drives.report(SetReport::LivenessProbed { slot: first });
 }
 
+/// Returns once all drives in `slots` are stuck. It has their nodes probed, which streams do not.
+pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
+    loop {
+        tokio::time::sleep(drives.deadline(Wait::Sign)).await;
+        let Some(&slot) = slots.iter().find(|slot| !drives.health.is_stuck(**slot)) else { return };
+        drives.report(SetReport::Silent { slot });
+    }
+}
+
 /// What comes of `future` within `wait`, of which only moments count in which this process runs: a process that was stopped, or
 /// had no processor, goes on where it was.
 async fn awake<T>(wait: Duration, mut future: impl Future<Output = T> + Unpin) -> Option<T> {

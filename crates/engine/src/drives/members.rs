@@ -131,6 +131,11 @@ impl Members {
         Arc::clone(&self.roll.read())
     }
 
+    /// Reads the membership without keeping it. `read` must not use these members itself.
+    pub(super) fn with<T>(&self, read: impl FnOnce(&Roll) -> T) -> T {
+        read(&self.roll.read())
+    }
+
     /// Its epoch.
     pub(crate) fn epoch(&self) -> SetEpoch {
         self.roll.read().epoch

@@ -124,8 +124,8 @@ impl Calls {
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        let mut rest = std::mem::take(&mut self.pending);
-        if !rest.is_empty() && task::is_possible() {
+        if !self.pending.is_empty() && task::is_possible() {
+            let mut rest = std::mem::take(&mut self.pending);
             task::detach(async move { while next_of(&mut rest).await.is_some() {} });
         }
     }
@@ -367,8 +367,8 @@ impl SentMessage {
                 // The request chooses its next drives and the width of its body by the view.
                 self.drives.flush_reports().await;
             }
-            let (drives, round) = (self.drives.clone(), self.round);
-            let mut more = drives.messages(round, again, |to| to, false);
+            let round = self.round;
+            let mut more = self.drives.messages(round, again, |to| to, false);
             if self.asked.iter().any(Option::is_some) {
                 more.push(self.hear());
             }
@@ -412,12 +412,18 @@ impl SentMessage {
     /// as down from then on, for those who come later; this caller still waits for them. The carrier keeps
     /// the deadline; twice that bounds one that does not.
     async fn next(&mut self) -> AnswerPart {
-        let drives = self.drives.clone();
         if self.waited == Waited::Fresh {
             let first = future::select(self.answers.next(), &mut self.sign_due).await;
             if let Either::Left((part, _)) = first {
                 return part.unwrap_or_else(|| self.silence());
             }
+        }
+        Box::pin(self.next_late()).await
+    }
+
+    async fn next_late(&mut self) -> AnswerPart {
+        let drives = self.drives.clone();
+        if self.waited == Waited::Fresh {
             self.waited = Waited::Doubtful;
             // A drive whose siblings have answered is slow itself; its node is there.
             if let Some(first) = self.asked[0].as_ref().filter(|_| self.is_unanswered()) {

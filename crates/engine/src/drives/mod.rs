@@ -9,14 +9,14 @@
 //! | `watch`, `liveness` | asking drives that are down whether they are back, and silent nodes for a sign of life |
 //! | `messages`, `cork` | one message a node; many operations in one message |
 //! | `question` | what is asked of a key, and what all drives say of it |
-//! | `preference` | which drives are asked first |
+//! | `preference`, `size_hint` | which drives are asked first, and how many |
 //! | `reasons`, `rot_reports` | why drives did not take part; telling a drive of a shard that could not be read |
 
 pub(crate) mod cork;
 pub(crate) mod health;
 mod health_view;
 mod latency;
-mod liveness;
+pub(crate) mod liveness;
 pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod placement;
@@ -25,6 +25,7 @@ pub(crate) mod question;
 pub(crate) mod reasons;
 pub(crate) mod report;
 pub(crate) mod rot_reports;
+mod size_hint;
 pub(crate) mod state;
 pub(crate) mod watch;
 
@@ -57,10 +58,11 @@ use crate::{
 
 use self::{
     health::{SetHealth, Wait},
-    members::{Members, Slot},
+    members::{Members, Roll, Slot},
     placement::{Placement, Route},
     report::{Reporter, SetReport},
     rot_reports::RotReports,
+    size_hint::SizeHint,
 };
 
 /// The drives of one set, as its actor published them. Requests reach the drives through this.
@@ -75,6 +77,7 @@ pub(crate) struct SetDrives {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
     pub(crate) rot_reports: RotReports,
+    pub(crate) size_hint: SizeHint,
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
     healed_micros: AtomicU64,
@@ -107,6 +110,7 @@ impl SetDrives {
             random,
             knobs,
             rot_reports: RotReports::default(),
+            size_hint: SizeHint::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
             is_active: AtomicBool::new(false),
@@ -134,12 +138,12 @@ impl SetDrives {
 
     /// The drive that holds a slot now.
     pub(crate) fn slot(&self, slot: usize) -> Slot {
-        self.members.now().slots[slot].clone()
+        self.members.with(|roll| roll.slots[slot].clone())
     }
 
     /// The way to the drive of a slot.
     pub(crate) fn node_of(&self, slot: usize) -> &Arc<dyn Node> {
-        &self.nodes[self.slot(slot).node.get()]
+        &self.nodes[self.members.with(|roll| roll.slots[slot].node.get())]
     }
 
     /// `http://node:9000/mnt/x`, for messages to people.
@@ -197,12 +201,14 @@ impl SetDrives {
 
     /// The salts of an operation's shards, by shard index.
     pub(crate) fn salts(&self, route: &Route, operation: OperationId) -> Vec<Salt> {
-        (0..self.n()).map(|shard| self.salt(route, operation, shard)).collect()
+        let members = self.members.now();
+        let drives = route.slots.iter().map(|slot| members.slots[*slot].drive).zip(0..);
+        drives.map(|(drive, shard)| Salt { operation, drive, shard: ShardIndex(shard) }).collect()
     }
 
     /// The salt of one of an operation's shards.
     pub(crate) fn salt(&self, route: &Route, operation: OperationId, shard: u8) -> Salt {
-        let drive = self.slot(route.slot_of(shard)).drive;
+        let drive = self.members.with(|roll| roll.slots[route.slot_of(shard)].drive);
         Salt { operation, drive, shard: ShardIndex(shard) }
     }
 
@@ -213,20 +219,24 @@ impl SetDrives {
 
     /// Shards whose drives are asked on a route and believed to be up.
     pub(crate) fn up(&self, route: &Route) -> Vec<u8> {
-        let health = self.health.view();
-        self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard))).collect()
+        self.seen(route).up.iter().collect()
     }
 
     /// The drives as a machine of `holdfast-register` is to see them.
     pub(crate) fn seen(&self, route: &Route) -> register::Drives {
-        let up = self.up(route).into_iter().fold(HolderMask::default(), HolderMask::with);
+        let health = self.health.view();
+        let up = self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard)));
+        let up = up.fold(HolderMask::default(), HolderMask::with);
         register::Drives { quorum: self.quorum, up }
     }
 
     /// How long somebody waits for a drive of this set; see [`Wait`].
     pub(crate) fn deadline(&self, wait: Wait) -> Duration {
-        let members = self.members.now();
-        self.health.deadline(wait, |slot| Some(members.slots[slot].node) == self.local)
+        let local_slots = |roll: &Roll| {
+            let local = roll.slots.iter().zip(0..).filter(|(it, _)| Some(it.node) == self.local);
+            local.fold(HolderMask::default(), |mask, (_, slot)| mask.with(slot))
+        };
+        self.health.deadline(wait, || self.members.with(local_slots))
     }
 
     /// Data shards of a new version of `size` bytes as the set stands now.

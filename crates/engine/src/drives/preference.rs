@@ -1,33 +1,44 @@
 //! Which drives are asked first: drives that are well before slow ones, drives of this node before others.
 
 use holdfast_register::Candidate;
+use holdfast_types::quorum::DRIVES_MAX;
 
 use super::{SetDrives, members::Slot, placement::Route};
 
 /// Shards of a key whose drives are up, in the order in which they are asked what they hold: slow ones last, local
 /// ones first, then node by node, so that few nodes are asked; which nodes come first varies with the key.
 pub(crate) fn for_key(drives: &SetDrives, route: &Route) -> Vec<u8> {
-    let mut shards = drives.up(route);
+    let health = drives.health.view();
+    let mut shards = Vec::with_capacity(drives.n().into());
+    shards.extend(drives.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard))));
     if shards.len() < usize::from(drives.quorum.read()) {
         shards = drives.asked(route).collect();
     }
-    let members = drives.members.now();
-    let member_of = |shard: u8| &members.slots[route.slot_of(shard)];
-    let mut nodes: Vec<_> = Vec::new();
-    for shard in &shards {
-        let node = member_of(*shard).node;
-        if !nodes.contains(&node) {
-            nodes.push(node);
-        }
-    }
-    let rank = |shard: u8| {
-        let Slot { node, rebuilding, .. } = *member_of(shard);
-        let turn = nodes.iter().position(|known| *known == node);
-        let health = (rebuilding, drives.health.is_slow(route.slot_of(shard)));
-        (health, Some(node) != drives.local, turn, shard)
-    };
-    shards.sort_by_key(|shard| rank(*shard));
+    let mut nodes = [None; DRIVES_MAX as usize];
+    drives.members.with(|members| {
+        sort_shards(&mut shards, |shard| {
+            let slot = route.slot_of(shard);
+            let Slot { node, rebuilding, .. } = members.slots[slot];
+            let turn = nodes.iter_mut().position(|known| *known.get_or_insert(node) == node);
+            let turn = turn.expect("a set has no more nodes than drives") as u8;
+            let is_remote = Some(node) != drives.local;
+            [rebuilding.into(), health.is_slow(slot).into(), is_remote.into(), turn]
+        });
+    });
     shards
+}
+
+/// Sorts by rank and then by index. Each rank is computed once, in the given order.
+fn sort_shards<const N: usize>(shards: &mut [u8], mut rank: impl FnMut(u8) -> [u8; N]) {
+    let mut keys = [0_u64; DRIVES_MAX as usize];
+    for (key, shard) in keys.iter_mut().zip(&*shards) {
+        let digits = rank(*shard).into_iter().chain([*shard]);
+        *key = digits.fold(0, |key, digit| key << 8 | u64::from(digit));
+    }
+    keys[..shards.len()].sort_unstable();
+    for (shard, key) in shards.iter_mut().zip(keys) {
+        *shard = key as u8;
+    }
 }
 
 /// Shards of a body in the order in which they are read: those of drives that are up and known to hold theirs first,
@@ -35,14 +46,15 @@ pub(crate) fn for_key(drives: &SetDrives, route: &Route) -> Vec<u8> {
 pub(crate) fn for_body(drives: &SetDrives, route: &Route, found: &Candidate, k: u8) -> Vec<u8> {
     let mut shards: Vec<u8> = (0..drives.n()).collect();
     let own = found.entry.geometry.has_data();
-    let rank = |shard: u8| {
-        let slot = route.slot_of(shard);
-        let health = (drives.health.is_down(slot), drives.health.is_slow(slot));
-        let unsure = own && !found.shards.has(shard);
-        let away = Some(drives.slot(slot).node) != drives.local;
-        (health, shard >= k, unsure, away, shard)
-    };
-    shards.sort_by_key(|shard| rank(*shard));
+    let health = drives.health.view();
+    drives.members.with(|members| {
+        sort_shards(&mut shards, |shard| {
+            let slot = route.slot_of(shard);
+            let unsure = own && !found.shards.has(shard);
+            let away = Some(members.slots[slot].node) != drives.local;
+            [health.is_down(slot), health.is_slow(slot), shard >= k, unsure, away].map(u8::from)
+        });
+    });
     shards
 }
 

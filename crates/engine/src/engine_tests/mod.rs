@@ -7,6 +7,7 @@ mod faults;
 mod filling;
 mod healing;
 mod holes;
+mod medium_objects;
 mod members;
 mod moved;
 mod node_loss;
@@ -20,6 +21,8 @@ mod reads;
 mod restarts;
 mod set_actor;
 mod small_ranges;
+mod stop_check;
+mod thin;
 
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@
 
 use std::sync::{Arc, Weak};
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     Entry, RegisterKey, SetIndex, VersionId, limits,
     sabotage::{Bug, planted},
@@ -79,7 +79,7 @@ impl Outbox {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl EventRecorder for Outbox {
     async fn record(
         &self,

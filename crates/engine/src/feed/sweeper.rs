@@ -8,8 +8,8 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::sync::Mutex;
 
@@ -80,7 +80,7 @@ impl Sweeper {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl RepairJob for Sweeper {
     async fn pass(&mut self, is_sweep: bool) -> NextPass {
         let Some(sets) = self.sets.upgrade() else { return NextPass::Never };

@@ -2,8 +2,8 @@
 
 use std::sync::Weak;
 
-use async_trait::async_trait;
 use holdfast_crypt::{Key, stream};
+use holdfast_macros::dyn_async;
 
 use crate::{error::StoreError, object_store::ObjectStore};
 
@@ -46,7 +46,7 @@ impl RootKeyError {
 
 /// A key outside the cluster's drives. `name` is the name of the ring key in every method. Each
 /// call must end within a few seconds, because requests may be waiting for it.
-#[async_trait]
+#[dyn_async]
 pub trait RootKey: Send + Sync + 'static {
     /// Identifies this root key in the ring. It is the same on all nodes and is not secret.
     fn id(&self) -> &str;
@@ -103,7 +103,7 @@ impl LocalRootKey {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl RootKey for LocalRootKey {
     fn id(&self) -> &str {
         &self.id

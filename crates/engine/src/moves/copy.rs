@@ -172,12 +172,9 @@ impl Copier<'_> {
         indexes: Range<usize>,
     ) -> Result<Vec<PartRef>, StoreError> {
         let parts = &found.candidate.entry.parts;
-        let mut offsets = vec![0];
-        for (at, part) in parts.iter().enumerate() {
-            offsets.push(offsets[at] + part.geometry.size);
-        }
         let store = |at: usize| {
-            let bytes = SourceBytes { key, found, range: offsets[at]..offsets[at + 1] };
+            let bytes =
+                SourceBytes { key, found, range: parts.offset_of(at)..parts.offset_of(at + 1) };
             async move { Ok::<_, StoreError>((at, self.store_part(&parts[at], bytes).await?)) }
         };
         let stores = stream::iter(indexes.start..indexes.end.min(parts.len())).map(store);

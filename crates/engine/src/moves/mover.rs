@@ -321,6 +321,7 @@ impl<'a> Mover<'a> {
                     let may_compress = self.moves.has_recovery_level();
                     let handed = behind::hand_over(ownership, &mut outcome, may_compress);
                     self.ledger.lock().outcome = outcome;
+                    tracing::debug!(rare_path = "hand-over", "handing a range of keys over");
                     return Ok(handed);
                 }
                 if outcome.behind.values().all(Option::is_none) {

@@ -7,7 +7,7 @@
 
 use std::{fmt, sync::Arc};
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId};
 
@@ -40,7 +40,7 @@ impl fmt::Debug for RecordingClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reconsider for RecordingClient {
     async fn reconsider(
         &self,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use holdfast_register::Candidate;
 use holdfast_types::{Entry, PartList, RegisterKey, VersionId, fifo_cache::FifoCache};
 use parking_lot::RwLock;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     drives::question::Question,
@@ -28,6 +29,12 @@ const PART_BYTES: usize = 256;
 /// The cache gets this fraction of the memory for bodies: 300,000 parts on a node with 16 GiB.
 const BODY_MEMORY_DIVISOR: usize = 32;
 
+/// A partition holds several objects of 10,000 parts.
+const PARTITION_BYTES_MIN: usize = 32 << 20;
+
+/// One for each core of a large node.
+const PARTITIONS_MAX: usize = 128;
+
 /// An entry, and what was derived from it.
 pub(super) struct CachedObject {
     pub(super) entry: Entry,
@@ -36,19 +43,28 @@ pub(super) struct CachedObject {
     pub(super) revealed_parts: OnceLock<PartList<PartMeta>>,
 }
 
+/// A lock has a cache line to itself, so that reads of different keys share no memory.
+#[repr(align(128))]
+struct Partition(RwLock<FifoCache<(RegisterKey, Option<VersionId>), Arc<CachedObject>>>);
+
 /// The last entry that was found for each key and requested version.
-pub(crate) struct EntryCache(
-    RwLock<FifoCache<(RegisterKey, Option<VersionId>), Arc<CachedObject>>>,
-);
+pub(crate) struct EntryCache(Vec<Partition>);
 
 impl EntryCache {
     pub(crate) fn new(knobs: &Knobs) -> Self {
-        Self(RwLock::new(FifoCache::new(knobs.body_bytes_max / BODY_MEMORY_DIVISOR)))
+        let bytes = knobs.body_bytes_max / BODY_MEMORY_DIVISOR;
+        let count = (bytes / PARTITION_BYTES_MIN).clamp(1, PARTITIONS_MAX);
+        Self((0..count).map(|_| Partition(RwLock::new(FifoCache::new(bytes / count)))).collect())
+    }
+
+    fn partition(&self, question: &Question) -> &Partition {
+        &self.0[xxh3_64(&question.route.key.name) as usize % self.0.len()]
     }
 
     /// What this query found last. Only a read quorum can say whether it is still current.
     pub(super) fn last_found(&self, question: &Question) -> Option<Arc<CachedObject>> {
-        self.0.read().get(&(question.route.key.clone(), question.version)).cloned()
+        let key = (question.route.key.clone(), question.version);
+        self.partition(question).0.read().get(&key).cloned()
     }
 
     /// The record of the live object that a query has found. `cached` is replaced unless it is that
@@ -72,7 +88,8 @@ impl EntryCache {
             let key = (RegisterKey { name, ..question.route.key }, question.version);
             let object =
                 CachedObject { entry, meta: meta.clone(), revealed_parts: OnceLock::new() };
-            self.0.write().insert(key, cached.insert(Arc::new(object)).clone(), bytes);
+            let object = cached.insert(Arc::new(object)).clone();
+            self.partition(question).0.write().insert(key, object, bytes);
         }
         Ok(meta)
     }

@@ -69,7 +69,7 @@ impl Objects {
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
             let known = cached.as_ref().map(|cached| &cached.entry);
-            let found = set.look_among(&question, has_versions, known).await?;
+            let found = set.look_for_client(&question, has_versions, known).await?;
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {

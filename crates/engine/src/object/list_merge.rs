@@ -213,18 +213,20 @@ impl<T> Merger<T> {
     /// Emits what can be emitted, then says what is missing.
     pub(super) fn step(&mut self) -> MergeStep {
         loop {
-            let heads = self.sources.iter().filter_map(|source| source.ready.front());
-            let smallest = heads.map(|(name, _)| name).min();
-            let fetches = self.fetches(smallest);
-            if !fetches.is_empty() {
-                return MergeStep::Fetch(fetches);
+            let heads = self.sources.iter().zip(0..);
+            let smallest = heads.filter_map(|(scan, at)| Some((&scan.ready.front()?.0, at))).min();
+            if self.sources.iter().any(|scan| scan.ready.is_empty()) {
+                let fetches = self.fetches(smallest.map(|(name, _)| name));
+                if !fetches.is_empty() {
+                    return MergeStep::Fetch(fetches);
+                }
             }
-            let Some(name) = smallest.cloned() else { return MergeStep::Done };
+            let Some((_, source)) = smallest else { return MergeStep::Done };
             if self.emitted() == self.query.limit {
                 self.page.truncated = true;
                 return MergeStep::Done;
             }
-            self.emit(&name);
+            self.emit(source);
         }
     }
 
@@ -259,7 +261,9 @@ impl<T> Merger<T> {
 
     /// The page, once [`MergeStep::Done`] was said.
     pub(super) fn into_page(self) -> MergedPage<T> {
-        self.page
+        let MergedPage { last, items, .. } = &self.page;
+        let last = last.as_ref().or(items.last().map(|(name, _)| name)).cloned();
+        MergedPage { last, ..self.page }
     }
 
     fn emitted(&self) -> usize {
@@ -289,11 +293,8 @@ impl<T> Merger<T> {
     }
 
     /// Emits the smallest name, or the prefix it is rolled up to.
-    fn emit(&mut self, name: &Bytes) {
-        let has_it =
-            |source: &&mut SetScan<T>| source.ready.front().is_some_and(|(front, _)| front == name);
-        let found =
-            self.sources.iter_mut().find(has_it).and_then(|source| source.ready.pop_front());
+    fn emit(&mut self, source: usize) {
+        let found = self.sources[source].ready.pop_front();
         let (name, value) = found.expect("the smallest name is some source's front");
         let Some(key) = self.query.names.key(&name) else { return };
         if let Some(rolled) = roll_up(&key, &self.query.prefix, &self.query.delimiter) {
@@ -302,7 +303,7 @@ impl<T> Merger<T> {
             self.page.last = Some(prefix.clone());
             self.page.prefixes.push(prefix);
         } else {
-            self.page.last = Some(name.clone());
+            self.page.last = None; // `into_page` takes it from the items.
             self.page.items.push((name, value));
         }
     }

@@ -155,7 +155,7 @@ impl Rewriting<'_> {
         let question = Question { scope: stamp, route, version, inline: true };
         let client = self.objects.buckets.writer_of(bucket, &known);
         for _ in 0..ROUNDS_MAX {
-            let found = live(set.look(&question).await?, self.version)?;
+            let found = live(set.look_for_client(&question, false, None).await?, self.version)?;
             let version = found.candidate.version;
             let read = found.candidate.entry.operation;
             let old = ObjectMeta::of(Some(&found.candidate))?.expect("what is live has a record");

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -66,7 +66,7 @@ impl Store {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ObjectStore for Store {
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore> {
         let buckets = Arc::new(self.buckets.under(terms));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 
 use super::{pattern, put_object, read_whole, two_engines};
 use crate::{
@@ -32,7 +32,7 @@ async fn what_was_written_anew_stays() {
 
 struct Settled;
 
-#[async_trait]
+#[dyn_async]
 impl Terms for Settled {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         let message = "the rules have changed".to_owned();

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::dyn_async;
 use holdfast_register::upload::status::SETTLE_AFTER_MICROS;
 use holdfast_types::{DriveId, NodeIndex, SetIndex};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ const SWEPT: Duration = Duration::from_secs(150);
 /// Sends every change to the targets that the setting names.
 struct EveryChange;
 
-#[async_trait]
+#[dyn_async]
 impl Terms for EveryChange {
     async fn check(&self, _: &str, _: &Arc<BucketSettings>) -> Result<(), StoreError> {
         Ok(())
@@ -57,7 +57,7 @@ impl Terms for EveryChange {
 #[derive(Default)]
 struct Targets(Mutex<Vec<Event>>);
 
-#[async_trait]
+#[dyn_async]
 impl EventSink for Targets {
     async fn deliver(&self, target: &str, events: &[Event]) -> Vec<bool> {
         match target {

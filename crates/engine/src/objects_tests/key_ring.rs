@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, OperationId};
 use parking_lot::Mutex;
 
@@ -164,7 +164,7 @@ struct Kms {
     unwraps: AtomicUsize,
 }
 
-#[async_trait]
+#[dyn_async]
 impl RootKey for Kms {
     fn id(&self) -> &str {
         "kms"

@@ -2,12 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use holdfast_drive_api::{
     DriveError, DriveRequest, ShardRead, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, seam::SeededRandom};
 
 use crate::{
@@ -30,7 +30,7 @@ const PART_BYTES: usize = 8 << 20;
 /// Opening a stream takes a round trip, and so does refilling its window after a block was taken.
 struct LongLink(Arc<MemoryNode>);
 
-#[async_trait]
+#[dyn_async]
 impl Node for LongLink {
     fn name(&self) -> &str {
         self.0.name()

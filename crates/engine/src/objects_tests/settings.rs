@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_types::{SetIndex, limits};
 
 use super::{body, pattern, put, quiet, with_bucket};
@@ -20,7 +20,7 @@ use crate::{
 /// Terms of somebody who may do everything in a bucket that is not closed.
 struct OpenOnly;
 
-#[async_trait]
+#[dyn_async]
 impl Terms for OpenOnly {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         match settings.get("closed") {

@@ -4,6 +4,7 @@
 mod cluster;
 mod footprints;
 mod object;
+pub(crate) mod repairs;
 mod shares;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -35,6 +36,7 @@ pub struct Overview {
     rebuilds: Arc<Rebuilds>,
     pub(crate) reencoder: Arc<Reencoder>,
     shares: Mutex<shares::DriveShares>,
+    repairs: tokio::sync::Mutex<repairs::RepairWatch>,
 }
 
 impl Overview {
@@ -45,7 +47,8 @@ impl Overview {
         rebuilds: Arc<Rebuilds>,
         reencoder: Arc<Reencoder>,
     ) -> Self {
-        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default() }
+        let repairs = tokio::sync::Mutex::default();
+        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default(), repairs }
     }
 
     /// The cluster as it stands now.
@@ -54,6 +57,11 @@ impl Overview {
         self.sets.hear_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
         cluster::view(&self.sets, answers, &mut self.shares.lock())
+    }
+
+    /// The repairs that should finish before the node with the URL `node` stops.
+    pub async fn repairs_before_stop(&self, node: &str) -> Vec<repairs::PendingRepairs> {
+        self.repairs.lock().await.before_stop(&self.sets, node).await
     }
 
     /// The footprint of the objects in each active pool, by the pool's index.

@@ -17,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     BucketPhase, NodeIndex, OperationId, RegisterKey, SetIndex, VersionId,
     sabotage::{Bug, planted},
@@ -514,7 +514,7 @@ impl SetWorker {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl RepairJob for SetWorker {
     async fn pass(&mut self, is_sweep: bool) -> NextPass {
         let Some(workers) = self.workers.upgrade() else { return NextPass::Never };

@@ -19,15 +19,17 @@ use holdfast_register::{
     bucket::FollowedBucket,
 };
 use holdfast_types::{
-    Ballot, BucketStamp, Drawn, Entry, HybridTime, Keyspace, OperationId, SetEpoch, ShardIndex,
-    VersionId,
+    Ballot, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, Keyspace, OperationId, SetEpoch,
+    ShardIndex, VersionId,
+    sabotage::{Bug, planted},
 };
 use tokio::time::Instant;
 
 use crate::{
     body::{data::Data, restore::Restored, stored::RegisterAt},
     drives::{
-        SetDrives, describe, health::Wait, messages::Calls, placement::Route, reasons::Reasons,
+        SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route,
+        reasons::Reasons,
     },
     error::StoreError,
     task, waits,
@@ -201,6 +203,28 @@ impl<M: Machine> QuorumCoordinator<M> {
         pause
     }
 
+    /// After a read, waits for the other drives that it asked, until k inline shards of `entry` are
+    /// there or the drives are late.
+    pub(super) async fn collect_inline(&mut self, entry: &Entry, timeout: Duration) {
+        let began = self.drives().clock.monotonic_micros();
+        let is_wanted = |shard: &&InlineShard| shard.operation == entry.operation;
+        self.unheard = self.replies.iter().fold(self.unheard, |rest, it| rest.without(it.1));
+        while self.inline.iter().filter(is_wanted).count() < entry.data_shards().into()
+            && !self.unheard.is_empty()
+            && let Some((_, results)) = self.calls.next_within(timeout).await
+        {
+            for (shard, result) in results {
+                self.heard_last = Some(shard);
+                self.unheard = self.unheard.without(shard);
+                if let Ok(DriveReply::View { inline, .. }) = result {
+                    self.inline.extend(inline);
+                }
+            }
+        }
+        let took = self.drives().clock.monotonic_micros().saturating_sub(began);
+        waits::waited(took, || self.late_drives());
+    }
+
     /// The drives that are not heard yet, and the one that was heard last.
     fn late_drives(&self) -> Vec<String> {
         let late = self.unheard.iter().chain(self.heard_last);
@@ -282,11 +306,16 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             return;
         }
-        let restored = self.restore(&commands).await;
+        let mut restored = self.restore(&commands).await;
         let mut requests = Vec::with_capacity(commands.len());
         for (shard, command) in commands {
             self.unheard = self.unheard.with(shard);
             self.asked = self.asked.with(shard);
+            if let Some(error) = restored.errors.remove(&shard) {
+                let reply = self.reply_of(shard, Err(error));
+                self.replies.push_back((round, shard, reply));
+                continue;
+            }
             match self.request(shard, command, &restored) {
                 Some(request) => requests.push((shard, request)),
                 None => {
@@ -351,7 +380,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         let shards: Vec<u8> = wanted.into_iter().map(|(shard, ..)| shard).collect();
         let (drives, route) = (self.drives().clone(), self.route.clone());
         let body = RegisterAt { drives, route, scope: self.bucket.stamp(), version }.own(&entry);
-        let restored = self.set.bodies.restore(&body, &shards).await;
+        let slots: Vec<usize> = shards.iter().map(|shard| self.slot(*shard)).collect();
+        let restored = tokio::select! {
+            restored = self.set.bodies.restore(&body, &shards) => restored,
+            () = liveness::all_stuck(&self.set.drives, &slots) => Ok(Restored::default()),
+        };
         restored.unwrap_or_else(|error| {
             tracing::warn!(set = %self.drives().index, operation = %entry.operation, %error, "not restored");
             Restored::default()
@@ -368,6 +401,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             Command::Accept { version, entry, source } => {
                 let staged = self.staged.as_ref();
                 let own = staged.filter(|s| s.draft.operation == entry.operation);
+                if own.is_none() && matches!(source, Source::Held) {
+                    tracing::debug!(rare_path = "adoption", "rewriting another writer's entry");
+                }
                 let guard = own.and_then(|s| s.draft.guard.clone());
                 let guard = guard.or_else(|| self.route.guard_of(entry.operation));
                 let source = match source {
@@ -375,6 +411,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                     Source::Own => staged.map(|staged| staged.source(shard))?,
                     Source::Held => ShardSource::Held,
                     Source::Restore => restored.source(shard)?,
+                    Source::Omitted => ShardSource::Missing,
                 };
                 let shard = ShardIndex(shard);
                 DriveRequest::Accept(Box::new(Accept {
@@ -457,7 +494,9 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// Whether drives that are up have not been asked.
     fn has_unasked(&self) -> bool {
-        self.drives().up(&self.route).into_iter().any(|shard| !self.asked.has(shard))
+        let health = self.drives().health.view();
+        let is_unasked = |shard| !self.asked.has(shard) && !health.is_down(self.slot(shard));
+        self.drives().asked(&self.route).any(is_unasked)
     }
 
     /// Whether none but stuck drives have not answered, and the set can write without them.
@@ -503,7 +542,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             DriveError::Refused { refusal, .. } => {
                 self.bucket.hear(&refusal);
                 let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
-                if let Some(ceiling) = refusal.winner().filter(is_ceiling) {
+                if let Some(ceiling) = refusal.winner().filter(is_ceiling)
+                    && !planted(Bug::CeilingIgnored)
+                {
                     // The write may succeed without this drive, which would then go on refusing
                     // every key until the clock reaches its ceiling.
                     self.set.draw_above(ceiling.time);
@@ -514,6 +555,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                 }
                 Reply::Refused(refusal)
             }
+            DriveError::Failed { class: ErrorClass::Full, .. } => Reply::Full,
             DriveError::Failed { .. } => Reply::Silent,
         }
     }

@@ -2,9 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::Guard;
+use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate,
     lock::{Successor, may_replace},
@@ -49,7 +49,7 @@ pub(crate) struct Draft {
 }
 
 /// Decides anew whether a client's write may go on.
-#[async_trait]
+#[dyn_async]
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
     /// The stamp under which the write of `key` in `set` goes on, now that drives have named
     /// `changed`.
@@ -80,7 +80,7 @@ pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct Fenced;
 
-#[async_trait]
+#[dyn_async]
 impl Reconsider for Fenced {
     async fn reconsider(
         &self,

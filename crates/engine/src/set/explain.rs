@@ -1,7 +1,7 @@
 //! What a machine's failure means to a client.
 
-use holdfast_register::{Failure, Machine, Refusal};
-use holdfast_types::VersionId;
+use holdfast_register::{Candidate, Failure, Machine, Refusal};
+use holdfast_types::{Keyspace, VersionId, note::without_note};
 
 use crate::error::StoreError;
 
@@ -23,7 +23,18 @@ impl<M: Machine> QuorumCoordinator<M> {
             return explained;
         };
         let written = self.staged.as_ref().map(|staged| staged.draft.operation);
-        match self.set.seal(self.bucket.stamp(), &self.route.key, version).await {
+        let sealed = self.set.seal(self.bucket.stamp(), &self.route.key, version).await;
+        // A reader may have encoded the write again, as another operation with the same metadata.
+        let is_revised = |found: &Candidate| {
+            self.route.key.space == Keyspace::Object
+                && found.entry.data_shards() > 0
+                && self.staged.as_ref().is_some_and(|staged| {
+                    !staged.draft.is_revision
+                        && without_note(&staged.draft.metadata) == found.entry.metadata
+                })
+        };
+        match sealed {
+            Ok(Some(found)) if is_revised(&found) => explained,
             Ok(found) if found.as_ref().map(|found| found.entry.operation) != written => refused,
             _ => explained,
         }

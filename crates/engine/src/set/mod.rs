@@ -11,6 +11,7 @@
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
+//! | `thin` | encoding a version again that a client is about to see without a spare shard |
 //! | `owed` | storing the event of an entry before it is settled |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
@@ -39,7 +40,8 @@ pub(crate) mod sets;
 pub(crate) mod settler;
 pub(crate) mod space;
 mod spare_shards;
-mod staged;
+pub(crate) mod staged;
+mod thin;
 pub(crate) mod transfer;
 mod update;
 pub(crate) mod version_scan;
@@ -83,6 +85,7 @@ use self::{
     scan::{OpenOnes, ScanRange, Scanning},
     seal::Sealing,
     settler::Chosen,
+    thin::ThinVersion,
     update::Updating,
     write::Writing,
 };
@@ -90,6 +93,10 @@ use self::{
 /// Ballots do not follow the layout's generation. A drive's floor covers all its keys, so a process
 /// with an older layout could never outbid it.
 const BALLOT_GENERATION: u32 = 1;
+
+/// Thin versions that one read waits for. A node that alone cannot reach another one finds every
+/// new version of a busy key thin.
+const THIN_VERSIONS_MAX: u32 = 3;
 
 /// The handle of one set's actor and of its view. Any number of requests share it.
 #[derive(Clone)]
@@ -105,6 +112,8 @@ struct Coordination {
     actor: Addr<SetActor>,
     deletes: DeleteBatcher,
     locks: KeyLocks,
+    /// Lets one of the readers of a thin version encode it again, while the others wait.
+    thin_locks: KeyLocks,
     recorder: RecorderSlot,
 }
 
@@ -120,7 +129,9 @@ impl Set {
     ) -> Self {
         let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
-        let coordination = Arc::new(Coordination { ballots, actor, deletes, locks, recorder });
+        let thin_locks = KeyLocks::default();
+        let coordination =
+            Arc::new(Coordination { ballots, actor, deletes, locks, thin_locks, recorder });
         let bodies = Bodies {
             drives: drives.clone(),
             admission,
@@ -173,15 +184,39 @@ impl Set {
         self.look_among(question, false, None).await
     }
 
-    /// As [`Self::look`], for a caller that knows whether the bucket has versions. Drives do not
-    /// send the `known` entry again.
+    /// As [`Self::look`], for a version that a client will see (INV-QUORUM-3). The caller knows
+    /// whether the bucket has versions. Drives do not send the `known` entry again.
+    pub(crate) async fn look_for_client(
+        &self,
+        question: &Question,
+        has_versions: bool,
+        known: Option<&Entry>,
+    ) -> Result<Option<FoundValue>, StoreError> {
+        let Question { scope, route, .. } = question;
+        let mut tried = None;
+        for _ in 0..THIN_VERSIONS_MAX {
+            let found = self.look_among(question, has_versions, known).await?;
+            let new = found
+                .as_ref()
+                .map(|it| &it.candidate)
+                .filter(|it| Some(it.entry.operation) != tried);
+            let Some(thin) = new.and_then(|it| ThinVersion::of(self, *scope, &route.key, it))
+            else {
+                return Ok(found);
+            };
+            tried = Some(thin.operation);
+            thin.add_spares().await;
+        }
+        self.look_among(question, has_versions, known).await
+    }
+
     #[tracing::instrument(
         name = "set.read",
         target = "holdfast_trace",
         skip_all,
         fields(set = %self.index(), key = ?question.route.key)
     )]
-    pub(crate) async fn look_among(
+    async fn look_among(
         &self,
         question: &Question,
         has_versions: bool,
@@ -208,9 +243,8 @@ impl Set {
         }
         if entry.parts.is_empty() && rides_inline(&entry.geometry) {
             let body = InlineBody::new(&self.drives, question, &found.candidate);
-            let body = body.read(found.inline).await?;
-            let bytes: Bytes = body.slice(range.start as usize..range.end as usize);
-            return Ok(stream::once(async { Ok(bytes) }).boxed());
+            let pieces = body.read(found.inline, range).await?;
+            return Ok(stream::iter(pieces.into_iter().map(Ok)).boxed());
         }
         self.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
     }
@@ -298,10 +332,21 @@ impl Set {
         mut decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<(T, VersionId), StoreError> {
         let subject = if destination.is_ranked() { Subject::Latest } else { Subject::Register };
-        let decide = |current: Option<&Candidate>, _: &[Candidate]| decide(current);
-        Updating { set: self, scope, key: &key, destination, subject, original: None, decide }
-            .run()
-            .await
+        let key = &key;
+        let mut thin = None;
+        let decide = |current: Option<&Candidate>, _: &[Candidate]| {
+            thin = current.and_then(|it| ThinVersion::of(self, scope, key, it));
+            decide(current)
+        };
+        let outcome =
+            Updating { set: self, scope, key, destination, subject, original: None, decide }
+                .run()
+                .await;
+        // The outcome of a condition tells the client about the version (INV-QUORUM-3).
+        if let Some(thin) = thin {
+            thin.add_spares().await;
+        }
+        outcome
     }
 
     /// As [`Self::update`], but decided on the key's live versions, from the newest down to the

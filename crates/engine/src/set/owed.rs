@@ -9,7 +9,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 use holdfast_register::{Candidate, Machine};
 use holdfast_types::{
     BucketStamp, Entry, Keyspace, RegisterKey, SetIndex, VersionId, note::note_in,
@@ -23,7 +23,7 @@ use super::{Set, coordinator::QuorumCoordinator};
 const SETTLE_LOOKS: u32 = 10;
 
 /// Stores events durably.
-#[async_trait]
+#[dyn_async]
 pub(crate) trait EventRecorder: Send + Sync {
     /// Stores the events of the note in `entry`, which was chosen in a register of `set`.
     async fn record(

@@ -12,10 +12,11 @@
 use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
-use holdfast_register::{Candidate, Drives, HolderMask, Machine, QuorumRead, Reach, Seen};
+use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, Reach, Seen};
 use holdfast_types::{Entry, EntryKind, Keyspace};
 
 use crate::{
+    body::rides_inline,
     drives::{
         health::{AnswerKind, Wait},
         preference,
@@ -30,7 +31,7 @@ use super::{
 };
 
 /// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
 
 /// Open tombstones that one read resolves on its way to the latest version.
 const TOMBSTONES_MAX: u32 = 1_000;
@@ -78,19 +79,26 @@ impl KeyLookup<'_> {
         let mut pause = drives.knobs.young_writer;
         let mut tombstones = 0;
         loop {
-            let open = match self.ask(Manner::Thorough).await? {
+            let (open, inline) = match self.ask(Manner::Thorough).await? {
                 (Seen::Found(found), inline) => return Ok(found.map(|c| with_inline(c, inline))),
-                (Seen::Open(open), _) => open,
+                (Seen::Open(open), inline) => (open, inline),
             };
             let Question { scope, route, .. } = self.question;
             let operation = open.entry.operation;
             tracing::debug!(set = %self.set.index(), %operation, "resolving");
             match self.set.resolve(*scope, route, self.question.target(), Reach::Open).await {
-                Err(StoreError::BelowQuorum { .. } | StoreError::Overloaded { .. })
-                    if pause <= RETRY_PAUSE_MAX && drives.is_writable() =>
-                {
+                Err(
+                    StoreError::BelowQuorum { .. }
+                    | StoreError::Overloaded { .. }
+                    | StoreError::Full { .. },
+                ) if pause <= RETRY_PAUSE_MAX && drives.is_writable() => {
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).max(Duration::from_millis(1));
+                }
+                Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
+                // It is chosen and may have been acknowledged, so it has to stay readable.
+                Err(_) if open.is_thin(drives.quorum) => {
+                    return Ok(Some(with_inline(open, inline)));
                 }
                 // An older version may be the latest.
                 Ok(Some(found))
@@ -127,12 +135,28 @@ impl KeyLookup<'_> {
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         let mut coordinator = coordinator.reading(*inline, timeout);
         coordinator.known = self.known.cloned().map(Box::new);
-        let first = coordinator.machine.start();
+        let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
+        let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
+        let first = coordinator.machine.start_with(match manner {
+            // Any R replies have to do, because a drive that hangs is given a long time.
+            Manner::Thorough => drives.n(),
+            Manner::Quick if is_wide => drives.quorum.data(),
+            Manner::Quick => 0,
+        });
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")
         };
         // What a client may read was decided for the bucket as it was.
         coordinator.check_bucket()?;
+        if is_get && let Ok(Seen::Found(found)) = &outcome {
+            let medium = found.as_ref().map(|found| &found.entry).filter(|entry| {
+                entry.data_shards() > drives.quorum.read() && rides_inline(&entry.geometry)
+            });
+            drives.size_hint.record(medium.is_some());
+            if let Some(entry) = medium {
+                coordinator.collect_inline(entry, timeout).await;
+            }
+        }
         match outcome {
             Ok(seen) => Ok((seen, std::mem::take(&mut coordinator.inline))),
             Err(failure) => Err(coordinator.explain(failure)),

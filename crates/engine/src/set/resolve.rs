@@ -41,6 +41,9 @@ impl Resolving<'_> {
         let route = self.allowed_route().await?;
         let machine = Resolve::new(self.set.drives.seen(&route), self.target, self.reach);
         let mut coordinator = QuorumCoordinator::new(self.set, self.scope, &route, machine);
+        if self.reach == Reach::Open {
+            coordinator = coordinator.leaving_stuck();
+        }
         let first = coordinator.machine.start();
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("resolutions have no condition")

@@ -103,7 +103,7 @@ impl Scanning<'_> {
         let quorum = self.set.quorum();
         let heard = self.pages(true, self.range.takes_digests()).await?;
         if heard.are_unanimous() && !shows_skipped_name(&heard.pages) {
-            return self.judge_unanimous(&heard.pages).await;
+            return self.judge_unanimous(heard.pages).await;
         }
         let mut pages = self.merge(heard).await?;
         let longest = pages.rest.iter().map(vec::IntoIter::len).max();
@@ -126,18 +126,22 @@ impl Scanning<'_> {
     }
 
     /// As [`Self::run`], when every drive holds the keys of the first page.
-    async fn judge_unanimous(&self, pages: &[(usize, ScanPage)]) -> Result<ScanResult, StoreError> {
+    async fn judge_unanimous(
+        &self,
+        mut pages: Vec<(usize, ScanPage)>,
+    ) -> Result<ScanResult, StoreError> {
         let quorum = self.set.quorum();
         let ScanRange { space, scope, .. } = self.range;
         let end = common_end(&pages[..1]);
-        let keys = &pages[0].1.keys;
+        let mut keys = mem::take(&mut pages[0].1.keys);
         let mut entries = Vec::with_capacity(keys.len());
         let mut said: Vec<(u8, &KeyView)> = Vec::with_capacity(pages.len());
-        for ScannedKey { name, view } in keys {
+        for ScannedKey { name, view } in &mut keys {
+            let view = &*view;
             if end.as_ref().is_some_and(|end| !end.is_behind_start_of(name)) {
                 break;
             }
-            let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
+            let key = RegisterKey { space, bucket: scope.id, name: mem::take(name) };
             let order = self.set.drives.order(&key)?;
             said.clear();
             said.extend(pages.iter().map(|(slot, _)| (shard_in(&order, *slot), view)));
@@ -304,21 +308,33 @@ impl Scanning<'_> {
     ) -> Result<Option<Candidate>, StoreError> {
         let (drives, range) = (&self.set.drives, &self.range);
         let shown = match judgement {
-            Judgement::Found(candidate) if candidate.verdict == Verdict::Settled => Some(candidate),
+            Judgement::Found(candidate)
+                if candidate.verdict == Verdict::Settled && !candidate.is_thin(drives.quorum) =>
+            {
+                Some(candidate)
+            }
             Judgement::Found(candidate) if matches!(range.open, OpenOnes::Leave) => Some(candidate),
             Judgement::Absent => None,
-            Judgement::Found(_) | Judgement::Unknown { .. } => {
-                let route = match &range.open {
-                    OpenOnes::Frozen(frozen) => drives.route(key)?.of_completion(frozen),
-                    OpenOnes::Resolve | OpenOnes::Leave => drives.route(key)?,
-                };
-                let question = Question { scope: range.scope, route, version, inline: false };
-                self.set.look(&question).await?.map(|found| found.candidate)
-            }
+            Judgement::Found(_) | Judgement::Unknown { .. } => self.read_key(key, version).await?,
         };
         let gone =
             |c: &Candidate| c.verdict == Verdict::Settled && c.entry.kind == EntryKind::Tombstone;
         Ok(shown.filter(|candidate| !gone(candidate)))
+    }
+
+    /// A version of a key, or its latest one, as a GET would find it.
+    pub(super) async fn read_key(
+        &self,
+        key: &RegisterKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<Candidate>, StoreError> {
+        let route = self.set.drives.route(key)?;
+        let route = match &self.range.open {
+            OpenOnes::Frozen(frozen) => route.of_completion(frozen),
+            OpenOnes::Resolve | OpenOnes::Leave => route,
+        };
+        let question = Question { scope: self.range.scope, route, version, inline: false };
+        Ok(self.set.look_for_client(&question, false, None).await?.map(|found| found.candidate))
     }
 }
 

@@ -47,9 +47,10 @@ async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, B
     let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
     for note in notes {
         debug_assert!(!note.holders.is_empty(), "what was chosen has holders");
-        for shard in drives.up(&note.route) {
+        let scope = drives.scope(note.scope);
+        for shard in drives.seen(&note.route).up.iter() {
             let settle = Settle {
-                scope: drives.scope(note.scope),
+                scope,
                 key: note.route.key.clone(),
                 version: note.version,
                 operation: note.operation,

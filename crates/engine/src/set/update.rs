@@ -21,6 +21,7 @@ use super::{
     draft::{Draft, DraftDecision, Original},
     explain::after_overtaken,
     owed::{has_note, store_event},
+    read::RETRY_PAUSE_MAX,
     staged::Staged,
     write::{back_off, pause},
 };
@@ -86,7 +87,7 @@ impl<D> Updating<'_, D> {
         let mut drafts = Drafts::new(&self.set.bodies, self.scope, route);
         for attempt in 1.. {
             let explain = |error| if attempt > 1 { after_overtaken(error) } else { error };
-            let ended = self.as_one_operation(route, &mut drafts).await;
+            let ended = self.until_resolved(route, &mut drafts).await;
             let (outcome, mut coordinator) = ended.map_err(explain)?;
             let is_last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
             match outcome {
@@ -112,6 +113,41 @@ impl<D> Updating<'_, D> {
             }
         }
         Err(StoreError::ConditionalConflict)
+    }
+
+    /// As [`Self::as_one_operation`]. Like a read, it is retried while another writer's entry
+    /// cannot be adopted, because that writer is about to finish or replace it.
+    async fn until_resolved<T: Send>(
+        &mut self,
+        route: &Route,
+        drafts: &mut Drafts<'_, T>,
+    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError>
+    where
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
+    {
+        let drives = &self.set.drives;
+        let end = task::after(2 * RETRY_PAUSE_MAX);
+        let mut wait = drives.knobs.young_writer;
+        loop {
+            let seen = drives.seen(route);
+            let (outcome, coordinator) = self.as_one_operation(route, drafts).await?;
+            let has_changed = drives.seen(route) != seen;
+            let may_pass = match outcome {
+                Err(Failure::Short { .. }) => true,
+                Err(Failure::Unavailable { .. }) => {
+                    coordinator.reasons.upload_lost || (has_changed && coordinator.staged.is_none())
+                }
+                _ => false,
+            };
+            let is_over = wait > RETRY_PAUSE_MAX || (!has_changed && task::until(end).is_zero());
+            if !may_pass || is_over || coordinator.check_bucket().is_err() || !drives.is_writable()
+            {
+                return Ok((outcome, coordinator));
+            }
+            drop(coordinator);
+            tokio::time::sleep(wait).await;
+            wait *= 2;
+        }
     }
 
     /// What the caller decides, unless an object lock protects the entry that it would replace.
@@ -162,7 +198,7 @@ impl<D> Updating<'_, D> {
             coordinator.floor = original.ballot_time;
             coordinator
         };
-        let mut coordinator = coordinate(machine);
+        let mut coordinator = coordinate(machine).leaving_stuck();
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {

@@ -110,7 +110,7 @@ impl Scanning<'_> {
         let mut latest = None;
         if !ranks.from.is_null() {
             // The pages begin behind `null`, and perhaps behind the latest version.
-            let read = |version| self.set.read(self.range.scope, &key, version);
+            let read = |version| self.read_key(&key, version);
             let (null, newest) = futures::try_join!(read(Some(VersionId::NULL)), read(None))?;
             live.extend(null.filter(|null| null.entry.kind != EntryKind::Tombstone));
             latest = newest.map(|newest| newest.version);

@@ -118,6 +118,7 @@ impl<'a> Writing<'a> {
                     same
                 }
                 Ok(AttemptOutcome::Overtaken(staged)) => {
+                    tracing::debug!(rare_path = "seal", "sealed an overtaken write; retrying");
                     was_overtaken = true;
                     Box::pin(self.renewed(staged, attempt)).await.map_err(after_overtaken)?
                 }

@@ -340,7 +340,7 @@ impl MemoryDrive {
 
     fn accept(&mut self, now: HybridTime, accept: Accept) -> DriveResult {
         self.admit(now, accept.scope, true)?;
-        if self.full {
+        if self.full && !matches!(accept.source, ShardSource::Held | ShardSource::Missing) {
             return Err(DriveError::failed(self.id, ErrorClass::Full, "no space left"));
         }
         self.check_guard(accept.guard.as_ref())?;

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, stream};
 use holdfast_drive::host::gather::{AnswerSlot, Gathering};
@@ -17,6 +16,7 @@ use holdfast_drive_api::{
     DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, UploadHandle, UploadTarget,
     node::{Answers, BlockStream, Blocks, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, DriveState, ErrorClass, HybridTime, OperationId, seam::Clock};
 use parking_lot::{Mutex, RwLock};
 
@@ -288,7 +288,7 @@ impl MemoryNode {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for MemoryNode {
     fn name(&self) -> &str {
         &self.name
@@ -374,7 +374,7 @@ impl MemoryUpload {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for MemoryUpload {
     async fn closed(&mut self) -> DriveError {
         while !self.is_node_down() {

@@ -89,12 +89,12 @@ impl CallInProgress {
     ) -> AnswerPart {
         let first = self.done;
         let mut part = Vec::new();
-        let (more, fault) = match said {
+        let (more, mut fault) = match said {
             Ok(PartialReply { reply, more }) => match read(reply, &mut waiting, first, &mut part) {
-                Ok(()) => (more, CallFault::Lost("it left requests unanswered".to_owned())),
-                Err(fault) => (None, fault),
+                Ok(()) => (more, None),
+                Err(fault) => (None, Some(fault)),
             },
-            Err(fault) => (None, fault),
+            Err(fault) => (None, Some(fault)),
         };
         if let Some(more) = more {
             self.message = Some(MessageInProgress { waiting, more });
@@ -102,6 +102,8 @@ impl CallInProgress {
         }
         self.done += waiting.len();
         for (at, _) in waiting.into_iter().enumerate().filter(|(_, waits)| *waits) {
+            let fault = fault
+                .get_or_insert_with(|| CallFault::Lost("it left requests unanswered".to_owned()));
             let drive = self.batch[first + at].0;
             part.push((first + at, Err(fault.error(&self.node.config.url, drive))));
         }
@@ -116,16 +118,20 @@ fn read(
     first: usize,
     part: &mut AnswerPart,
 ) -> Result<(), CallFault> {
-    let v1::CallReply { results, places, .. } = reply;
+    let v1::CallReply { results, places, packed, shards, .. } = reply;
+    let packed = wire::packed_reply::read_replies(&packed, shards);
+    let packed = packed.map_err(|e| CallFault::Lost(format!("decode results: {e}")))?;
+    let count = results.len() + packed.len();
     let expected = if places.is_empty() { waiting.len() } else { places.len() };
-    if results.len() != expected {
-        let what = format!("{} results for {expected} requests", results.len());
+    if count != expected {
+        let what = format!("{count} results for {expected} requests");
         return Err(CallFault::Lost(what));
     }
-    part.reserve(results.len());
-    for (at, result) in results.into_iter().enumerate() {
+    part.reserve(count);
+    let packed = packed.into_iter().map(|reply| Ok(Ok(reply)));
+    for (at, result) in results.into_iter().map(wire::read_result).chain(packed).enumerate() {
         let at = places.get(at).map_or(at, |place| *place as usize);
-        let result = wire::read_result(result).map_err(|e| CallFault::Lost(e.to_string()))?;
+        let result = result.map_err(|e| CallFault::Lost(e.to_string()))?;
         let is_awaited = waiting.get_mut(at).is_some_and(std::mem::take);
         if !is_awaited {
             return Err(CallFault::Lost("unexpected result".to_owned()));

@@ -109,7 +109,8 @@ impl Link {
     ) -> Result<Arc<ClientSession>, CallFault> {
         let mut state = self.state.clone();
         let settled = state.wait_for(settled);
-        match tokio::time::timeout(2 * settings::CONNECT_TIMEOUT, settled).await {
+        // Boxed, because it would enlarge the future of every call.
+        match Box::pin(tokio::time::timeout(2 * settings::CONNECT_TIMEOUT, settled)).await {
             Ok(Ok(state)) => match &*state {
                 LinkState::Up(session) => Ok(session.clone()),
                 LinkState::Down(why) => Err(CallFault::NotSent(why.clone())),

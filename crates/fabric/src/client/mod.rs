@@ -12,13 +12,13 @@ pub mod streams;
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_drive_api::{
     DriveError, DriveRequest, MemberRequest, ShardRead, ShardSource, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
@@ -251,7 +251,9 @@ impl RemoteNode {
         batch: &[(DriveId, DriveRequest)],
     ) -> Result<PartialReply, CallFault> {
         let call = |session: Arc<ClientSession>| async move {
-            let mut message = wire::call(deadline, batch);
+            let may_pack = session.peer.protocol >= settings::PACKED_CALLS_PROTOCOL;
+            let packed = may_pack.then(|| wire::packed::call(deadline, batch)).flatten();
+            let mut message = packed.unwrap_or_else(|| wire::call(deadline, batch));
             message.parts = true;
             if let Some(context) = holdfast_trace::outgoing() {
                 (message.traceparent, message.tracestate) = (context.parent, context.state);
@@ -317,7 +319,7 @@ async fn within<T>(
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for RemoteNode {
     fn name(&self) -> &str {
         &self.config.url

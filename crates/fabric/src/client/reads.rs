@@ -32,8 +32,8 @@ use tonic::{Status, body::Body, transport::Channel};
 
 use crate::{
     settings::{
-        MESSAGE_BYTES_MAX, READ_COMMANDS_QUEUED, READ_CREDIT_BLOCKS_MAX, READ_SHARING_BYTES,
-        STREAM_IDLE,
+        MESSAGE_BYTES_MAX, READ_COMMANDS_QUEUED, READ_CONNECTION_BYTES, READ_CREDIT_BLOCKS_MAX,
+        READ_SHARING_BYTES, READ_WINDOW_BYTES_MIN, STREAM_IDLE,
     },
     wire::{
         self,
@@ -60,7 +60,7 @@ pub(super) struct ReadStreams {
 struct ReadConnection {
     channel: Channel,
     stream: tokio::sync::Mutex<Option<Arc<ReadStream>>>,
-    /// The sum of the windows of its reads.
+    /// The sum of the full windows of its reads.
     load_bytes: Arc<AtomicU64>,
 }
 
@@ -98,20 +98,20 @@ impl ReadStreams {
         if let Ok(readers) = &mut *stream.readers.lock() {
             readers.insert(number, sender);
         }
-        let remote = RemoteRead {
+        let mut remote = RemoteRead {
             url: self.url.clone(),
             stream,
             number,
             replies,
-            block_bytes,
-            uncredited: read.block_count.saturating_sub(window),
+            credit: Credit::new(read.block_count, block_bytes, self.window_bytes),
             is_complete: false,
-            _load: load,
+            load,
         };
+        let credit_blocks = remote.credit.renew(0, remote.load.total.load(Relaxed));
         let context = holdfast_trace::outgoing().unwrap_or_default();
         let open = remote.part(&v1::ReadCommand {
             open: Some(wire::shard_read(read)),
-            credit_blocks: window as u32,
+            credit_blocks,
             cancel: false,
             traceparent: context.parent,
             tracestate: context.state,
@@ -150,6 +150,34 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// How far the peer may send ahead of one reader, in blocks.
+struct Credit {
+    block_count: u64,
+    block_bytes: u64,
+    full_window_bytes: u64,
+    granted: u64,
+    taken: u64,
+}
+
+impl Credit {
+    const fn new(block_count: u64, block_bytes: u64, full_window_bytes: u64) -> Self {
+        Self { block_count, block_bytes, full_window_bytes, granted: 0, taken: 0 }
+    }
+
+    /// The further blocks to grant after the reader took some, given its connection's load.
+    fn renew(&mut self, taken_bytes: usize, load_bytes: u64) -> u32 {
+        self.taken += (taken_bytes as u64).div_ceil(self.block_bytes);
+        // A power of two keeps the window a whole number of chunks.
+        let divisor = load_bytes.div_ceil(READ_CONNECTION_BYTES).next_power_of_two();
+        let full = self.full_window_bytes;
+        let bytes = (full / divisor).max(READ_WINDOW_BYTES_MIN.min(full));
+        let window = (bytes / self.block_bytes).clamp(1, READ_CREDIT_BLOCKS_MAX.into());
+        let more = (self.taken + window).min(self.block_count).saturating_sub(self.granted);
+        self.granted += more;
+        more as u32
     }
 }
 
@@ -228,11 +256,9 @@ pub(super) struct RemoteRead {
     stream: Arc<ReadStream>,
     number: u64,
     replies: mpsc::Receiver<Box<v1::BlocksReply>>,
-    block_bytes: u64,
-    /// Blocks that the peer has no credit for yet.
-    uncredited: u64,
+    credit: Credit,
     is_complete: bool,
-    _load: Load,
+    load: Load,
 }
 
 impl RemoteRead {
@@ -256,7 +282,7 @@ impl RemoteRead {
         Ok(first.chain(rest).map(|bytes| bytes.map(Blocks::unseen)).boxed())
     }
 
-    /// Takes the blocks of the next reply, and gives the peer credit for as many more.
+    /// Takes the blocks of the next reply, and gives the peer credit for more.
     async fn receive(&mut self) -> Result<Bytes, CallFault> {
         let reply = self.replies.recv().await.ok_or_else(|| self.stream.fault())?;
         self.is_complete = reply.last;
@@ -264,10 +290,8 @@ impl RemoteRead {
             let error = wire::read_drive_error(error);
             return Err(error.map_or_else(|e| CallFault::Lost(e.to_string()), CallFault::Refused));
         }
-        let credit = (reply.blocks.len() as u64).div_ceil(self.block_bytes).min(self.uncredited);
-        if credit > 0 && !reply.last {
-            self.uncredited -= credit;
-            let credit_blocks = credit as u32;
+        let credit_blocks = self.credit.renew(reply.blocks.len(), self.load.total.load(Relaxed));
+        if credit_blocks > 0 && !reply.last {
             let part = self.part(&v1::ReadCommand { credit_blocks, ..Default::default() });
             // If the stream is lost, waiting for the next reply reports that.
             let _ = self.stream.commands.send(Ok(part)).await;
@@ -291,5 +315,21 @@ impl Drop for RemoteRead {
         // If the queue is full, the peer ends the read when it gets no more credit.
         let cancel = self.part(&v1::ReadCommand { cancel: true, ..Default::default() });
         let _ = self.stream.commands.try_send(Ok(cancel));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_shrinks_on_a_busy_connection_and_grows_again() {
+        let mut credit = Credit::new(45, 128 << 10, 2 << 20);
+        let mut take = |blocks: usize, load_mib: u64| credit.renew(blocks << 17, load_mib << 20);
+        assert_eq!(take(0, 4), 16);
+        assert_eq!([take(8, 100), take(4, 100), take(4, 100)], [0, 0, 4]);
+        assert_eq!(take(8, 100), 8, "a chunk that exceeded the credit is paid for");
+        assert_eq!([take(4, 2), take(4, 2), take(4, 2)], [16, 1, 0]);
+        assert_eq!(Credit::new(9, 1 << 20, 2 << 20).renew(0, 100 << 20), 1);
     }
 }

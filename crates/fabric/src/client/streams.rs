@@ -1,12 +1,12 @@
 //! The client's side of shard streams. Their frames are written and read by hand on the bulk connections.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
     DriveError, ShardRead, UploadHandle, UploadTarget,
     node::{BlockStream, Blocks, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_proto::v1;
 use holdfast_types::{DriveId, ErrorClass, limits};
 use http_body_util::Full;
@@ -92,7 +92,7 @@ async fn open_stream(
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for RemoteUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         assert!(target < self.targets.len(), "target {target} of {}", self.targets.len());

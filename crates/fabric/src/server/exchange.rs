@@ -173,6 +173,7 @@ impl Serving {
             state: std::mem::take(&mut call.tracestate),
         };
         let (permit, in_parts) = (self.host.admit_call()?, call.parts);
+        let is_packed = !call.packed.is_empty();
         let (deadline, batch) = wire::read_call(call).map_err(|error| malformed(&error))?;
         let number = part.number;
         if batch.is_empty() {
@@ -193,7 +194,8 @@ impl Serving {
             false => whole(node, deadline, batch),
         });
         let _held = (room, permit);
-        let called = Called { number, answers, asked, left: asked, is_heavy, span, _held };
+        let called =
+            Called { number, answers, asked, left: asked, is_heavy, is_packed, span, _held };
         Ok(called.next())
     }
 }
@@ -218,6 +220,7 @@ struct Called {
     /// The number of requests without an answer.
     left: usize,
     is_heavy: bool,
+    is_packed: bool,
     span: tracing::Span,
     _held: (Arc<OwnedSemaphorePermit>, OwnedSemaphorePermit),
 }
@@ -229,10 +232,12 @@ impl Called {
         let answer = async move {
             let said = self.answers.next().await.expect("a node answers every request");
             self.left -= said.len();
-            let mut reply = reply(&said);
+            let results = said.iter().map(|(_, result)| result);
+            let packed = self.is_packed.then(|| wire::packed_reply::reply(results)).flatten();
+            let mut reply = packed.unwrap_or_else(|| reply(&said));
             reply.more = self.left > 0;
-            if said.len() == self.asked && said.iter().is_sorted_by_key(|(place, _)| *place) {
-                reply.places.clear();
+            if said.len() < self.asked || !said.iter().is_sorted_by_key(|(place, _)| *place) {
+                reply.places = said.iter().map(|(place, _)| *place as u32).collect();
             }
             let part = FramePart::new(self.number, PartKind::Reply, &reply);
             ReplyPart { part, more: reply.more.then(|| self.next()) }
@@ -272,6 +277,5 @@ fn reply(said: &node::AnswerPart) -> v1::CallReply {
             ))),
         }
     });
-    let places = said.iter().map(|(place, _)| *place as u32).collect();
-    v1::CallReply { results: fitting.collect(), places, more: false }
+    v1::CallReply { results: fitting.collect(), ..Default::default() }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use holdfast_drive_api::{DriveError, node::Node};
+use holdfast_macros::dyn_async;
 use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_min, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, ErrorClass, SharedLevel,
@@ -35,7 +35,7 @@ use super::{
 const TELL_AGAIN_MICROS: u64 = 5_000_000;
 
 /// A node's work for its peers before there is a layout. The daemon implements it.
-#[async_trait]
+#[dyn_async]
 pub trait Startup: Send + Sync + 'static {
     /// Surveys the drives of this node. The incarnations of the caller's drives are first kept durably.
     async fn survey(

@@ -183,7 +183,7 @@ pub enum Direction {
 pub struct FrameMac {
     /// BLAKE3 under the stream's key. Frames carry the shards of small objects, and on processors without SHA
     /// extensions an HMAC would cost more than everything else that is done to them.
-    keyed: blake3::Hasher,
+    key: [u8; 32],
     next: u64,
 }
 
@@ -196,17 +196,20 @@ impl FrameMac {
             Direction::Answer => b"answer",
         };
         let key = mac(&session.0, &[b"exchange", way, &number.to_be_bytes()]);
-        Self { keyed: blake3::Hasher::new_keyed(&key), next: 0 }
+        Self { key, next: 0 }
     }
 
     /// The MAC of the next frame.
     pub fn sign(&mut self, time_micros: u64, content: &[u8]) -> [u8; MAC_BYTES] {
-        let mut code = self.keyed.clone();
-        code.update(&self.next.to_be_bytes());
-        code.update(&time_micros.to_be_bytes());
-        code.update(content);
+        // BLAKE3 hashes 16 chunks of 1 KiB side by side, but only if an update starts at a multiple
+        // of that. Copying the beginning costs much less than hashing it chunk by chunk.
+        let (first, rest) = content.split_at(content.len().min((16 << 10) - 2 * size_of::<u64>()));
+        let first = [&self.next.to_be_bytes()[..], &time_micros.to_be_bytes(), first].concat();
         self.next += 1;
-        code.finalize().into()
+        if rest.is_empty() {
+            return blake3::keyed_hash(&self.key, &first).into();
+        }
+        blake3::Hasher::new_keyed(&self.key).update(&first).update(rest).finalize().into()
     }
 
     /// Whether `shown` is the MAC of the next frame. After a wrong frame no other is accepted.
@@ -295,6 +298,18 @@ mod tests {
             let mut cut = headers.clone();
             cut.remove(name);
             assert_eq!(verify(&key, "/a/Call", &cut, b"body"), Err(AuthError::Unsigned), "{name}");
+        }
+    }
+
+    /// Released nodes compute the MAC in this way.
+    #[test]
+    fn a_frame_mac_is_the_keyed_hash_of_number_time_and_content() {
+        let mut mac = FrameMac::new(&CallKey::of_secret(b"secret"), Direction::Ask, 7);
+        for (number, len) in (0_u64..).zip([0, 1_008, 16_367, 16_368, 16_369, 100_000]) {
+            let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+            let mut expected = blake3::Hasher::new_keyed(&mac.key);
+            expected.update(&number.to_be_bytes()).update(&9_u64.to_be_bytes()).update(&content);
+            assert_eq!(&mac.sign(9, &content), expected.finalize().as_bytes(), "{len}");
         }
     }
 

@@ -65,7 +65,7 @@ pub(crate) fn reply_head(reply: &holdfast_proto::v1::BlocksReply, blocks: usize)
 }
 
 /// Begins a frame whose message has `length` bytes.
-pub(crate) fn put_header(frame: &mut BytesMut, length: usize) {
+pub(crate) fn put_header(frame: &mut impl BufMut, length: usize) {
     frame.put_u8(0);
     frame.put_u32(u32::try_from(length).expect("messages are far below 4 GiB"));
 }

@@ -5,6 +5,8 @@ mod error;
 pub mod fault;
 pub mod frame;
 mod member;
+pub(crate) mod packed;
+pub(crate) mod packed_reply;
 mod reply;
 mod request;
 mod scrub;

@@ -51,6 +51,14 @@ pub fn call(deadline: Duration, batch: &[(DriveId, DriveRequest)]) -> v1::CallRe
 /// # Errors
 /// [`WireError`] when the message is malformed or beyond a limit.
 pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
+    let deadline = Duration::from_micros(message.deadline_micros);
+    if !message.packed.is_empty() {
+        let batch = super::packed::read_batch(&message.packed, message.shards);
+        return Ok((
+            deadline,
+            batch.map_err(|source| WireError::Record { field: "batch", source })?,
+        ));
+    }
     if message.requests.len() > limits::BATCH_REQUESTS_MAX {
         return Err(WireError::TooLong("batch"));
     }
@@ -64,7 +72,7 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
         }
     };
     let batch = read_all(message.requests, one)?;
-    Ok((Duration::from_micros(message.deadline_micros), batch))
+    Ok((deadline, batch))
 }
 
 /// The targets of an upload as a message.

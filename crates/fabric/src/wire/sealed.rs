@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use holdfast_proto::v1;
 use holdfast_types::seam::Clock;
 use http_body::{Body, Frame};
@@ -35,6 +35,9 @@ use super::{
 /// Fields 1 and 2 and their tags.
 const SEAL_BYTES: usize = 1 + 8 + 2 + MAC_BYTES;
 
+/// The longest head of a frame: the header, the seal, and the tag and length of the content.
+const HEAD_BYTES_MAX: usize = HEADER_BYTES + SEAL_BYTES + 1 + 5;
+
 /// The kind of a part's content, which is encoded already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartKind {
@@ -51,37 +54,35 @@ pub enum PartKind {
 /// One call or reply on its way into a frame.
 #[derive(Debug)]
 pub struct FramePart {
-    number: u64,
-    kind: PartKind,
-    content: Vec<u8>,
+    /// The encoded part after [`HEAD_BYTES_MAX`] free bytes, so it can become a frame in place.
+    buffer: Vec<u8>,
 }
 
 impl FramePart {
     /// A message as a part.
     pub fn new(number: u64, kind: PartKind, message: &impl Message) -> Self {
-        Self { number, kind, content: message.encode_to_vec() }
+        let content = message.encoded_len();
+        let inner = 1 + encoded_len_varint(number) + field_len(content);
+        let mut buffer = Vec::with_capacity(HEAD_BYTES_MAX + field_len(inner));
+        buffer.resize(HEAD_BYTES_MAX, 0);
+        encode_key(1, WireType::LengthDelimited, &mut buffer);
+        encode_varint(inner as u64, &mut buffer);
+        encode_key(1, WireType::Varint, &mut buffer);
+        encode_varint(number, &mut buffer);
+        encode_key(kind as u32, WireType::LengthDelimited, &mut buffer);
+        encode_varint(content as u64, &mut buffer);
+        message.encode_raw(&mut buffer);
+        Self { buffer }
     }
 
-    /// The length of the ExchangePart without its own tag and length.
-    fn inner_len(&self) -> usize {
-        let content = self.content.len();
-        1 + encoded_len_varint(self.number) + 1 + encoded_len_varint(content as u64) + content
+    fn encoded(&self) -> &[u8] {
+        &self.buffer[HEAD_BYTES_MAX..]
     }
+}
 
-    fn len(&self) -> usize {
-        let inner = self.inner_len();
-        1 + encoded_len_varint(inner as u64) + inner
-    }
-
-    fn put(&self, frame: &mut BytesMut) {
-        encode_key(1, WireType::LengthDelimited, frame);
-        encode_varint(self.inner_len() as u64, frame);
-        encode_key(1, WireType::Varint, frame);
-        encode_varint(self.number, frame);
-        encode_key(self.kind as u32, WireType::LengthDelimited, frame);
-        encode_varint(self.content.len() as u64, frame);
-        frame.extend_from_slice(&self.content);
-    }
+/// The length of a field of `bytes`, with its tag and length.
+const fn field_len(bytes: usize) -> usize {
+    1 + encoded_len_varint(bytes as u64) + bytes
 }
 
 /// Makes the frames of one direction of a stream.
@@ -96,27 +97,30 @@ impl FrameSigner {
         Self { mac, clock }
     }
 
-    /// One frame of `parts`.
-    pub fn seal(&mut self, parts: &[FramePart]) -> Bytes {
-        let content: usize = parts.iter().map(FramePart::len).sum();
-        let message = SEAL_BYTES + 1 + encoded_len_varint(content as u64) + content;
-        let mut frame = BytesMut::with_capacity(HEADER_BYTES + message);
-        put_header(&mut frame, message);
+    /// One frame of at least one part, in the buffer of the first.
+    pub fn seal(&mut self, parts: Vec<FramePart>) -> Bytes {
+        let content: usize = parts.iter().map(|part| part.encoded().len()).sum();
+        let mut parts = parts.into_iter();
+        let mut frame = parts.next().expect("a frame has a part").buffer;
+        frame.reserve_exact(HEAD_BYTES_MAX + content - frame.len());
+        parts.for_each(|part| frame.extend_from_slice(part.encoded()));
         let time_micros = self.clock.wall_micros();
-        encode_key(1, WireType::SixtyFourBit, &mut frame);
-        frame.put_u64_le(time_micros);
-        encode_key(2, WireType::LengthDelimited, &mut frame);
-        encode_varint(MAC_BYTES as u64, &mut frame);
-        let mac_at = frame.len();
-        frame.put_bytes(0, MAC_BYTES);
-        encode_key(3, WireType::LengthDelimited, &mut frame);
-        encode_varint(content as u64, &mut frame);
-        let content_at = frame.len();
-        parts.iter().for_each(|part| part.put(&mut frame));
-        debug_assert_eq!(frame.len(), HEADER_BYTES + message);
-        let code = self.mac.sign(time_micros, &frame[content_at..]);
-        frame[mac_at..mac_at + MAC_BYTES].copy_from_slice(&code);
-        frame.freeze()
+        let code = self.mac.sign(time_micros, &frame[HEAD_BYTES_MAX..]);
+        let message = SEAL_BYTES + field_len(content);
+        let start = frame.len() - HEADER_BYTES - message;
+        let mut head = &mut frame[start..HEAD_BYTES_MAX];
+        put_header(&mut head, message);
+        encode_key(1, WireType::SixtyFourBit, &mut head);
+        head.put_u64_le(time_micros);
+        encode_key(2, WireType::LengthDelimited, &mut head);
+        encode_varint(MAC_BYTES as u64, &mut head);
+        head.put_slice(&code);
+        encode_key(3, WireType::LengthDelimited, &mut head);
+        encode_varint(content as u64, &mut head);
+        debug_assert!(head.is_empty(), "the head ends where the content begins");
+        let mut frame = Bytes::from(frame);
+        frame.advance(start);
+        frame
     }
 }
 
@@ -174,7 +178,7 @@ impl<L: PartMaker> FrameBody<L> {
             match self.queue.poll_recv(cx) {
                 Poll::Ready(Some(Ok(item))) => {
                     let Some(part) = self.leaving.part(item) else { continue };
-                    bytes += part.len();
+                    bytes += part.encoded().len();
                     parts.push(part);
                 }
                 Poll::Ready(Some(Err(end))) => self.end = Some(end),
@@ -205,7 +209,7 @@ impl<L: PartMaker + Unpin> Body for FrameBody<L> {
         }
         let parts = ready!(self.poll_parts(cx));
         if !parts.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(self.frame_signer.seal(&parts)))));
+            return Poll::Ready(Some(Ok(Frame::data(self.frame_signer.seal(parts)))));
         }
         self.ended = true;
         let end = self.end.take().expect("no parts and not pending: the end was met");
@@ -244,7 +248,7 @@ mod tests {
         let (mac, mut theirs) = macs();
         let mut frame_signer = FrameSigner::new(mac, Arc::new(ManualClock::at(5)));
         let frames: Vec<Bytes> = (1..4)
-            .map(|n| frame_signer.seal(&[call(n).0, call(300 * n).0]).slice(HEADER_BYTES..))
+            .map(|n| frame_signer.seal(vec![call(n).0, call(300 * n).0]).slice(HEADER_BYTES..))
             .collect();
         let skipped = open(&mut macs().1, frames[1].clone());
         assert!(skipped.is_err(), "a frame was left out");

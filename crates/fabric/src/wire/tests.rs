@@ -20,7 +20,9 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use super::{call, drive_error, read_call, read_drive_error, read_result, result};
+use super::{
+    call, drive_error, packed, packed_reply, read_call, read_drive_error, read_result, result,
+};
 
 fn ballot(n: u64) -> Ballot {
     Ballot { generation: 2, time: HybridTime(n), writer: WriterId(u128::from(n) << 70) }
@@ -473,4 +475,95 @@ fn cut_and_scribbled_messages_are_errors_or_other_values_never_panics() {
             drop(read_call(message));
         }
     }
+}
+
+/// Two writes and a Settle, each for `drives` drives.
+fn packable_batch(drives: u8) -> Vec<(DriveId, DriveRequest)> {
+    let settle = requests().into_iter().find(|it| matches!(it, DriveRequest::Settle(_)));
+    let puts = (0..drives).map(|n| accept(5, ShardSource::Inline(vec![n; 3].into()), false));
+    let deletes = (0..drives).map(|_| accept(6, ShardSource::NoData, false));
+    let mut all: Vec<_> = puts.chain(deletes).collect();
+    for (request, shard) in all.iter_mut().zip(0..) {
+        let DriveRequest::Accept(accept) = request else { panic!("an Accept") };
+        accept.shard = ShardIndex(shard);
+    }
+    all.extend(vec![settle.expect("a sample"); drives.into()]);
+    (0..).map(DriveId).zip(all).collect()
+}
+
+#[test]
+fn packed_writes_round_trip_and_are_encoded_once() {
+    let packed_bytes = |drives| {
+        let batch = packable_batch(drives);
+        let message = packed::call(Duration::from_secs(1), &batch).expect("only writes");
+        assert_eq!(read_call(message.clone()), Ok((Duration::from_secs(1), batch)));
+        message.packed.len()
+    };
+    assert_eq!(packed_bytes(4) - packed_bytes(1), 3 * (19 + 19 + 17));
+}
+
+#[test]
+fn packing_is_lossless_or_declined() {
+    for request in requests() {
+        let batch = [packable_batch(1), vec![(DriveId(9), request)]].concat();
+        if let Some(message) = packed::call(Duration::ZERO, &batch) {
+            assert_eq!(read_call(message), Ok((Duration::ZERO, batch)));
+        }
+    }
+    for sample in results() {
+        if let Some(message) = packed_reply::reply([&sample].into_iter()) {
+            let read = packed_reply::read_replies(&message.packed, message.shards);
+            assert_eq!(read, Ok(vec![sample.expect("errors are not packed")]));
+        }
+    }
+}
+
+#[test]
+fn packed_views_share_only_equal_registers_and_survive_damage() {
+    let of_drive = |shard: u8, view: KeyView| {
+        let bytes = vec![shard; 3].into();
+        let inline =
+            vec![InlineShard { operation: OperationId(4), shard: ShardIndex(shard), bytes }];
+        let promise = ballot(shard.into());
+        let view = KeyView { memory: Vec::new(), promise, counts: shard == 1, ..view };
+        DriveReply::View { view, inline }
+    };
+    let pack = |replies: &[DriveReply]| {
+        let results: Vec<_> = replies.iter().cloned().map(Ok).collect();
+        packed_reply::reply(results.iter()).expect("all have a packed form")
+    };
+    let replies = vec![
+        of_drive(0, view()),
+        of_drive(1, view()),
+        DriveReply::Done,
+        of_drive(2, view()),
+        of_drive(3, KeyView::default()),
+    ];
+    assert!(pack(&replies[..2]).packed.len() < pack(&replies[..1]).packed.len() + 90);
+    let message = pack(&replies);
+    let read = |bytes: &[u8]| packed_reply::read_replies(bytes, message.shards.clone());
+    assert_eq!(read(&message.packed), Ok(replies));
+    for at in 0..message.packed.len() {
+        assert!(read(&message.packed[..at]).is_err(), "cut {at}");
+        let mut scribbled = message.packed.to_vec();
+        scribbled[at] ^= 0x55;
+        drop(read(&scribbled));
+    }
+}
+
+#[test]
+fn damaged_packed_calls_are_errors_or_other_values() {
+    let batch = packable_batch(2);
+    let message = packed::call(Duration::ZERO, &batch).expect("only writes");
+    let read = |bytes: &[u8]| packed::read_batch(bytes, message.shards.clone());
+    for at in 0..message.packed.len() {
+        assert_ne!(read(&message.packed[..at]).as_ref(), Ok(&batch), "cut {at}");
+        let mut scribbled = message.packed.to_vec();
+        scribbled[at] ^= 0x55;
+        drop(read(&scribbled));
+    }
+    assert!(packed::read_batch(&message.packed, Vec::new()).is_err(), "shards are missing");
+    let repeats = vec![0; 17 * holdfast_types::limits::BATCH_REQUESTS_MAX];
+    assert!(read(&repeats).is_err(), "nothing to repeat");
+    assert!(read(&[&message.packed[..], &repeats].concat()).is_err(), "too many requests");
 }

@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
     DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, UploadHandle, UploadTarget,
     node::{AnswerPart, Answers, BlockStream, Blocks, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, DriveState, ErrorClass};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -64,7 +64,7 @@ pub fn facts(drive: DriveId) -> DriveReply {
     })
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for Double {
     fn name(&self) -> &str {
         "double"
@@ -144,7 +144,7 @@ struct DoubleUpload {
     _drops: DropCount,
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for DoubleUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         self.bytes[target].extend_from_slice(&blocks);

@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::join_all, stream};
 use holdfast_drive_api::{
     DriveError, DriveRequest, ShardRead, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
 use holdfast_fabric::{PeerLimits, RemoteNode};
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass};
 
 use crate::{
@@ -38,7 +38,7 @@ struct Drives {
     blocks: Arc<AtomicUsize>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for Drives {
     fn name(&self) -> &str {
         self.double.name()

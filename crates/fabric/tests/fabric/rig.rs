@@ -2,7 +2,6 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_drive_api::{DriveError, node::Node};
@@ -10,6 +9,7 @@ use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, PeerLimits, RemoteConfig, RemoteNode, Startup,
     TcpDialer, settings, wire::auth::CallKey,
 };
+use holdfast_macros::dyn_async;
 use holdfast_proto::v1;
 use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
@@ -37,7 +37,7 @@ pub const NOW_MICROS: u64 = 1_700_000_000_000_000;
 #[derive(Default)]
 pub struct Papers(pub Mutex<Vec<Bytes>>);
 
-#[async_trait]
+#[dyn_async]
 impl Startup for Papers {
     fn report(
         &self,

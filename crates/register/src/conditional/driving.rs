@@ -4,7 +4,7 @@ use holdfast_types::Ballot;
 
 use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then, behind};
 use crate::{
-    adopting::{Adopting, AdoptionProgress, TooFew},
+    adopting::{Adopting, AdoptionProgress, Fallback, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
     round::{AcceptRound, Tail},
@@ -136,9 +136,25 @@ impl Conditional {
                 }
                 self.ask_ballot(winner)
             }
+            AdoptionProgress::Short(short) if matches!(then, Then::Resolved) => {
+                self.fall_back(adopting, short)
+            }
             AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
             AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
             AdoptionProgress::Grace => self.go_on(adopting, then, Step::Grace),
+        }
+    }
+
+    /// Decides on a thin entry if no drive can add a shard, so that a full set can delete it.
+    fn fall_back(&mut self, mut adopting: Adopting, short: TooFew) -> Step<DecideOutcome> {
+        // Only an expiry adopts a chosen entry twice, because it needs firm successors.
+        let is_repeated = self.has_resolved(adopting.candidate());
+        match adopting.fall_back(self.drives) {
+            Fallback::Thin if !is_repeated => self.adopted(adopting, Then::Resolved),
+            Fallback::Send(commands) => {
+                self.go_on(adopting, Then::Resolved, Step::Send { round: self.round, commands })
+            }
+            Fallback::Thin | Fallback::None => self.fail(short.need, short.have),
         }
     }
 
@@ -158,7 +174,10 @@ impl Conditional {
         match then {
             Then::Kept => self.end(adopting.chosen(), Ok(Decided::Kept)),
             Then::Written => self.written(adopting),
-            Then::Resolved => self.ask_ballot(ballot),
+            Then::Resolved => {
+                self.resolved = Some(adopting.candidate().entry.operation);
+                self.ask_ballot(ballot)
+            }
             Then::Sealed if self.destination.is_ranked() => {
                 self.end(adopting.chosen(), Err(Failure::Overtaken))
             }

@@ -7,11 +7,13 @@ use holdfast_placement::{DriveSlot, Layout, SetLayout};
 use holdfast_types::Quorum;
 
 use crate::{
-    cluster::{
-        bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, away, drives, in_force, proposals},
+    cluster::bootstrap::{
+        BEGIN_ANEW, BootstrapStep, NodeSurvey, away, drives, in_force, proposals,
+    },
+    drives::{
+        folder_contents::{FolderContents, SurveyedFolder},
         layout_document::LayoutDocument,
     },
-    drives::folder_contents::{FolderContents, SurveyedFolder},
 };
 
 /// Decides what node `me`, which has no drive of any cluster, does about the cluster of `document`.

@@ -20,8 +20,10 @@ use holdfast_types::ClusterId;
 
 use self::join::join;
 use crate::{
-    cluster::layout_document::LayoutDocument,
-    drives::folder_contents::{FolderContents, REMAINS, SurveyedFolder},
+    drives::{
+        folder_contents::{FolderContents, REMAINS, SurveyedFolder},
+        layout_document::LayoutDocument,
+    },
     failure::FatalError,
 };
 
@@ -318,18 +320,13 @@ pub(crate) fn tell_new(layout: &Layout) -> String {
     )
 }
 
-/// Whether a folder of this node may be made drive by `document` now (step 2).
-#[must_use]
-pub(crate) fn may_format(found: &FolderContents, document: &LayoutDocument) -> bool {
-    matches!(found, FolderContents::Proposed(proposed) if proposed.bytes == document.bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_placement::parse_volumes;
     use holdfast_types::{DriveId, seam::SeededRandom};
 
     use super::*;
+    use crate::drives::folder_contents::may_format;
 
     /// 2 nodes with 2 drives each.
     fn layout(seed: u64) -> Layout {

@@ -1,3 +1,5 @@
+use std::{fs, path::Path};
+
 use holdfast_placement::{Layout, parse_volumes};
 use holdfast_types::{
     ClusterId,
@@ -5,6 +7,7 @@ use holdfast_types::{
 };
 
 use super::*;
+use crate::drives::{bucket_folders, local_storage::LocalStorage};
 
 fn rig() -> (tempfile::TempDir, Folders, LayoutDocument) {
     let dir = tempfile::tempdir().expect("a folder");
@@ -12,6 +15,7 @@ fn rig() -> (tempfile::TempDir, Folders, LayoutDocument) {
     let paths = (1..=2).map(|n| format!("{base}/d{n}")).collect();
     let clock = Arc::new(ManualClock::at(1_000_000));
     let mut folders = Folders::prepare(
+        Arc::new(LocalStorage),
         paths,
         FolderRules { allows_system: true, ..FolderRules::default() },
         clock,
@@ -120,7 +124,9 @@ fn the_root_file_system_is_refused_unless_allowed() {
     let clock = Arc::new(ManualClock::at(0));
     let path = "/holdfast-test-that-is-not-there/d1".to_owned();
     let failure =
-        Folders::prepare(vec![path.clone()], FolderRules::default(), clock).err().expect("refused");
+        Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], FolderRules::default(), clock)
+            .err()
+            .expect("refused");
     assert!(failure.cure.contains("--allow-root-disk"), "{failure}");
     assert!(!Path::new(&path).exists(), "nothing is left behind");
 }
@@ -138,7 +144,8 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
         let path = dir.path().join(name).display().to_string();
         let rules = FolderRules { allows_system: true, is_single: true, takes_buckets };
         let clock = Arc::new(ManualClock::at(1_000_000));
-        let folders = Folders::prepare(vec![path.clone()], rules, clock).expect("prepared");
+        let folders = Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], rules, clock)
+            .expect("prepared");
         (found(&folders).remove(0), bucket_folders::requested(&path))
     };
     for name in ["blank", "unasked", "minio", "d1"] {

@@ -4,8 +4,6 @@
 //! ends. A crash between the two leaves an empty file, which the next start removes.
 
 use std::{
-    fs,
-    path::Path,
     sync::{Arc, Weak},
     thread,
     time::{Duration, Instant},
@@ -25,12 +23,12 @@ use holdfast_types::{
 use rand::RngCore as _;
 
 use crate::{
-    drives::file_names::SPEED_TEST,
+    drives::{file_names::SPEED_TEST, storage::Storage},
+    node_sizes::NodeSizes,
     reports::{
         parts::NodeParts,
         speed::{LEFT_PERCENT, RunningTest, rate},
     },
-    system::resources::NodeSizes,
 };
 
 /// Bytes of one write or read: as many as the drives' own for large objects.
@@ -46,17 +44,11 @@ const FLUSH_BYTES: u64 = 16 * BURST_BYTES;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Removes what a crash left on the drives of a node, on a thread that may hang with one of them.
-pub fn clean(sizes: &NodeSizes) {
+pub fn clean(sizes: &NodeSizes, storage: Arc<dyn Storage>) {
     let drives = sizes.view().drives;
-    tokio::task::spawn_blocking(move || drives.iter().for_each(|drive| remove(&drive.path)));
-}
-
-fn remove(path: &str) {
-    let file = Path::new(path).join(SPEED_TEST);
-    // A folder that is no drive may have somebody's file of this name.
-    if fs::symlink_metadata(&file).is_ok_and(|found| found.is_file() && found.len() == 0) {
-        let _ = fs::remove_file(file);
-    }
+    holdfast_blocking::spawn(move || {
+        drives.iter().for_each(|drive| storage.remove_speed_test(&drive.path));
+    });
 }
 
 /// Tests the drives one after the other.
@@ -104,7 +96,7 @@ async fn in_time(
 ) -> Result<Speed, String> {
     let wanted = Arc::new(());
     let watched = Arc::downgrade(&wanted);
-    let work = tokio::task::spawn_blocking(move || {
+    let work = holdfast_blocking::spawn(move || {
         let _running = running;
         test(&path, reserve, bounds, &watched)
     });
@@ -187,7 +179,10 @@ fn in_bursts(
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::drives::local_storage::LocalStorage;
 
     const MIB: u64 = 1 << 20;
 
@@ -211,10 +206,10 @@ mod tests {
         let file = unnamed(&disk).expect("made");
         assert_eq!((names(), file.len()), (0, Ok(0)));
         fs::write(folder.path().join(SPEED_TEST), "").expect("written");
-        remove(&path);
+        LocalStorage.remove_speed_test(&path);
         assert_eq!(names(), 0);
         fs::write(folder.path().join(SPEED_TEST), "precious").expect("written");
-        remove(&path);
+        LocalStorage.remove_speed_test(&path);
         assert_eq!(names(), 1, "no test left this one");
     }
 

@@ -31,7 +31,7 @@ async fn who_says_too_little_is_not_waited_for() {
     let address = listener.local_addr().expect("bound");
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(serve(
-        listener,
+        Listener::Tcp(listener),
         RequestRouter::new(None),
         None,
         8,
@@ -62,7 +62,7 @@ async fn an_idle_connection_outlives_clients_pools() {
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
     tokio::spawn(serve(
-        listener,
+        Listener::Tcp(listener),
         RequestRouter::new(None),
         None,
         8,
@@ -92,7 +92,7 @@ async fn answering_pings_is_not_enough() {
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
     tokio::spawn(serve(
-        listener,
+        Listener::Tcp(listener),
         RequestRouter::new(None),
         None,
         8,
@@ -124,7 +124,7 @@ async fn serving(connections: usize) -> (SocketAddr, watch::Sender<bool>) {
     let address = listener.local_addr().expect("bound");
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(serve(
-        listener,
+        Listener::Tcp(listener),
         RequestRouter::new(None),
         None,
         connections,

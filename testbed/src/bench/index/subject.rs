@@ -214,7 +214,7 @@ impl Subject {
             let (name, priority, done) = (job.name, job.priority, self.done.0.clone());
             self.begun += 1;
             let number = self.begun;
-            let work = move || {
+            let work = async move {
                 let (cpu, began) = (thread_cpu_nanos(), Instant::now());
                 let outcome = job.run();
                 let seconds = began.elapsed().as_secs_f64();
@@ -271,6 +271,6 @@ impl Subject {
 
 impl Drop for Subject {
     fn drop(&mut self) {
-        self.io.close_and_join();
+        futures::executor::block_on(self.io.close_and_join());
     }
 }

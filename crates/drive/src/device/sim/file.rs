@@ -108,6 +108,7 @@ impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let (mut state, mishap) = self.disk.enter_change("write", &self.path)?;
         self.room(&mut state, offset + bytes.len() as u64)?;
+        state.add_to_digest(&[&offset.to_le_bytes(), bytes]);
         let is_garbled = state.garbled.as_ref().is_some_and(|part| self.path.contains(part));
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write"))?;
         if inode.needs_unreadable(offset, bytes.len() as u64) {
@@ -124,6 +125,7 @@ impl DiskFile for SimFile {
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let (mut state, mishap) = self.disk.enter_change("write zeros", &self.path)?;
         self.room(&mut state, offset + len)?;
+        state.add_to_digest(&[&offset.to_le_bytes(), &len.to_le_bytes()]);
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write zeros"))?;
         assert!(offset.is_multiple_of(BLOCK_U64) && len.is_multiple_of(BLOCK_U64));
         let (first, end) = (offset / BLOCK_U64, (offset + len) / BLOCK_U64);
@@ -140,6 +142,11 @@ impl DiskFile for SimFile {
         let (mut state, mishap) = self.disk.enter_change("fdatasync", &self.path)?;
         if let Some(error) = mishap {
             return Err(error);
+        }
+        if state.cuts_power_at_sync {
+            state.off = true;
+            let message = "power is off";
+            return Err(DiskError::new(DiskErrorKind::Failed, "fdatasync", &self.path, message));
         }
         state.syncs += 1;
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("fdatasync"))?;

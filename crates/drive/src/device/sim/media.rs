@@ -96,7 +96,7 @@ impl Inode {
             let step = rest.len().min(BLOCK - within);
             let (head, tail) = rest.split_at(step);
             self.dirty.insert(block);
-            if step == BLOCK && head.iter().all(|byte| *byte == 0) {
+            if head == [0; BLOCK] {
                 self.seen.remove(&block);
             } else {
                 let target = self.seen.entry(block).or_insert_with(|| Arc::new([0; BLOCK]));

@@ -12,6 +12,7 @@
 mod file;
 mod media;
 mod open;
+mod simulation;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,9 +22,11 @@ use std::{
 
 use holdfast_types::{DriveIo, seam::Random};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use crate::device::{
     Access, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space,
+    delay::Delay,
     folder_of,
     salvage::{Salvaged, Sectors},
     traffic::Traffic,
@@ -32,6 +35,7 @@ use crate::device::{
 use self::{
     file::SimFile,
     media::{Inode, NameChange},
+    simulation::SeededLatency,
 };
 
 /// What happens at a chosen call.
@@ -74,12 +78,17 @@ struct SimState {
     refuses_reads: bool,
     capacity: u64,
     open_files_max: Option<usize>,
+    latencies: SeededLatency,
+    cuts_power_at_sync: bool,
+    digest: u64,
 }
 
 #[derive(Debug)]
 struct SimShared {
     state: Mutex<SimState>,
     woken: Condvar,
+    /// Wakes the tasks of a simulation, as `woken` wakes threads.
+    resumed: Notify,
     /// Held by each open file.
     open: Arc<()>,
     sectors: Sectors,
@@ -90,7 +99,14 @@ impl SimShared {
     fn of(state: SimState) -> Arc<Self> {
         let (state, woken) = (Mutex::new(state), Condvar::new());
         let (sectors, traffic) = Default::default();
-        Arc::new(Self { state, woken, open: Arc::default(), sectors, traffic })
+        Arc::new(Self {
+            state,
+            woken,
+            resumed: Notify::new(),
+            open: Arc::default(),
+            sectors,
+            traffic,
+        })
     }
 }
 
@@ -147,7 +163,9 @@ impl SimDisk {
 
     /// Takes a planned mishap back.
     pub fn plan_nothing(&self) {
-        self.shared.state.lock().mishap = None;
+        let mut state = self.shared.state.lock();
+        state.mishap = None;
+        state.cuts_power_at_sync = false;
     }
 
     /// Lets writes to files whose paths contain `part` succeed and store something else; `None` ends it.
@@ -171,7 +189,7 @@ impl SimDisk {
         self.shared.state.lock().capacity = capacity;
     }
 
-    /// Lets every call hang until [`Self::resume`].
+    /// Lets every call hang until [`Self::resume`]. In a simulation, only its [`Delay`] hangs.
     pub fn hang(&self) {
         self.shared.state.lock().hung = true;
     }
@@ -190,6 +208,7 @@ impl SimDisk {
     pub fn resume(&self) {
         self.shared.state.lock().hung = false;
         self.shared.woken.notify_all();
+        self.shared.resumed.notify_waiters();
     }
 
     /// Power loss and power on: what was not synced is lost, kept or torn at `random`'s choice.
@@ -207,6 +226,8 @@ impl SimDisk {
             inode.crash(random);
         }
         state.off = false;
+        state.cuts_power_at_sync = false;
+        self.shared.resumed.notify_waiters();
         state.mishap = None;
     }
 
@@ -257,7 +278,7 @@ impl SimDisk {
     /// Waits while hung, refuses while off.
     fn enter(&self, call: &'static str, path: &str) -> Result<MutexGuard<'_, SimState>, DiskError> {
         let mut state = self.shared.state.lock();
-        while state.hung {
+        while state.hung && !holdfast_blocking::is_simulated() {
             self.shared.woken.wait(&mut state);
         }
         if state.off {
@@ -276,6 +297,7 @@ impl SimDisk {
         let mut state = self.enter(call, path)?;
         let number = state.calls;
         state.calls += 1;
+        state.add_to_digest(&[call.as_bytes(), path.as_bytes()]);
         let Some((at, mishap)) = state.mishap.filter(|(at, _)| *at == number) else {
             return Ok((state, None));
         };
@@ -327,6 +349,10 @@ impl Disk for SimDisk {
         None
     }
 
+    fn delay(&self) -> Delay {
+        Delay(holdfast_blocking::is_simulated().then(|| Arc::new(self.clone()) as _))
+    }
+
     fn open(&self, path: &str, _: Access) -> Result<Arc<dyn DiskFile>, DiskError> {
         let state = self.enter("open", path)?;
         let inode = state.lookup("open", path)?;
@@ -363,6 +389,7 @@ impl Disk for SimDisk {
         state
             .check_inode("rename", from, inode)
             .map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })?;
+        state.add_to_digest(&[to.as_bytes()]);
         let change = NameChange::Rename(from.to_owned(), to.to_owned());
         change.apply(&mut state.seen);
         state.unsynced.push(change);

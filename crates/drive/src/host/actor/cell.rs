@@ -9,9 +9,9 @@ use std::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
-    thread::JoinHandle,
 };
 
+use holdfast_blocking::Thread;
 use holdfast_drive_api::{DriveRequest, ShardRead};
 use holdfast_trace::Counter;
 use holdfast_types::{DriveId, seam::Clock};
@@ -19,8 +19,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     device::{
+        delay::Delay,
         io_pool::{IoPool, Priority},
-        suspect::{Call, Meter},
+        suspect::Meter,
     },
     drive::{BackgroundJob, Drive, DriveFigures, Prefetched, ReadJob, RunSearcher, ShardDone},
     log::writer::{BatchJob, BatchOutcome},
@@ -39,7 +40,7 @@ pub struct DriveParts {
     /// What its threads wait for its device.
     pub meter: Arc<Meter>,
     /// Where a drive that panicked is let go: its index may wait for the device.
-    falling: Option<JoinHandle<()>>,
+    falling: Option<Thread>,
     /// Its log's thread, one: batches are written in order.
     log: IoPool,
     /// Whom to tell when it dies.
@@ -54,6 +55,7 @@ impl DriveParts {
     pub fn start(
         mut drive: Drive,
         clock: Arc<dyn Clock>,
+        delay: Delay,
         io_threads: usize,
         io_depth: usize,
         report: EventReporter,
@@ -61,18 +63,21 @@ impl DriveParts {
         let id = drive.identity().drive;
         let io = IoPool::start("hf-io", io_threads, io_depth)?;
         let log = IoPool::start("hf-log", 1, 1)?;
-        let meter = Meter::new(clock);
+        let meter = Meter::new(clock, delay);
         drive.judged_by(Arc::clone(&meter), io.clone());
         drive.defer_replies();
         Ok(Self { drive: Some(drive), id, io, meter, falling: None, log, report })
     }
 
     /// Ends the threads and writes what waits for the log. Blocks, for ever on a hung device.
-    pub fn close(self) {
-        self.io.close_and_join();
-        self.log.close_and_join();
+    pub async fn close(self) {
+        self.io.close_and_join().await;
+        self.log.close_and_join().await;
         // Panics there are caught.
-        self.falling.map(JoinHandle::join);
+        if let Some(falling) = self.falling {
+            falling.join().await;
+        }
+        self.meter.delay().wait().await;
         if let Some(drive) = self.drive
             && catch_unwind(AssertUnwindSafe(|| settle(drive))).is_err()
         {
@@ -162,10 +167,7 @@ impl SharedDrive {
 
     fn send_read(&self, read: ReadJob) {
         let meter = Arc::clone(&self.meter);
-        let work = move || {
-            let _call = meter.begin();
-            read.run();
-        };
+        let work = async move { meter.measure(|| read.run()).await };
         // A refused job is dropped, which answers it.
         if self.io.submit(Priority::Foreground, work).is_err() {
             tracing::debug!("a read was rejected because the drive's queue is full");
@@ -295,16 +297,15 @@ fn tell(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
 }
 
 /// Writes batches of the log for as long as there are any, on the log's thread.
-fn write_log(cell: &Weak<SharedDrive>) {
+async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
     loop {
         // Whoever is about to decide a request may do so first, and it shares the batch: on a busy machine that spares half of
         // the flushes. On one that is not this takes no time.
-        std::thread::yield_now();
+        holdfast_blocking::yield_now().await;
         let mut next = None;
         tell(cell, |cell| next = cell.next_batch());
-        let Some((job, call)) = next else { return };
-        let written = catch_unwind(AssertUnwindSafe(|| job.run()));
-        drop(call);
+        let Some(job) = next else { return };
+        let written = meter.measure(|| catch_unwind(AssertUnwindSafe(|| job.run()))).await;
         tell(cell, |cell| cell.batch_written(written.ok()));
     }
 }
@@ -332,9 +333,9 @@ impl DriveCell {
         if let Some(drive) = parts.drive.take() {
             tracing::error!(drive = %self.id, cause, "reopening the drive from disk");
             // Its answers that wait for the log are dropped, which answers them.
-            let fall = move || drop(catch_unwind(AssertUnwindSafe(move || drop(drive))));
-            // Without a thread the closure is dropped here, and the drive with it.
-            parts.falling = std::thread::Builder::new().name("hf-fall".to_owned()).spawn(fall).ok();
+            let fall = async move { drop(catch_unwind(AssertUnwindSafe(move || drop(drive)))) };
+            // Without a thread the future is dropped here, and the drive with it.
+            parts.falling = Thread::spawn("hf-fall", fall).ok();
             (parts.report)(DriveEvent::Died { cause: cause.to_owned() });
         }
     }
@@ -403,11 +404,9 @@ impl DriveCell {
         }
         let Some(parts) = &self.parts else { return };
         // It keeps the drive for as long as it writes: whoever released it meanwhile gets the parts from there.
-        let (me, kept) = (self.me.clone(), self.me.upgrade());
-        let write = move || {
-            write_log(&me);
-            drop(kept);
-        };
+        let Some(kept) = self.me.upgrade() else { return };
+        let me = self.me.clone();
+        let write = async move { write_log(&me, &kept.meter).await };
         self.is_writing = parts.log.submit(Priority::Foreground, write).is_ok();
         if !self.is_writing {
             self.die("its log thread has ended");
@@ -415,15 +414,14 @@ impl DriveCell {
     }
 
     /// What the log's thread writes next; it rests when there is nothing.
-    fn next_batch(&mut self) -> Option<(BatchJob, Call)> {
+    fn next_batch(&mut self) -> Option<BatchJob> {
         let job = if self.releasing.is_some() {
             None
         } else {
             self.with_drive("making a batch", Drive::take_batch).flatten()
         };
-        let next = job.and_then(|job| Some((job, self.parts.as_ref()?.meter.begin())));
-        self.is_writing = next.is_some();
-        next
+        self.is_writing = job.is_some();
+        job
     }
 
     fn send_loads(&mut self) {
@@ -433,15 +431,14 @@ impl DriveCell {
         for load in loads {
             let (number, me, report) = (load.number(), self.me.clone(), parts.report.clone());
             let meter = Arc::clone(&parts.meter);
-            let measured = move || {
-                let _call = meter.begin();
-                load.run()
-            };
-            let work = move || match catch_unwind(AssertUnwindSafe(measured)) {
-                Ok(outcome) => tell(&me, |cell| {
-                    cell.with_drive("a look-up", |drive| drive.on_loaded(outcome));
-                }),
-                Err(_) => report(DriveEvent::Died { cause: "a look-up panicked".to_owned() }),
+            let run = || catch_unwind(AssertUnwindSafe(|| load.run()));
+            let work = async move {
+                match meter.measure(run).await {
+                    Ok(outcome) => tell(&me, |cell| {
+                        cell.with_drive("a look-up", |drive| drive.on_loaded(outcome));
+                    }),
+                    Err(_) => report(DriveEvent::Died { cause: "a look-up panicked".to_owned() }),
+                }
             };
             if parts.io.submit(Priority::Foreground, work).is_err() {
                 refused.push(number);
@@ -477,11 +474,15 @@ impl DriveCell {
         let Some(parts) = &self.parts else { return };
         let (me, report, name) = (self.me.clone(), parts.report.clone(), job.name);
         let priority = job.priority;
-        let work = move || match catch_unwind(AssertUnwindSafe(|| job.run())) {
-            Ok(outcome) => tell(&me, |cell| {
-                cell.with_drive("a finished job", |drive| drive.job_done(outcome));
-            }),
-            Err(_) => report(DriveEvent::Died { cause: format!("{name} panicked") }),
+        let delay = parts.meter.delay().clone();
+        let run = || catch_unwind(AssertUnwindSafe(|| job.run()));
+        let work = async move {
+            match delay.around(run).await {
+                Ok(outcome) => tell(&me, |cell| {
+                    cell.with_drive("a finished job", |drive| drive.job_done(outcome));
+                }),
+                Err(_) => report(DriveEvent::Died { cause: format!("{name} panicked") }),
+            }
         };
         if parts.io.submit_own(priority, work).is_err() {
             tracing::warn!(drive = %self.id, job = name, "a job was refused");

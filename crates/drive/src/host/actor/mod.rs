@@ -91,16 +91,20 @@ pub(crate) struct DriveActor {
 }
 
 impl DriveActor {
-    /// Starts the actor of `drive` on `arbiter`.
+    /// Starts the actor of `drive` on `arbiter`, or else on the current `LocalSet`.
     pub(crate) fn start_on(
-        arbiter: &ArbiterHandle,
+        arbiter: Option<&ArbiterHandle>,
         drive: DriveHandle,
         clock: Arc<dyn Clock>,
     ) -> Addr<Self> {
-        Self::start_in_arbiter(arbiter, move |ctx| {
+        let create = move |ctx: &mut Context<Self>| {
             let tick = ctx.run_interval(TICK, |actor, _| actor.drive.tick());
             Self { clock, drive, tick, handled: 0 }
-        })
+        };
+        match arbiter {
+            Some(arbiter) => Self::start_in_arbiter(arbiter, create),
+            None => Self::create(create),
+        }
     }
 
     fn count_message(&mut self, ctx: &mut Context<Self>) {

@@ -10,13 +10,13 @@ mod uploading;
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt as _};
 use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, DriveResult, MemberRequest, ShardRead, ShardSource,
     UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass, limits};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -192,7 +192,7 @@ fn inline_len(source: &ShardSource) -> usize {
     if let ShardSource::Inline(bytes) = source { bytes.len() } else { 0 }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for LocalNode {
     fn name(&self) -> &str {
         &self.shared.name

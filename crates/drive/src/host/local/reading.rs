@@ -18,6 +18,7 @@ use holdfast_drive_api::{
 };
 use holdfast_types::{DriveId, ErrorClass, limits};
 use tokio::sync::oneshot;
+use tracing::Instrument as _;
 
 use crate::{
     device::{
@@ -31,6 +32,9 @@ use crate::{
 /// While this many reads of a drive have missed the page cache and are unfinished, no other tries
 /// it. A miss may start I/O, which would block once a hung device's queue is full (INV-ACTOR-1).
 const CACHE_MISSES_MAX: usize = 4;
+
+/// A read of several chunks has three in memory at a time, so they are no longer than this.
+const STREAMED_CHUNK_BYTES_MAX: usize = 512 << 10;
 
 /// A drive that gives no chunk for this long is lost to the stream.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
@@ -62,8 +66,11 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         let message = format!("read shard: it has {} blocks", reader.block_count());
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
-    let chunk_blocks =
-        (shared.limits.read_chunk_bytes as u64 / u64::from(block_bytes.max(1))).max(1);
+    let blocks_in = |bytes: usize| (bytes as u64 / u64::from(block_bytes.max(1))).max(1);
+    let mut chunk_blocks = blocks_in(shared.limits.read_chunk_bytes);
+    if count > chunk_blocks {
+        chunk_blocks = chunk_blocks.min(blocks_in(STREAMED_CHUNK_BYTES_MAX));
+    }
     let chunks = Chunks {
         source: Arc::new(ChunkSource {
             reader,
@@ -168,18 +175,17 @@ impl Chunks {
         let source = self.source.clone();
         let span = source.span(first, count);
         let (done, chunk) = oneshot::channel();
-        let job = move || {
-            let _within = span.entered();
+        let job = async move {
             // The reader of the stream may have gone, while a slow drive was behind.
             if !done.is_closed() {
-                let call = source.meter.begin();
-                let sealed = source.reader.read_sealed(source.medium, first, count);
-                drop((call, miss));
+                let read = || source.reader.read_sealed(source.medium, first, count);
+                let sealed = source.meter.measure(read).await;
+                drop(miss);
                 let _ = done.send(sealed.map(|bytes| source.prepare(first, count, bytes)));
             }
         };
         let drive = self.source.reader.drive;
-        self.io.submit(Priority::Foreground, job).map_err(|refusal| {
+        self.io.submit(Priority::Foreground, job.instrument(span)).map_err(|refusal| {
             DriveError::failed(drive, ErrorClass::Overloaded, refusal.to_string())
         })?;
         Ok(chunk)

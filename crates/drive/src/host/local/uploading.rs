@@ -3,9 +3,9 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass, Geometry, Quorum, limits, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -223,7 +223,7 @@ impl ShardQueue {
             return Ok(());
         }
         let lane = Arc::clone(self);
-        self.bulk.io.submit(Priority::Foreground, move || lane.work()).map_err(|refusal| {
+        self.bulk.io.submit(Priority::Foreground, lane.work()).map_err(|refusal| {
             let class = ErrorClass::Overloaded;
             let error = DriveError::failed(self.drive, class, refusal.to_string());
             self.fail(&error);
@@ -238,7 +238,7 @@ impl ShardQueue {
     }
 
     /// Writes what is queued. Runs on an I/O thread of the drive; one thread at a time.
-    fn work(&self) {
+    async fn work(self: Arc<Self>) {
         loop {
             let (step, upload) = {
                 let mut state = self.state.lock();
@@ -255,9 +255,8 @@ impl ShardQueue {
             };
             match step {
                 UploadStep::Write { blocks, _permits, span } => {
-                    let call = self.bulk.meter.begin();
-                    let written = span.in_scope(|| upload.write(&blocks));
-                    drop(call);
+                    let write = || span.in_scope(|| upload.write(&blocks));
+                    let written = self.bulk.meter.measure(write).await;
                     self.state.lock().upload = Some(upload);
                     if let Err(error) = written {
                         self.fail(&error);
@@ -265,9 +264,7 @@ impl ShardQueue {
                 }
                 UploadStep::Finish(ended) => {
                     // Whoever waited may have gone; then the upload expires.
-                    let call = self.bulk.meter.begin();
-                    let finished = upload.finish();
-                    drop(call);
+                    let finished = self.bulk.meter.measure(|| upload.finish()).await;
                     let _ = ended.send(finished);
                 }
             }
@@ -300,7 +297,7 @@ impl ShardQueue {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for LocalUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         let Some(target) = self.targets.get_mut(target) else {

@@ -152,8 +152,8 @@ enum SeatStatus {
 
 struct SeatState {
     seat: Seat,
-    /// Where the actors of its drives run.
-    arbiter: ArbiterHandle,
+    /// Where the actors of its drives run, if not beside the supervisor.
+    arbiter: Option<ArbiterHandle>,
     /// The owner of the drive that serves.
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
@@ -198,13 +198,13 @@ struct Closing {
 }
 
 impl NodeSupervisor {
-    /// A supervisor that spreads its seats evenly over `arbiters`.
+    /// A supervisor that spreads its seats evenly over `arbiters`, if there are any.
     #[must_use]
     pub fn new(config: NodeConfig, shared: Arc<NodeShared>, arbiters: &[ArbiterHandle]) -> Self {
-        let seats = config.seats.iter().zip(arbiters.iter().cycle());
-        let seats = seats.map(|(seat, arbiter)| SeatState {
+        let mut arbiters = arbiters.iter().cycle();
+        let seats = config.seats.iter().map(|seat| SeatState {
             seat: seat.clone(),
-            arbiter: arbiter.clone(),
+            arbiter: arbiters.next().cloned(),
             actor: None,
             status: SeatStatus::Opening,
             failures: 0,
@@ -259,7 +259,7 @@ impl NodeSupervisor {
         let hold = FolderHold::new(&state.holders);
         let done =
             move |result| address.do_send(OpeningNews { seat: at, incarnation, result, hold });
-        if let Err(cause) = opening::spawn("hf-open", move || done(opening.run())) {
+        if let Err(cause) = opening::spawn("hf-open", async move { done(opening.run().await) }) {
             self.give_up(at, &cause, Trouble::Other);
         }
     }
@@ -279,9 +279,9 @@ impl NodeSupervisor {
         let state = &mut self.seats[at];
         let hold = FolderHold::new(&state.holders);
         let done = move |parts: Option<DriveParts>| {
-            let close = move || {
+            let close = async move {
                 if let Some(parts) = parts {
-                    parts.close();
+                    parts.close().await;
                 }
                 drop(hold);
                 then();
@@ -316,7 +316,8 @@ impl NodeSupervisor {
         state.status = SeatStatus::Serving { id: parts.id };
         tracing::info!(path = state.seat.path, drive = %parts.id, "a drive is online");
         let (id, drive) = (parts.id, DriveHandle::new(parts));
-        let actor = DriveActor::start_on(&state.arbiter, drive.clone(), self.config.clock.clone());
+        let actor =
+            DriveActor::start_on(state.arbiter.as_ref(), drive.clone(), self.config.clock.clone());
         state.actor = Some(actor.clone());
         let under_way = DriveShare::new(share(limits.operations));
         let route = DriveRoute { actor, drive, bulk, under_way };
@@ -345,8 +346,8 @@ impl Handler<OpeningNews> for NodeSupervisor {
             Ok(parts) => {
                 // Opened too late for anybody: close it where that may block.
                 let hold = opened.hold;
-                let _ = opening::spawn("hf-close", move || {
-                    parts.close();
+                let _ = opening::spawn("hf-close", async move {
+                    parts.close().await;
                     drop(hold);
                 });
             }

@@ -1,12 +1,10 @@
 //! Opening a drive, on a thread that may hang with it.
 
-use std::{
-    collections::HashMap,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
+use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Arc};
 
 use actix::Message;
+use futures::FutureExt as _;
+use holdfast_blocking::Thread;
 use holdfast_types::{DriveId, amount::show_bytes};
 use parking_lot::Mutex;
 
@@ -125,8 +123,8 @@ pub(crate) struct Opening {
 
 impl Opening {
     /// Opens the drive. Blocks.
-    pub fn run(self) -> Result<DriveParts, OpenRefusal> {
-        match catch_unwind(AssertUnwindSafe(|| self.try_run())) {
+    pub async fn run(self) -> Result<DriveParts, OpenRefusal> {
+        match AssertUnwindSafe(self.try_run()).catch_unwind().await {
             Ok(result) => result,
             Err(_) => Err(OpenRefusal::lasting(format!(
                 "cannot open drive {}: it panicked; please report this with the node's log",
@@ -135,7 +133,7 @@ impl Opening {
         }
     }
 
-    fn try_run(&self) -> Result<DriveParts, OpenRefusal> {
+    async fn try_run(&self) -> Result<DriveParts, OpenRefusal> {
         let path = &self.seat.path;
         let refuse = |cause: &dyn std::fmt::Display| OpenRefusal::new(cause.to_string());
         let disk = (self.seat.disk)().map_err(|e| match e.is_not_found() {
@@ -145,6 +143,7 @@ impl Opening {
                 refuse(&format_args!("cannot open drive {path}: {e}; is its file system mounted?"))
             }
         })?;
+        disk.delay().wait().await;
         let mut options = self.options(&*disk);
         // Before anything is written: a drive that is not ours stays as it is.
         if let Some(found) = Identity::load(&*disk)? {
@@ -159,6 +158,7 @@ impl Opening {
         DriveParts::start(
             drive,
             self.config.clock.clone(),
+            disk.delay(),
             limits.io_threads,
             limits.waiting_max(),
             self.report.clone(),
@@ -208,8 +208,11 @@ impl Opening {
 }
 
 /// Starts a thread that nobody waits for.
-pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let started = std::thread::Builder::new().name(name.to_owned()).spawn(body);
+pub(crate) fn spawn(
+    name: &str,
+    body: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), String> {
+    let started = Thread::spawn(name, body);
     started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }
 

@@ -25,7 +25,7 @@ pub enum StartError {
 }
 
 /// Starts a node's drives. Returns at once: drives are opened in the background, see
-/// [`NodeHandle::opened`].
+/// [`NodeHandle::opened`]. In a simulation, the actors run on the current `LocalSet`.
 ///
 /// # Errors
 /// [`StartError`].
@@ -36,6 +36,10 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
         config.limits,
         config.seats.len(),
     ));
+    if holdfast_blocking::is_simulated() {
+        let supervisor = NodeSupervisor::new(config, Arc::clone(&shared), &[]).start();
+        return Ok(NodeHandle { shared, supervisor, system: None, thread: Arc::default() });
+    }
     let (started, address) = std::sync::mpsc::sync_channel(1);
     let given = Arc::clone(&shared);
     let body = move || {
@@ -54,7 +58,8 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
     };
     let thread = std::thread::Builder::new().name("hf-node".to_owned()).spawn(body)?;
     let (supervisor, system) = address.recv().map_err(|_| StartError::System)?;
-    Ok(NodeHandle { shared, supervisor, system, thread: Arc::new(Mutex::new(Some(thread))) })
+    let thread = Arc::new(Mutex::new(Some(thread)));
+    Ok(NodeHandle { shared, supervisor, system: Some(system), thread })
 }
 
 /// A seat of a running node, without asking its drive.
@@ -92,7 +97,8 @@ pub struct SeatFigures {
 pub struct NodeHandle {
     shared: Arc<NodeShared>,
     supervisor: Addr<NodeSupervisor>,
-    system: System,
+    /// A simulation has none.
+    system: Option<System>,
     thread: Arc<Mutex<Option<std::thread::JoinHandle<()>>>>,
 }
 
@@ -217,11 +223,13 @@ impl NodeHandle {
         };
         self.supervisor.do_send(Shutdown { done: Box::new(tell) });
         let closed = tokio::time::timeout(timeout, closed).await.is_ok_and(|sent| sent.is_ok());
-        self.system.stop();
+        if let Some(system) = &self.system {
+            system.stop();
+        }
         let thread = self.thread.lock().take();
         if let (true, Some(thread)) = (closed, thread) {
             // It ends by itself now; waiting for it is not this runtime's work.
-            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+            let _ = holdfast_blocking::spawn(move || thread.join()).await;
         }
         drained && closed
     }

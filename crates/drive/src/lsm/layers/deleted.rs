@@ -32,6 +32,9 @@ const RANGES_BYTES_MAX: usize = 4 << 20;
 /// Memory of a range beside its keys.
 const SLOT_BYTES: usize = 96;
 
+/// New tombstones of a bucket that may wait for its deletes to pause: a few milliseconds of a scan.
+const DEFERRED_TOMBSTONES_MAX: usize = 16_384;
+
 /// Buckets whose new tombstones are tracked at once.
 const UNREAD_MAX: usize = 64;
 
@@ -63,6 +66,8 @@ pub(crate) struct UnreadTombstones {
     /// The highest.
     pub last: Bytes,
     pub count: usize,
+    /// Whether more were added since the last tick.
+    is_growing: bool,
 }
 
 /// What a step of a walk came across.
@@ -114,10 +119,16 @@ impl DeletedRanges {
                 self.unread.truncate(UNREAD_MAX / 2);
             }
             let first = Bytes::copy_from_slice(register);
-            self.unread.push(UnreadTombstones { last: first.clone(), first, count: 1 });
+            self.unread.push(UnreadTombstones {
+                last: first.clone(),
+                first,
+                count: 1,
+                is_growing: true,
+            });
             return;
         };
         unread.count += 1;
+        unread.is_growing = true;
         if *register < unread.first {
             unread.first = register.clone();
         } else if *register > unread.last {
@@ -125,10 +136,15 @@ impl DeletedRanges {
         }
     }
 
-    /// Takes the new tombstones of a bucket that has enough of them for a range.
+    /// Takes the new tombstones of a bucket that has enough of them for a range. Waits for a tick
+    /// without deletes, because the keys between the tombstones are often deleted next.
     pub(crate) fn take_unread(&mut self) -> Option<UnreadTombstones> {
-        let at = self.unread.iter().position(|unread| unread.count >= RANGE_TOMBSTONES)?;
-        Some(self.unread.remove(at))
+        let at = self.unread.iter().position(|unread| {
+            unread.count
+                >= if unread.is_growing { DEFERRED_TOMBSTONES_MAX } else { RANGE_TOMBSTONES }
+        });
+        self.unread.iter_mut().for_each(|unread| unread.is_growing = false);
+        Some(self.unread.remove(at?))
     }
 
     /// The end of the last range that begins at or before `position`, in any bucket.

@@ -9,7 +9,7 @@ use std::{borrow::Cow, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use holdfast_register::RegisterState;
 use holdfast_types::VersionId;
-use itertools::{EitherOrBoth, Itertools};
+use itertools::{Either, EitherOrBoth, Itertools};
 
 use crate::{
     lsm::front::{FrontEnds, behind_key, register_of, version_behind, version_of},
@@ -80,8 +80,12 @@ impl Layers {
             let below = self.base_key(&span)?;
             let last = below.items.last().filter(|_| below.more).map(|(register, _)| register);
             let first = (!span.from.is_null()).then(|| register_of(key, span.from));
-            // By its beginning alone: each bound is a search of its own.
-            let above = self.above(first.as_deref().unwrap_or(key), None);
+            let above = if first.is_none() && self.memtables().all(|it| it.is_unversioned(key)) {
+                Either::Left(self.memtables().find_map(|it| it.null_register(key)).into_iter())
+            } else {
+                // By its beginning alone: each bound is a search of its own.
+                Either::Right(self.above(first.as_deref().unwrap_or(key), None))
+            };
             let above = above.take_while(|(register, _)| {
                 register.starts_with(key) && last.is_none_or(|last| *register <= last)
             });
@@ -109,7 +113,7 @@ impl Layers {
             span.versions = span.versions.saturating_mul(SPAN_GROWTH);
         }
         if from.is_null() && !self.replaying {
-            self.looked_up.lock().note_registers(key, &read.registers, read.next);
+            self.looked_up.borrow_mut().note_registers(key, &read.registers, read.next);
         }
         Ok(read)
     }
@@ -150,7 +154,8 @@ impl Layers {
     ) -> Page {
         let base_end = below.items.last().filter(|_| below.more).map(|(last, _)| successor(last));
         let until = base_end.as_deref().or(end);
-        let mut page = Page { items: Vec::with_capacity(below.items.len()), ..Page::default() };
+        let mut page =
+            Page { items: Vec::with_capacity(below.items.len().max(limit)), ..Page::default() };
         let mut position = start.to_vec();
         let mut entries_left = limit;
         loop {

@@ -1,6 +1,5 @@
-//! [`LookupCache`]: what the decision being made has looked up in all layers. It asks for a register and its places several
-//! times, to know that all is at hand before it is recorded and when that is applied, and each search of a memtable
-//! costs as much as the rest of a look at it: keys of one bucket begin alike. Bulk deletes take a tenth less CPU by it.
+//! [`LookupCache`]: what the current decision has looked up. It is consulted only for keys that no
+//! memtable has.
 //!
 //! It forgets no key while the decision lasts. What a block in memory answered may be gone from there a moment later, and a
 //! record that is in the log must be applied without waiting.
@@ -43,7 +42,7 @@ impl SeenRegisters {
     }
 }
 
-/// What was looked up, as it stands by what was put since.
+/// What was looked up.
 #[derive(Default, Debug)]
 pub(crate) struct LookupCache {
     registers: SeenRegisters,
@@ -97,21 +96,6 @@ impl LookupCache {
         for (register, found) in found {
             let version = registers.version_of(register);
             registers.found.extend(version.map(|version| (version, found.clone())));
-        }
-    }
-
-    /// What is held for a key is this from now on.
-    pub(crate) fn put(&mut self, key: &[u8], found: Found) {
-        let single = self.single(key).map(|at| &mut self.singles[at].1);
-        if let Some(seen) = single.or_else(|| self.more.get_mut(key)) {
-            *seen = found;
-            return;
-        }
-        let registers = &mut self.registers;
-        let Some(version) = registers.version_of(key) else { return };
-        match registers.found.iter_mut().find(|(seen, _)| *seen == version) {
-            Some((_, seen)) => *seen = found,
-            None => registers.found.push((version, found)),
         }
     }
 

@@ -1,18 +1,29 @@
 //! [`Memtable`]: net changes by key, in order.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    ops::Bound,
+    collections::BTreeSet,
+    hash::{BuildHasher, RandomState},
     sync::Arc,
 };
 
 use bytes::Bytes;
+use hashbrown::HashTable;
+use holdfast_types::{Keyspace, VersionId};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::value::Value;
+use crate::{
+    lsm::front::{key_of, version_of},
+    value::Value,
+};
 
-use super::Found;
+use super::{
+    Found,
+    deleted::SCOPE_BYTES,
+    key_order::KeyOrder,
+    slots::{KeySlot, Slots},
+};
 
-/// Roughly the memory of a key and its place in the tree.
+/// Roughly the memory of a slot (56 bytes) and of its items in both indexes.
 const SLOT_BYTES: u64 = 96;
 
 /// What a change costs whoever replays the log, on a processor of 2 GHz,
@@ -25,7 +36,7 @@ const REPLAY_READ_MICROS: u64 = 50;
 const REPLAY_BYTES_PER_MICRO: u64 = 1_000;
 
 /// One key of a memtable.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct MemtableEntry {
     /// The value; `None` when the key was removed.
     pub value: Option<Arc<Value>>,
@@ -43,17 +54,62 @@ impl MemtableEntry {
     }
 }
 
-/// Keys of one space in order.
-type Tree = BTreeMap<Bytes, MemtableEntry>;
+/// The indexes of the keys that begin with one byte.
+#[derive(Default, Debug)]
+struct SpaceIndex {
+    space: u8,
+    /// A hash and a slot number for each key. With the hash, the table grows without reading keys.
+    by_hash: HashTable<(u32, u32)>,
+    order: KeyOrder,
+}
 
 /// Net changes, in key order.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub struct Memtable {
-    /// By the first byte of their keys. Pending items come and go within a second, in trees that stay small: beside all registers
-    /// and places each would cost as long a search as these.
-    spaces: Vec<(u8, Tree)>,
+    slots: Slots,
+    /// In order. Pending items come and go within a second, so their own indexes stay small.
+    spaces: Vec<SpaceIndex>,
+    /// The keyspaces and buckets in which a version other than `null` was written.
+    versioned: BTreeSet<[u8; SCOPE_BYTES]>,
+    /// Random, because clients choose the keys.
+    seed: u64,
     weight: u64,
     replay_micros: u64,
+}
+
+impl Default for Memtable {
+    fn default() -> Self {
+        Self {
+            slots: Slots::default(),
+            spaces: Vec::new(),
+            versioned: BTreeSet::new(),
+            seed: RandomState::new().hash_one(0_u8),
+            weight: 0,
+            replay_micros: 0,
+        }
+    }
+}
+
+/// A key and its hash. It is split where a register's version begins, so that a register can be
+/// found without encoding it.
+struct HashedKey<'a> {
+    space: u8,
+    parts: (&'a [u8], &'a [u8]),
+    hash: u32,
+}
+
+/// The table uses both the lowest and the highest bits of a hash.
+const fn widen(hash: u32) -> u64 {
+    (hash as u64) << 32 | hash as u64
+}
+
+/// The keyspace and bucket of an encoded key or register; `None` for places and pending items.
+fn scope_of(key: &[u8]) -> Option<&[u8; SCOPE_BYTES]> {
+    key.first_chunk().filter(|_| Keyspace::try_from(space_of(key)).is_ok())
+}
+
+fn weight_of(slot: &KeySlot) -> u64 {
+    SLOT_BYTES + slot.key.len() as u64 + slot.entry.value.as_deref().map_or(0, Value::weight)
 }
 
 /// The space of a key.
@@ -65,52 +121,107 @@ impl Memtable {
     /// What was last put or removed.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
-        self.tree(space_of(key))?.get(key)
+        self.find(&self.hash_key(key)).map(|slot| &self.slots[slot].entry)
     }
 
-    fn tree(&self, space: u8) -> Option<&Tree> {
-        self.spaces.iter().find(|(other, _)| *other == space).map(|(_, tree)| tree)
+    /// Whether the encoded `key` is certain to have no register here other than `null`.
+    pub(super) fn is_unversioned(&self, key: &[u8]) -> bool {
+        scope_of(key).is_some_and(|scope| !self.versioned.contains(scope))
     }
 
-    fn tree_mut(&mut self, space: u8) -> &mut Tree {
-        let at = self.spaces.partition_point(|(other, _)| *other < space);
-        if self.spaces.get(at).is_none_or(|(other, _)| *other != space) {
-            self.spaces.insert(at, (space, Tree::new()));
-            debug_assert!(self.spaces.is_sorted_by(|a, b| a.0 < b.0), "ranges rely on the order");
-        }
-        &mut self.spaces[at].1
+    /// The register `null` of the encoded `key`.
+    pub(super) fn null_register(&self, key: &[u8]) -> Option<(&Bytes, &MemtableEntry)> {
+        let null = VersionId::NULL.0.to_be_bytes();
+        self.find(&self.hash_parts(space_of(key), (key, &null))).map(|slot| self.item(slot))
     }
 
-    /// Puts or removes a key. `was_absent` tells that nothing was held for it. One search of the tree,
-    /// whatever is to be done: keys that begin alike make it dear.
-    pub fn put(&mut self, key: Bytes, value: Option<Arc<Value>>, basis: u64, was_absent: bool) {
-        let key_bytes = key.len() as u64;
-        let weigh =
-            |value: Option<&Arc<Value>>| SLOT_BYTES + key_bytes + value.map_or(0, |v| v.weight());
-        let new = weigh(value.as_ref());
-        let place = self.tree_mut(space_of(&key)).entry(key);
-        let is_read = !was_absent && matches!(place, Entry::Vacant(_));
-        let (less, more) = match place {
-            Entry::Occupied(mut held) => {
-                let fresh = held.get().fresh;
-                let old = weigh(held.get().value.as_ref());
-                if value.is_some() || !fresh {
-                    held.insert(MemtableEntry { value, basis, fresh });
-                    (old, new)
-                } else {
-                    held.remove();
-                    (old, 0)
-                }
-            }
-            Entry::Vacant(place) if value.is_some() || !was_absent => {
-                place.insert(MemtableEntry { value, basis, fresh: was_absent });
-                (0, new)
-            }
-            Entry::Vacant(_) => (0, 0),
+    fn hash_key<'a>(&self, key: &'a [u8]) -> HashedKey<'a> {
+        self.hash_parts(space_of(key), key.split_at(key_of(key).len()))
+    }
+
+    fn hash_parts<'a>(&self, space: u8, parts: (&'a [u8], &'a [u8])) -> HashedKey<'a> {
+        let hash = xxh3_64_with_seed(parts.0, xxh3_64_with_seed(parts.1, self.seed)) as u32;
+        HashedKey { space, parts, hash }
+    }
+
+    fn find(&self, key: &HashedKey<'_>) -> Option<u32> {
+        let index = self.spaces.iter().find(|index| index.space == key.space)?;
+        let is_key = |&(hash, slot): &(u32, u32)| {
+            hash == key.hash && self.slots[slot].key.strip_prefix(key.parts.0) == Some(key.parts.1)
         };
-        self.weight = self.weight + more - less;
+        index.by_hash.find(widen(key.hash), is_key).map(|(_, slot)| *slot)
+    }
+
+    fn item(&self, slot: u32) -> (&Bytes, &MemtableEntry) {
+        let KeySlot { key, entry } = &self.slots[slot];
+        (key, entry)
+    }
+
+    /// Puts or removes a key. `was_absent` tells that nothing was held for it.
+    pub fn put(&mut self, key: Bytes, value: Option<Arc<Value>>, basis: u64, was_absent: bool) {
+        let hashed = self.hash_key(&key);
+        let hash = hashed.hash;
+        let found = self.find(&hashed);
+        match found {
+            Some(slot) if value.is_none() && self.slots[slot].entry.fresh => {
+                self.remove(hash, slot);
+            }
+            Some(slot) => {
+                let slot = &mut self.slots[slot];
+                self.weight -= weight_of(slot);
+                slot.entry = MemtableEntry { value, basis, fresh: slot.entry.fresh };
+                self.weight += weight_of(slot);
+            }
+            None if value.is_none() && was_absent => {}
+            None => {
+                let entry = MemtableEntry { value, basis, fresh: was_absent };
+                self.insert(hash, KeySlot { key, entry });
+            }
+        }
         debug_assert_eq!(self.weight == 0, self.len() == 0, "slots alone have weight");
+        let is_read = !was_absent && found.is_none();
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
+    }
+
+    /// Changes a value in place, and returns its entry; `None` if the key has no value here. The
+    /// value is copied first if a reader shares it.
+    pub(super) fn update(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Value),
+    ) -> Option<&MemtableEntry> {
+        let slot = self.find(&self.hash_key(key))?;
+        let entry = &mut self.slots[slot].entry;
+        let value = Arc::make_mut(entry.value.as_mut()?);
+        self.weight -= value.weight();
+        change(value);
+        self.weight += value.weight();
+        self.replay_micros += REPLAY_CHANGE_MICROS;
+        Some(entry)
+    }
+
+    fn insert(&mut self, hash: u32, slot: KeySlot) {
+        self.weight += weight_of(&slot);
+        self.versioned.extend(scope_of(&slot.key).filter(|_| !version_of(&slot.key).is_null()));
+        let space = space_of(&slot.key);
+        let at = self.spaces.partition_point(|index| index.space < space);
+        if self.spaces.get(at).is_none_or(|index| index.space != space) {
+            self.spaces.insert(at, SpaceIndex { space, ..SpaceIndex::default() });
+        }
+        let slot = self.slots.insert(slot);
+        let index = &mut self.spaces[at];
+        index.by_hash.insert_unique(widen(hash), (hash, slot), |(hash, _)| widen(*hash));
+        index.order.insert(&self.slots, slot);
+    }
+
+    fn remove(&mut self, hash: u32, slot: u32) {
+        let space = space_of(&self.slots[slot].key);
+        let at = self.spaces.partition_point(|index| index.space < space);
+        let index = &mut self.spaces[at];
+        let indexed = index.by_hash.find_entry(widen(hash), |(_, other)| *other == slot);
+        indexed.expect("every slot is indexed").remove();
+        index.order.remove(&self.slots, slot);
+        self.weight -= weight_of(&self.slots.remove(slot));
     }
 
     /// The log holds so many bytes of a shard beside the changes.
@@ -120,10 +231,9 @@ impl Memtable {
 
     /// Drops the slots of a range of keys, as if they had never been put.
     pub(crate) fn drop_range(&mut self, start: &[u8], end: Option<&[u8]>) {
-        let keys: Vec<Bytes> = self.range(start, end).map(|(key, _)| key.clone()).collect();
-        for key in keys {
-            let gone = self.tree_mut(space_of(&key)).remove(&key).and_then(|slot| slot.value);
-            self.weight -= SLOT_BYTES + key.len() as u64 + gone.map_or(0, |value| value.weight());
+        let slots: Vec<u32> = self.slots_in(start, end).collect();
+        for slot in slots {
+            self.remove(self.hash_key(&self.slots[slot].key).hash, slot);
         }
         debug_assert_eq!(
             self.weight == 0,
@@ -138,13 +248,13 @@ impl Memtable {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
-        let is_empty = end.is_some_and(|end| end <= start);
-        let (first, last) = (space_of(start), end.map_or(u8::MAX, space_of));
-        let from = self.spaces.partition_point(|(space, _)| *space < first);
-        let to = self.spaces.partition_point(|(space, _)| *space <= last);
-        let trees = if is_empty { &[] } else { &self.spaces[from..to] };
-        let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
-        trees.iter().flat_map(move |(_, tree)| tree.range::<[u8], _>(range))
+        self.slots_in(start, end).map(|slot| self.item(slot))
+    }
+
+    fn slots_in(&self, start: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = u32> {
+        let spaces = space_of(start)..=end.map_or(u8::MAX, space_of);
+        let indexes = self.spaces.iter().filter(move |index| spaces.contains(&index.space));
+        indexes.flat_map(move |index| index.order.range(&self.slots, start, end))
     }
 
     /// Roughly its memory in bytes.
@@ -163,11 +273,11 @@ impl Memtable {
     /// Keys in it.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.spaces.iter().map(|(_, tree)| tree.len()).sum()
+        self.slots.len()
     }
 
     /// Every slot, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &MemtableEntry)> {
-        self.spaces.iter().flat_map(|(_, tree)| tree)
+        self.range(&[], None)
     }
 }

@@ -4,12 +4,14 @@
 pub(crate) mod deleted;
 mod fronts;
 mod hidden;
+mod key_order;
 mod lookup_cache;
 mod memtable;
+mod slots;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{cell::RefCell, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::{RotRange, member::Gap};
@@ -28,7 +30,7 @@ use crate::{
         rot::RotRanges,
         runs::RottenRange,
     },
-    value::Value,
+    value::{PLACE_SPACE, RegisterRecord, Value},
 };
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
@@ -94,7 +96,7 @@ pub(crate) struct Layers {
     /// What was brought up for the decision being made.
     prefetched: Prefetched,
     /// What the decision being made has looked up.
-    looked_up: Mutex<LookupCache>,
+    looked_up: RefCell<LookupCache>,
     generation: u64,
     publisher: BasePublisher,
     /// The value of all pending items.
@@ -116,7 +118,7 @@ impl Layers {
             rot: RotRanges::default(),
             met: Mutex::default(),
             prefetched: Prefetched::default(),
-            looked_up: Mutex::default(),
+            looked_up: RefCell::default(),
             generation: 0,
             publisher: BasePublisher::default(),
             pending: Arc::new(Value::Pending),
@@ -175,8 +177,27 @@ impl Layers {
             Value::Pending => self.pending.clone(),
             value => Arc::new(value),
         });
-        self.looked_up.get_mut().put(&key, Found { value: value.clone(), basis });
+        if value.is_none() && !self.replaying && key.first() <= Some(&PLACE_SPACE) {
+            // The memtable may drop the key altogether, and the base may not answer from memory.
+            self.looked_up.get_mut().note(&key, &Found { value: None, basis });
+        }
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
+    }
+
+    /// Changes a register in place, and keeps its basis. `None` if it is not in the memtable.
+    pub(crate) fn update_register<T>(
+        &mut self,
+        register: &Bytes,
+        change: impl FnOnce(&mut RegisterRecord) -> T,
+    ) -> Option<T> {
+        let mut outcome = None;
+        let entry = self.memtable.update(register, |value| {
+            if let Value::Register(record) = value {
+                outcome = Some(change(record));
+            }
+        })?;
+        self.deleted.note_write(register, entry.value.as_deref()?, entry.basis);
+        outcome
     }
 
     /// The log holds so many bytes of a shard beside the changes: a replay has to read them.
@@ -234,6 +255,11 @@ impl Layers {
         self.base = base;
         self.replaying = false;
         self.rot_changed();
+    }
+
+    /// The memtables, newest first.
+    fn memtables(&self) -> impl Iterator<Item = &Memtable> {
+        std::iter::once(&self.memtable).chain(self.flushing.as_deref())
     }
 
     /// The base's value of a key.
@@ -323,17 +349,15 @@ impl Layers {
     /// # Errors
     /// When the base cannot say.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
-        if let Some(found) = self.looked_up.lock().get(key) {
+        if let Some(entry) = self.memtables().find_map(|memtable| memtable.get(key)) {
+            return Ok(entry.found());
+        }
+        if let Some(found) = self.looked_up.borrow().get(key) {
             return Ok(found);
         }
-        let flushing = self.flushing.as_deref();
-        let slot = self.memtable.get(key).or_else(|| flushing.and_then(|f| f.get(key)));
-        let found = match slot {
-            Some(slot) => slot.found(),
-            None => Found { value: self.base_get(key)?, basis: 0 },
-        };
+        let found = Found { value: self.base_get(key)?, basis: 0 };
         if !self.replaying {
-            self.looked_up.lock().note(key, &found);
+            self.looked_up.borrow_mut().note(key, &found);
         }
         Ok(found)
     }
@@ -459,7 +483,5 @@ impl Layers {
 
 /// The next key there is.
 fn successor(key: &[u8]) -> Bytes {
-    let mut next = key.to_vec();
-    next.push(0);
-    next.into()
+    [key, &[0]].concat().into()
 }

@@ -161,3 +161,51 @@ fn what_came_and_went_leaves_nothing() {
     memtable.put(key(2), None, 7, true);
     assert_eq!(memtable.len(), 1, "there was nothing to remove");
 }
+
+/// Goal: both indexes and the weight follow every change, while leaves split and disappear.
+/// Method: keys with long common prefixes and trailing zeros, compared with a `BTreeMap`.
+#[test]
+fn memtable_agrees_with_a_sorted_map() {
+    use holdfast_types::seam::{Random, SeededRandom};
+    let random = SeededRandom::new(3);
+    let below = |bound: u64| (random.next_u64() % bound) as usize;
+    let draw_key = || {
+        let prefix = vec![1 + below(2) as u8; 1 + 20 * below(2)];
+        prefix.into_iter().chain((0..below(12)).map(|_| [0, 1, 255][below(3)])).collect::<Bytes>()
+    };
+    let mut memtable = Memtable::default();
+    let mut expected = BTreeMap::new();
+    for step in 1..=40_000 {
+        let key = draw_key();
+        assert_eq!(memtable.get(&key).map(|entry| &entry.basis), expected.get(&key));
+        let value = (below(4) > 0).then(|| Arc::new(Value::Pending));
+        expected.remove(&key);
+        expected.extend(value.is_some().then(|| (key.clone(), step)));
+        memtable.put(key.clone(), value, step, true);
+        if step % 200 == 0 {
+            let end = (below(4) > 0).then(draw_key);
+            let inside = |it: &Bytes| *it >= key && end.as_ref().is_none_or(|end| it < end);
+            let found = memtable.range(&key, end.as_deref()).map(|(key, _)| key);
+            assert!(found.eq(expected.keys().filter(|it| inside(it))), "step {step}");
+            if step % 4_000 == 0 {
+                memtable.drop_range(&key, end.as_deref());
+                expected.retain(|it, _| !inside(it));
+            }
+            assert!(memtable.iter().map(|(key, entry)| (key, &entry.basis)).eq(&expected));
+        }
+    }
+    memtable.drop_range(&[], None);
+    assert_eq!((memtable.len(), memtable.weight()), (0, 0));
+}
+
+/// Goal: a change in place is weighed, and a reader keeps the value that it was given.
+#[test]
+fn update_in_place_is_weighed_and_spares_readers() {
+    let mut memtable = Memtable::default();
+    let shared = Arc::new(value(1, 1));
+    memtable.put(key(1), Some(shared.clone()), 0, true);
+    let overhead = memtable.weight() - shared.weight();
+    assert!(memtable.update(&key(1), |value| *value = Value::Pending).is_some());
+    assert_eq!(memtable.weight(), overhead + Value::Pending.weight());
+    assert_eq!(*shared, value(1, 1));
+}

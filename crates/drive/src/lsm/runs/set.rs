@@ -295,12 +295,14 @@ impl MergeIter {
 
     /// Takes the least key off all heads that show it; the newest run's item is the answer.
     fn pop_least(&mut self) -> Result<Option<RunItem>, RunError> {
-        let least = self.heads.iter().filter_map(|head| head.item.as_ref()).map(|item| &item.key);
-        let Some(least) = least.min().cloned() else { return Ok(None) };
-        let mut newest: Option<RunItem> = None;
         let Self { heads, merge, known, start, end, .. } = self;
-        for head in heads {
-            if head.item.as_ref().is_none_or(|item| item.key != least) {
+        let keys =
+            heads.iter().zip(0..).filter_map(|(head, at)| Some((&head.item.as_ref()?.key, at)));
+        let Some((_, first)) = keys.min() else { return Ok(None) };
+        let mut newest: Option<RunItem> = None;
+        for head in &mut heads[first..] {
+            let Some(item) = &head.item else { continue };
+            if newest.as_ref().is_some_and(|newest| newest.key != item.key) {
                 continue;
             }
             let span = (&start[..], end.as_deref());

@@ -212,6 +212,7 @@ impl RunStore {
     pub(crate) fn install_merged(&self, inputs: &[Arc<Run>], merged: Option<Arc<Run>>) -> bool {
         let is_done = self.change(|set| set.with_merged(inputs, merged));
         if is_done {
+            tracing::debug!(rare_path = "merge", "merged sorted runs");
             self.retired.lock().extend(inputs.iter().cloned());
         }
         is_done

@@ -11,7 +11,7 @@ use crate::{
     value::{Extent, Note, PendingPrefix, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
 };
 
-use super::{Dropped, KnownBucket, Table, usage::PlaceUsage};
+use super::{Dropped, KnownBucket, Table, new_repairs::PendingWork, usage::PlaceUsage};
 
 impl Table {
     /// Applies a record of `batch`; `inline` is where its inline bytes lie. Returns the shards that
@@ -37,9 +37,7 @@ impl Table {
                 self.accept(batch, register, held, note, place)
             }
             Record::Settle { register, operation, holders, set_size, drop_below } => {
-                self.change(register, None, |r| {
-                    r.settle(*operation, *holders, *set_size, *drop_below)
-                })
+                self.settle(register, |r| r.settle(*operation, *holders, *set_size, *drop_below))
             }
             Record::Purge { register, ballot } => {
                 self.facts.purge_floor = self.facts.purge_floor.max(*ballot);
@@ -167,8 +165,7 @@ impl Table {
         let mut record = known.clone();
         let was_held = !record.notes.is_empty();
         let gone = apply(&mut record);
-        let pending = (known.pending_prefixes(), record.pending_prefixes());
-        self.new_repairs.note(register, &known, &record);
+        let work = [PendingWork::of(&known), PendingWork::of(&record)];
         self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
         self.footprints.change(register, &known.state, &record.state);
         let is_held = !record.notes.is_empty();
@@ -179,7 +176,36 @@ impl Table {
         }
         let value = is_held.then_some(Value::Register(record));
         self.layers.put(register.clone(), value, basis.unwrap_or(known_basis), !was_held);
-        for (before, after) in pending.0.into_iter().zip(pending.1) {
+        self.follow_change(register, &work, gone)
+    }
+
+    /// As [`Self::change`], in place if possible. A Settle keeps the register's newest entry, so
+    /// the usage and the footprint of its bucket stay the same.
+    fn settle(
+        &mut self,
+        register: &Bytes,
+        apply: impl Fn(&mut RegisterRecord) -> Vec<Held>,
+    ) -> Result<Vec<Dropped>, BaseError> {
+        let updated = self.layers.update_register(register, |record| {
+            let before = PendingWork::of(record);
+            let gone = apply(record);
+            ([before, PendingWork::of(record)], gone)
+        });
+        match updated {
+            Some((work, gone)) => self.follow_change(register, &work, gone),
+            None => self.change(register, None, apply),
+        }
+    }
+
+    /// Updates the pending items of a changed register, and releases the entries that it lost.
+    fn follow_change(
+        &mut self,
+        register: &Bytes,
+        [before, after]: &[PendingWork; 2],
+        gone: Vec<Held>,
+    ) -> Result<Vec<Dropped>, BaseError> {
+        self.new_repairs.note(register, before, after);
+        for (before, after) in before.prefixes.into_iter().zip(after.prefixes) {
             self.change_pending(register, before, after);
         }
         let mut dropped = Vec::new();

@@ -11,7 +11,7 @@
 //!
 //! Counting never fails a request. If a change cannot be counted, the walk starts again.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_register::RegisterState;
@@ -23,6 +23,7 @@ use crate::{
         front::{key_of, version_of},
         layers::{BaseError, Layers},
     },
+    state::id_map::IdMap,
     value::Value,
 };
 
@@ -38,7 +39,7 @@ pub(super) const PAGE: usize = 1024;
 /// The usage of all buckets.
 #[derive(Default)]
 pub struct UsageCounts {
-    buckets: HashMap<BucketId, CountedBucket>,
+    buckets: IdMap<BucketId, CountedBucket>,
     /// Where the walk continues; `None` when the counts are complete.
     cursor: Option<Bytes>,
     latest: LatestVersions,

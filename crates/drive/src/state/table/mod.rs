@@ -15,7 +15,6 @@ mod tests;
 pub mod usage;
 
 use std::{
-    collections::HashMap,
     ops::{Deref, Range},
     sync::Arc,
 };
@@ -31,6 +30,7 @@ use crate::{
         front::{register_of, version_of},
         layers::{Base, BaseError, Found, Layers},
     },
+    state::id_map::IdMap,
     value::{PlaceRecord, RegisterRecord, Value},
 };
 
@@ -105,7 +105,7 @@ pub struct Table {
     /// The highest ballot accepted for any key.
     pub highest: Ballot,
     /// The bucket table.
-    pub buckets: HashMap<BucketId, KnownBucket>,
+    pub buckets: IdMap<BucketId, KnownBucket>,
     /// What live places take.
     pub usage: PlaceUsage,
     /// How much each bucket contains.
@@ -139,7 +139,7 @@ impl Table {
             facts: DurableFacts::default(),
             membership: Bytes::new(),
             highest: Ballot::ZERO,
-            buckets: HashMap::new(),
+            buckets: IdMap::default(),
             usage: PlaceUsage::default(),
             bucket_usage: UsageCounts::default(),
             footprints: Footprints::default(),

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_register::HolderMask;
+use holdfast_types::OperationId;
 
-use crate::value::RegisterRecord;
+use crate::value::{PendingPrefix, RegisterRecord};
 
 /// Memory of the list: some 30,000 keys, several seconds of writes. The healer's slow walk over
 /// all repair records finds the ones that did not fit.
@@ -15,6 +17,20 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Memory of an element beside its key.
 const SLOT_BYTES: usize = 64;
+
+/// The background work that a register needs.
+pub(super) struct PendingWork {
+    pub prefixes: [Option<PendingPrefix>; 2],
+    settled: Option<OperationId>,
+    missing: HolderMask,
+}
+
+impl PendingWork {
+    pub(super) fn of(record: &RegisterRecord) -> Self {
+        let settled = record.state.settled().map(|held| held.entry.operation);
+        Self { prefixes: record.pending_prefixes(), settled, missing: record.missing() }
+    }
+}
 
 /// Encoded registers. In memory only.
 #[derive(Default)]
@@ -25,17 +41,16 @@ pub(crate) struct NewRepairs {
 
 impl NewRepairs {
     /// Notes a change of a register: it is new work if a shard is missing that was not before.
-    pub(super) fn note(&mut self, register: &Bytes, before: &RegisterRecord, now: &RegisterRecord) {
-        let missing = now.missing();
-        let missed = before.missing();
+    pub(super) fn note(&mut self, register: &Bytes, before: &PendingWork, now: &PendingWork) {
+        let missing = now.missing;
+        let missed = before.missing;
         if missing.is_empty() {
             if !missed.is_empty() {
                 self.remove(register);
             }
             return;
         }
-        let settled = |record: &RegisterRecord| record.state.settled().map(|h| h.entry.operation);
-        let is_new = missed.union(missing) != missed || settled(before) != settled(now);
+        let is_new = missed.union(missing) != missed || before.settled != now.settled;
         if is_new && self.bytes < BYTES_MAX {
             // A copy, because the key may share the buffer of a whole log batch.
             let is_added = self.registers.insert(Bytes::copy_from_slice(register));

@@ -21,10 +21,10 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult, Gap, MemberRequest, Standing};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex,
     view::{RebuildView, ShortView},
@@ -206,7 +206,7 @@ struct RebuildCheck {
     set: SetIndex,
 }
 
-#[async_trait]
+#[dyn_async]
 impl RepairJob for RebuildCheck {
     async fn pass(&mut self, _: bool) -> NextPass {
         let Some(rebuilds) = self.rebuilds.upgrade() else { return NextPass::Never };

@@ -17,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, DriveState, NodeIndex, SetIndex, view::ReencodingView};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
@@ -283,7 +283,7 @@ impl ReencodeJob {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl RepairJob for ReencodeJob {
     async fn pass(&mut self, _is_sweep: bool) -> NextPass {
         let Some(reencoder) = self.reencoder.upgrade() else { return NextPass::Never };

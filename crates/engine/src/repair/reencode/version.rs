@@ -272,8 +272,7 @@ impl NarrowVersion<'_> {
         let metadata = without_note(&old.metadata);
         let draft = Draft { metadata, is_revision: true, ..draft }.of_client(client);
         let decide = |current: Option<&Candidate>| {
-            let current = current.map(|it| (it.entry.operation, it.entry.ballot));
-            Ok(if current == Some((old.operation, old.ballot)) {
+            Ok(if current.is_some_and(|it| it.entry.id() == old.id()) {
                 DraftDecision::Write(draft.clone(), true)
             } else {
                 DraftDecision::Keep(false)

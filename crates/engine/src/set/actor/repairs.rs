@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use actix::{Handler, Message};
-use async_trait::async_trait;
+use holdfast_macros::dyn_async;
 
 use super::SetActor;
 
@@ -15,7 +15,7 @@ const PASSES_PER_SWEEP: u64 = 4;
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Recurring work on one set.
-#[async_trait]
+#[dyn_async]
 pub(crate) trait RepairJob: Send + 'static {
     /// Runs one pass.
     async fn pass(&mut self, is_sweep: bool) -> NextPass;

@@ -4,22 +4,22 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_drive::{
     DriveOptions,
-    device::{Disk, DiskError, real::RealDisk},
-    host::supervisor::{DiskFactory, NodeConfig, NodeHandle, Seat, start_supervisor},
+    host::supervisor::{NodeConfig, NodeHandle, Seat, start_supervisor},
 };
 use holdfast_fabric::RemoteNode;
 use holdfast_placement::Layout;
-use holdfast_types::{DriveId, NodeIndex, SharedLevel, seam::Clock};
+use holdfast_types::{DriveId, NodeIndex, SharedLevel};
 
 use crate::{
-    cluster::{layout_discovery::LocalStartup, layout_document::LayoutDocument},
+    cluster::layout_discovery::LocalStartup,
     drives::{
         folder_contents::{FolderContents, SurveyedFolder},
         incarnations::{self, Incarnations},
+        layout_document::LayoutDocument,
     },
     failure::FatalError,
-    faults::Faults,
-    system::resources::NodeSizes,
+    node_sizes::NodeSizes,
+    platform::Platform,
 };
 
 /// Opens this node's drives in the background.
@@ -31,20 +31,23 @@ fn open(
     me: NodeIndex,
     surveyed: &[SurveyedFolder],
     arbiters: Option<usize>,
-    clock: Arc<dyn Clock>,
-    faults: &Arc<Faults>,
+    platform: &Arc<dyn Platform>,
     incarnations: &Arc<Incarnations>,
     sizes: &Arc<NodeSizes>,
     level: &SharedLevel,
 ) -> Result<NodeHandle, FatalError> {
     let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
         path: surveyed.path.clone(),
-        disk: device(surveyed.path.clone(), faults),
+        disk: platform.disk_factory(&surveyed.path),
         expected: expected(layout, me, incarnations, surveyed),
         options: Some(Arc::new({
             let sizes = sizes.clone();
             let level = level.clone();
-            move || DriveOptions { level: level.clone(), ..sizes.opening(at) }
+            let platform = platform.clone();
+            move || DriveOptions {
+                level: level.clone(),
+                ..platform.drive_options(sizes.opening(at))
+            }
         })),
     };
     let config = NodeConfig {
@@ -58,18 +61,10 @@ fn open(
         }),
         limits: sizes.current().limits(),
         arbiters: arbiters.or(Some(sizes.current().arbiters)),
-        clock,
+        clock: platform.clock(),
     };
     start_supervisor(config).map_err(|error| {
         FatalError::new(error.to_string(), "raise this user's thread limit (`ulimit -u`)")
-    })
-}
-
-fn device(path: String, faults: &Arc<Faults>) -> DiskFactory {
-    let faults = faults.clone();
-    Arc::new(move || {
-        let disk: Result<RealDisk, DiskError> = RealDisk::new(&path);
-        disk.map(|disk| faults.disk(&path, Arc::new(disk) as Arc<dyn Disk>))
     })
 }
 
@@ -105,10 +100,8 @@ pub(crate) struct DriveOpener<'a> {
     pub me: NodeIndex,
     /// Threads for the drives; `None` for one for every four.
     pub arbiters: Option<usize>,
-    /// The clock.
-    pub clock: Arc<dyn Clock>,
-    /// Device faults, in tests.
-    pub faults: &'a Arc<Faults>,
+    /// The machine.
+    pub platform: &'a Arc<dyn Platform>,
     /// The other nodes.
     pub peers: &'a [Arc<RemoteNode>],
     /// What the node takes on, and the sizes of its drives.
@@ -131,20 +124,27 @@ impl DriveOpener<'_> {
         let look = move || {
             folders.belong(wanted.layout.cluster);
             // Disks may have been mounted since the process began.
-            known.read(folders.paths());
+            known.read(folders.storage(), folders.paths());
             if let Err(why) = folders.commit(&wanted, me) {
                 tracing::warn!("cannot format the drives: {why}");
             }
             folders.survey()
         };
-        let surveyed = tokio::task::spawn_blocking(look).await;
+        let surveyed = holdfast_blocking::spawn(look).await;
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");
         let (layout, incarnations) = (&document.layout, &startup.incarnations);
-        let (arbiters, clock, faults) = (self.arbiters, self.clock, self.faults);
         let level = &startup.level.level;
-        let drives =
-            open(layout, me, &surveyed, arbiters, clock, faults, incarnations, self.sizes, level)?;
+        let drives = open(
+            layout,
+            me,
+            &surveyed,
+            self.arbiters,
+            self.platform,
+            incarnations,
+            self.sizes,
+            level,
+        )?;
         assert!(startup.level.drives.set(drives.clone()).is_ok(), "a node opens its drives once");
         if !drives.opened(OPEN_TIMEOUT).await {
             tracing::warn!(
@@ -176,10 +176,10 @@ async fn tell_opens(
     let (known, folders, seen) =
         (startup.incarnations.clone(), startup.folders.clone(), own.clone());
     let keep = move || {
-        known.see(&seen);
+        known.see(folders.storage(), &seen);
         known.keep(&folders)
     };
-    let kept = tokio::task::spawn_blocking(keep).await;
+    let kept = holdfast_blocking::spawn(keep).await;
     if let Err(why) = kept.expect("keeping a file does not panic") {
         tracing::warn!("{why}");
     }

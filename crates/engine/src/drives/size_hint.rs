@@ -1,0 +1,35 @@
+//! [`SizeHint`]: predicts from a set's last GETs whether the next one is for a medium object.
+//!
+//! The shards of such an object come with the drives' replies, but a read quorum has too few of
+//! them. Asking k drives at once saves a round. For any other object it wastes their work, so the
+//! prediction is made only while about three of four GETs are for medium objects.
+
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+
+/// A medium object adds one to the score, up to this.
+const SCORE_MAX: u8 = 8;
+
+/// Any other result takes this much away.
+const PENALTY: u8 = 3;
+
+/// The prediction for one set. It affects only the cost of a read.
+#[derive(Default)]
+pub(crate) struct SizeHint {
+    score: AtomicU8,
+}
+
+impl SizeHint {
+    /// A single other object does not change the prediction.
+    pub(crate) fn expects_medium(&self) -> bool {
+        self.score.load(Relaxed) >= SCORE_MAX - PENALTY
+    }
+
+    /// Records what a GET found. Under a steady workload, this writes nothing.
+    pub(crate) fn record(&self, is_medium: bool) {
+        let old = self.score.load(Relaxed);
+        let new = if is_medium { SCORE_MAX.min(old + 1) } else { old.saturating_sub(PENALTY) };
+        if new != old {
+            self.score.store(new, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The repairs that should finish before a node stops.
+//!
+//! An object that a drive has missed can become unreadable when another node stops. Waiting helps
+//! only while the drive's backlog shrinks, so each wait needs a new minimum within [`STALL_TIME`].
+//! It therefore ends even if some repairs always fail, or clients keep causing new ones.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_drive_api::{
+    DriveFacts, DriveReply, DriveRequest, ListPending, PendingItem, PendingKind,
+};
+use holdfast_types::{DriveId, SetIndex};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::{
+    set::{Set, sets::Sets},
+    task,
+};
+
+/// Long enough for the healer to restore the shard of a body of the largest size.
+const STALL_TIME: Duration = Duration::from_secs(60);
+
+/// A backlog that was not seen for this long is unrelated to the next one.
+const FORGET_TIME: Duration = Duration::from_secs(300);
+
+/// The same after the backlog was seen empty. Under load it soon returns, and is then the same one.
+const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
+
+/// Anonymous health checks cause a count, so its result is reused for this long.
+const CACHE_TIME: Duration = Duration::from_secs(1);
+
+/// The records that are read from each drive. A longer backlog is estimated from them.
+const SAMPLE_RECORDS: u32 = 256;
+
+/// Pages of that size that are searched for a repair that can be done now.
+const PAGES_MAX: u32 = 16;
+
+/// The backlog of one drive that is online and has space.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct PendingRepairs {
+    /// The drive's node and path.
+    pub drive: String,
+    /// About how many entries it lacks, or holds from interrupted writes.
+    pub repairs: u64,
+    /// Whether the backlog has stopped shrinking, so that waiting would not help.
+    pub stalled: bool,
+}
+
+/// The backlogs as this process has seen them.
+#[derive(Default)]
+pub(super) struct RepairWatch {
+    /// By drive and open count, because a restart causes a new backlog.
+    trends: BTreeMap<(DriveId, u64), Trend>,
+    /// With the slots of the drives.
+    cached: BTreeMap<SetIndex, Vec<(usize, PendingRepairs)>>,
+    cached_until: Option<Instant>,
+}
+
+impl RepairWatch {
+    /// The backlogs of the other nodes' drives in the sets of `node`.
+    pub(super) async fn before_stop(&mut self, sets: &Sets, node: &str) -> Vec<PendingRepairs> {
+        if self.cached_until.is_none_or(is_past) {
+            self.refresh(sets).await;
+        }
+        let mut awaited = Vec::new();
+        for (index, pending) in &self.cached {
+            let drives = &sets.every()[index.get()].drives;
+            let is_own = |slot: usize| drives.node_of(slot).name() == node;
+            if (0..drives.n().into()).any(is_own) {
+                let others = pending.iter().filter(|(slot, _)| !is_own(*slot));
+                awaited.extend(others.map(|(_, repairs)| repairs.clone()));
+            }
+        }
+        awaited
+    }
+
+    async fn refresh(&mut self, sets: &Sets) {
+        let mut counting = Vec::new();
+        for set in sets.all() {
+            counting.push(async move { (set, count_repairs(set).await) });
+        }
+        let counted = join_all(counting).await;
+        self.trends.retain(|_, trend| !is_past(trend.forgotten_at));
+        for trend in self.trends.values_mut() {
+            trend.forgotten_at = trend.forgotten_at.min(task::after(FORGET_EMPTY_TIME));
+        }
+        self.cached.clear();
+        for (set, backlogs) in counted {
+            for (slot, facts, repairs) in backlogs {
+                let trend = self.trends.entry((facts.drive, facts.open_count));
+                let trend = trend.or_insert_with(|| Trend::new(repairs));
+                trend.note(repairs);
+                let stalled = is_past(trend.stalled_at);
+                let pending = PendingRepairs { drive: set.drives.place(slot), repairs, stalled };
+                self.cached.entry(set.index()).or_default().push((slot, pending));
+            }
+        }
+        self.cached_until = Some(task::after(CACHE_TIME));
+    }
+}
+
+/// How one backlog has developed.
+struct Trend {
+    first: u64,
+    least: u64,
+    stalled_at: Instant,
+    forgotten_at: Instant,
+}
+
+impl Trend {
+    fn new(repairs: u64) -> Self {
+        let stalled_at = task::after(STALL_TIME);
+        Self { first: repairs, least: repairs, stalled_at, forgotten_at: task::after(FORGET_TIME) }
+    }
+
+    fn note(&mut self, repairs: u64) {
+        // Such a jump follows an outage. Steady growth needs twice as long for each further one.
+        if repairs > 2 * self.first + u64::from(SAMPLE_RECORDS) {
+            *self = Self::new(repairs);
+        }
+        if repairs < self.least {
+            self.least = repairs;
+            self.stalled_at = task::after(STALL_TIME);
+        }
+        self.forgotten_at = task::after(FORGET_TIME);
+    }
+}
+
+fn is_past(time: Instant) -> bool {
+    task::until(time).is_zero()
+}
+
+/// The slot, the facts and the backlog of each drive that has a backlog and can be healed.
+async fn count_repairs(set: &Set) -> Vec<(usize, DriveFacts, u64)> {
+    let drives = &set.drives;
+    let n = usize::from(drives.n());
+    let mut online = BTreeMap::new();
+    let responsive = (0..n).filter(|slot| !drives.health.is_stuck(*slot));
+    let requests = responsive.map(|slot| (slot, DriveRequest::Facts)).collect();
+    for (slot, reply) in drives.ask_slots(requests).await {
+        if let Ok(DriveReply::Facts(facts)) = reply
+            && facts.state.serves()
+        {
+            online.insert(slot, facts);
+        }
+    }
+    let holders: Vec<(usize, u64)> = online.iter().map(|(slot, it)| (*slot, it.repairs)).collect();
+    online.retain(|_, facts| facts.free_bytes > 0);
+    let healable: Vec<usize> = online.keys().copied().collect();
+    let mut counting = Vec::new();
+    for (holder, records) in holders {
+        counting.push(count_on_drive(set, holder, records, &healable));
+    }
+    // Every holder has a record of the same repair.
+    let mut counts = vec![0_u64; n];
+    for counted in join_all(counting).await {
+        for (count, other) in counts.iter_mut().zip(counted) {
+            *count = other.max(*count);
+        }
+    }
+    let backlogs = online.into_iter().map(|(slot, facts)| (slot, facts, counts[slot]));
+    backlogs.filter(|(.., repairs)| *repairs > 0).collect()
+}
+
+/// The backlogs of the `healable` drives by slot, as `holder` knows them from its repair `records`.
+async fn count_on_drive(
+    set: &Set,
+    holder: usize,
+    mut records: u64,
+    healable: &[usize],
+) -> Vec<u64> {
+    let drives = &set.drives;
+    let mut counts = vec![0_u64; drives.n().into()];
+    let mut after = None;
+    for _ in 0..PAGES_MAX {
+        let page = list(set, holder, PendingKind::Repairs, after).await;
+        for item in &page {
+            let Ok(route) = drives.route(&item.key) else { continue };
+            for slot in healable {
+                counts[*slot] += u64::from(item.missing.has(route.shard_of(*slot)));
+            }
+        }
+        let listed = page.len() as u64;
+        if listed < u64::from(SAMPLE_RECORDS) {
+            break;
+        }
+        if counts.iter().any(|count| *count > 0) {
+            return counts.iter().map(|count| count * records.max(listed) / listed).collect();
+        }
+        records = records.saturating_sub(listed);
+        after = page.last().map(|item| item.cursor.clone());
+    }
+    // An interrupted write has no repair records yet, and may need every drive to be resolved.
+    if healable.len() == counts.len() {
+        let unsettled = list(set, holder, PendingKind::Unsettled, None).await;
+        counts[holder] += unsettled.len() as u64;
+    }
+    counts
+}
+
+/// A page of a drive's pending items; empty if the drive does not reply.
+async fn list(set: &Set, slot: usize, kind: PendingKind, after: Option<Bytes>) -> Vec<PendingItem> {
+    let age_micros = match kind {
+        PendingKind::Unsettled => set.drives.knobs.resolve_after.as_micros() as u64,
+        _ => 0,
+    };
+    let list = ListPending { kind, age_micros, after, limit: SAMPLE_RECORDS };
+    match set.drives.ask_slots(vec![(slot, DriveRequest::ListPending(list))]).await.pop() {
+        Some((_, Ok(DriveReply::Pending(items)))) => items,
+        _ => Vec::new(),
+    }
+}

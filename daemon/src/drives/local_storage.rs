@@ -1,0 +1,200 @@
+//! The [`Storage`] of `holdfastd`: directories on this machine's file systems.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    path::Path,
+    sync::Arc,
+};
+
+use holdfast_drive::device::{Disk, DiskError, claim::is_taken, real::RealDisk};
+
+use crate::{
+    drives::{
+        bucket_folders,
+        covering_mounts::{self, KnownLocations},
+        file_names::{ASIDE, HARMLESS, SPEED_TEST, is_ours},
+        folder_contents::{FolderContents, survey_folder},
+        mounts::Mounts,
+        path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct, is_on_root},
+        permissions,
+        storage::Storage,
+    },
+    failure::FatalError,
+};
+
+/// Files can be set aside this many times on one drive before a person has to clean up.
+const ASIDE_MAX: u32 = 1000;
+
+/// The name and contents of a test file. A blank folder may have a file of this name.
+const TRIAL: (&str, [u8; 4096]) = ("layout.proposed.tmp", [0; 4096]);
+
+/// This machine's file systems.
+pub(crate) struct LocalStorage;
+
+impl Storage for LocalStorage {
+    fn open(&self, path: &str) -> Result<Arc<dyn Disk>, DiskError> {
+        Ok(Arc::new(RealDisk::new(path)?))
+    }
+
+    fn has_drive(&self, path: &str) -> bool {
+        Path::new(path).join("identity").exists()
+    }
+
+    fn capacity(&self, path: &str, allows_root_disk: bool) -> Option<(u64, u64)> {
+        if !allows_root_disk && is_on_root(Path::new(path)) {
+            return None;
+        }
+        let stat = rustix::fs::statvfs(path).ok()?;
+        let bytes = stat.f_blocks.saturating_mul(stat.f_frsize);
+        Some((fs::metadata(path).ok()?.dev(), bytes)).filter(|_| bytes > 0)
+    }
+
+    fn check_writable(&self, path: &str) -> io::Result<()> {
+        self.create(path)?;
+        let trial = Path::new(path).join(TRIAL.0);
+        let mut file = File::create(&trial)?;
+        file.write_all(&TRIAL.1)?;
+        file.sync_all()?;
+        fs::remove_file(&trial)
+    }
+
+    fn set_aside(&self, path: &str) -> Result<(), String> {
+        let failed =
+            |error: std::io::Error| format!("cannot move the files of drive {path} aside: {error}");
+        let root = Path::new(path);
+        let aside = root.join(ASIDE);
+        let free = (1..=ASIDE_MAX).map(|n| aside.join(n.to_string())).find(|to| !to.exists());
+        let to = free.ok_or_else(|| {
+            format!(
+                "{path}/{ASIDE} is full; review its contents and move anything that is still \
+                 needed elsewhere"
+            )
+        })?;
+        let mut names = Vec::new();
+        for entry in fs::read_dir(root).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name();
+            let text = name.to_string_lossy().into_owned();
+            if is_ours(&text) {
+                names.push(name);
+            } else if !HARMLESS.contains(&text.as_str()) {
+                return Err(format!(
+                    "cannot move the files of drive {path} aside: {text} is not a drive file"
+                ));
+            }
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o750).create(&to).map_err(failed)?;
+        // The identity moves first, so that a crash leaves remains and never half a drive.
+        names.sort_by_key(|name| name != "identity");
+        for name in names {
+            fs::rename(root.join(&name), to.join(&name)).map_err(failed)?;
+        }
+        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
+        disk.sync_dir("").map_err(|error| error.to_string())
+    }
+
+    fn prepare(
+        &self,
+        paths: &[String],
+        rules: FolderRules,
+    ) -> Result<BTreeSet<String>, FatalError> {
+        // A new node needs all its mounts. An existing one serves without a missing drive.
+        let has_requests = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
+        let has_files =
+            |path: &str| survey_folder(self, path) != FolderContents::Blank && !has_requests(path);
+        let past = |path: &str| PreviousDrive::of_new(path, paths);
+        let missing = path_checks::missing(paths, rules, past, has_files);
+        let made =
+            paths.iter().filter(|path| past(path) == PreviousDrive::NoFolder).cloned().collect();
+        if !paths.iter().any(|path| self.has_drive(path) && !missing.contains_key(path)) {
+            let lost = |path: &&String| missing.get(*path).is_some_and(|why| !why.may_come);
+            if let Some(path) = paths.iter().find(lost) {
+                let FatalError { cause, cure, .. } = missing[path].why.clone();
+                let failure = FatalError::new(format!("cannot use drive {path}: {cause}"), cure);
+                return Err(failure.in_setting("HOLDFAST_VOLUMES"));
+            }
+            for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
+                // A folder that cannot be made is surveyed as missing.
+                let _ = self.create(path);
+            }
+        }
+        check_distinct(paths)?;
+        if !paths.is_empty() && paths.iter().all(|path| is_taken(path)) {
+            let failure = FatalError::new(
+                format!("cannot use drive {}: another process is using it", paths[0]),
+                "stop that process (`fuser -v DIRECTORY` shows it), or give this node its own \
+                 directories",
+            );
+            return Err(failure.in_setting("HOLDFAST_VOLUMES"));
+        }
+        for path in paths.iter().filter(|path| rules.takes_buckets && !missing.contains_key(*path))
+        {
+            take_buckets(path)?;
+        }
+        Ok(made)
+    }
+
+    fn create(&self, path: &str) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o750).create(path)
+    }
+
+    fn remove_speed_test(&self, path: &str) {
+        let file = Path::new(path).join(SPEED_TEST);
+        // A folder that is no drive may have somebody's file of this name.
+        if fs::symlink_metadata(&file).is_ok_and(|found| found.is_file() && found.len() == 0) {
+            let _ = fs::remove_file(file);
+        }
+    }
+
+    fn is_locked(&self, path: &str) -> bool {
+        is_taken(path)
+    }
+
+    fn permission_obstacle(&self, path: &str) -> Option<FatalError> {
+        permissions::to_using(path)
+    }
+
+    fn mounts(&self) -> Option<Mounts> {
+        Some(Mounts::read())
+    }
+
+    fn missing_disks(
+        &self,
+        paths: &[String],
+        rules: FolderRules,
+        past: &dyn Fn(&str) -> PreviousDrive,
+        has_files: &dyn Fn(&str) -> bool,
+    ) -> HashMap<String, MissingDisk> {
+        path_checks::missing(paths, rules, past, has_files)
+    }
+
+    fn mount_obstacle(&self, path: &str, known: Option<&KnownLocations>) -> Option<FatalError> {
+        covering_mounts::check(path, known)
+    }
+}
+
+/// Records the empty directories in a drive, or in an otherwise blank directory, as new buckets.
+fn take_buckets(path: &str) -> Result<(), FatalError> {
+    let is_drive = LocalStorage.has_drive(path);
+    if !is_drive && !bucket_folders::is_all(path) {
+        return Ok(());
+    }
+    match bucket_folders::take(path) {
+        Ok(()) => Ok(()),
+        // A full disk may refuse the record. The directories do no harm to its drive.
+        Err(error) if is_drive => {
+            tracing::warn!(path, %error, "cannot turn empty directories into buckets");
+            Ok(())
+        }
+        Err(error) => Err(FatalError::new(
+            format!(
+                "cannot use drive {path}: its empty directories cannot be turned into buckets: \
+                 {error}"
+            ),
+            "give this user write access there, or remove the empty directories and create the \
+             buckets with an S3 client",
+        )),
+    }
+}

@@ -1,0 +1,99 @@
+//! [`Storage`]: the interface through which a node reaches the directories of its drives.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    sync::Arc,
+};
+
+use holdfast_drive::device::{Disk, DiskError};
+
+use crate::{
+    drives::{
+        covering_mounts::KnownLocations,
+        mounts::Mounts,
+        path_checks::{FolderRules, MissingDisk, PreviousDrive},
+    },
+    failure::FatalError,
+};
+
+/// The directories of a node's drives, by the paths in its volumes. Calls block.
+///
+/// The provided methods describe storage that has no mounts, permissions or other processes, and
+/// whose directories always exist.
+pub trait Storage: Send + Sync {
+    /// Opens a directory, and locks it against other processes while the disk is in use.
+    ///
+    /// # Errors
+    /// When the directory is missing, unreadable or locked.
+    fn open(&self, path: &str) -> Result<Arc<dyn Disk>, DiskError>;
+
+    /// Whether the directory has an identity file. Takes no lock.
+    fn has_drive(&self, path: &str) -> bool;
+
+    /// An ID of the directory's device, and the device's size in bytes.
+    fn capacity(&self, path: &str, allows_root_disk: bool) -> Option<(u64, u64)>;
+
+    /// Checks that a file can be written to the directory, which is created if it is missing.
+    ///
+    /// # Errors
+    /// The error of the write.
+    fn check_writable(&self, path: &str) -> io::Result<()>;
+
+    /// Moves a drive's files out of the way, so that its directory is blank.
+    ///
+    /// # Errors
+    /// When there is a file that is not a drive's, or the file system fails.
+    fn set_aside(&self, path: &str) -> Result<(), String>;
+
+    /// Checks the directories when a node starts. A node without a drive also creates the missing
+    /// ones. Returns those that did not exist.
+    ///
+    /// # Errors
+    /// [`FatalError`] when the node cannot start on these directories.
+    fn prepare(&self, _paths: &[String], _: FolderRules) -> Result<BTreeSet<String>, FatalError> {
+        Ok(BTreeSet::new())
+    }
+
+    /// Creates a directory unless it exists.
+    ///
+    /// # Errors
+    /// When the file system fails.
+    fn create(&self, _path: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Removes the file that an interrupted speed test left.
+    fn remove_speed_test(&self, _path: &str) {}
+
+    /// Whether another process has locked the directory.
+    fn is_locked(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Why this user cannot read and write the directory or its files.
+    fn permission_obstacle(&self, _path: &str) -> Option<FatalError> {
+        None
+    }
+
+    /// The current mount table.
+    fn mounts(&self) -> Option<Mounts> {
+        None
+    }
+
+    /// The directories whose disks are not mounted ([`crate::drives::path_checks::missing`]).
+    fn missing_disks(
+        &self,
+        _paths: &[String],
+        _rules: FolderRules,
+        _past: &dyn Fn(&str) -> PreviousDrive,
+        _has_files: &dyn Fn(&str) -> bool,
+    ) -> HashMap<String, MissingDisk> {
+        HashMap::new()
+    }
+
+    /// Why the mount at an empty directory must not get a drive: it hides one, or is in memory.
+    fn mount_obstacle(&self, _path: &str, _known: Option<&KnownLocations>) -> Option<FatalError> {
+        None
+    }
+}

@@ -1,0 +1,224 @@
+//! The limits of this node and its drives, from the machine's size and the settings.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_drive::{DriveOptions, device::open_files::open_files_max};
+use holdfast_types::{amount::show_bytes, view::SizesView};
+use parking_lot::Mutex;
+
+use crate::{
+    config::{Config, Role},
+    drives::storage::Storage,
+    platform::Platform,
+    system::{
+        open_files,
+        resources::MemoryLimit,
+        sizing::{MachineResources, Sizes, TransferSizes},
+    },
+};
+
+/// A device has this long to say its size.
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The sizes of this node and of its drives. A drive's sizes follow from its capacity, which is
+/// measured whenever a drive is about to be opened: disks are mounted late, and exchanged while the
+/// node runs.
+pub struct NodeSizes {
+    /// The machine. Its drives have the capacities that were measured last.
+    machine: Mutex<MachineResources>,
+    /// The node's URL.
+    node: String,
+    storage: Arc<dyn Storage>,
+    paths: Vec<String>,
+    allow_root_disk: bool,
+}
+
+impl NodeSizes {
+    /// The sizes for `node`, whose drives are at `paths`.
+    pub async fn new(
+        platform: &dyn Platform,
+        config: &Config,
+        node: &str,
+        paths: &[String],
+    ) -> Arc<Self> {
+        let memory = memory(platform.memory(), config.memory_bytes);
+        let machine = MachineResources {
+            memory_bytes: memory.bytes,
+            memory_of: memory.of,
+            processors: platform.processors(),
+            drives: vec![0; paths.len()],
+            requests: config.requests,
+            read_cache_bytes: config.read_cache_bytes,
+            scale: config.scale,
+        };
+        let allow_root_disk = !matches!(config.role, Role::Server { allow_root_disk: false, .. });
+        let sizes = Self {
+            machine: Mutex::new(machine),
+            node: node.to_owned(),
+            storage: platform.storage(),
+            paths: paths.to_vec(),
+            allow_root_disk,
+        };
+        sizes.measure().await;
+        let now = sizes.current();
+        if config.read_cache_bytes.is_some_and(|bytes| bytes > now.read_cache_bytes) {
+            tracing::warn!(
+                "HOLDFAST_READ_CACHE is more than a quarter of the node's memory; using {}",
+                show_bytes(now.read_cache_bytes)
+            );
+        }
+        tracing::info!(
+            memory = show_bytes(memory.bytes),
+            of = memory.of,
+            processors = now.machine.processors,
+            requests = now.requests,
+            bodies = show_bytes(now.body_bytes),
+            read_cache = show_bytes(now.read_cache_bytes),
+            all_bounds = show_bytes(now.bounded_bytes()),
+            "node limits"
+        );
+        Arc::new(sizes)
+    }
+
+    /// Measures the drives' capacities again.
+    pub async fn measure(&self) {
+        let drives = capacities(&self.storage, &self.paths, self.allow_root_disk).await;
+        self.machine.lock().drives = drives;
+    }
+
+    /// The sizes by what was measured last.
+    #[must_use]
+    pub fn current(&self) -> Sizes {
+        Sizes::of(self.machine.lock().clone())
+    }
+
+    /// The options for the drive at index `at` of the paths, which is about to be opened. The log
+    /// reports them.
+    #[must_use]
+    pub fn opening(&self, at: usize) -> DriveOptions {
+        let drive = self.current().drives[at];
+        tracing::info!(
+            path = self.paths[at],
+            capacity = show_bytes(drive.capacity_bytes),
+            segments = show_bytes(drive.segment_bytes),
+            volumes = show_bytes(drive.volumes.max),
+            memtable = show_bytes(drive.overlay_bytes),
+            cache = show_bytes(drive.cache_bytes),
+            "drive limits"
+        );
+        drive.options()
+    }
+
+    /// The sizes as operators see them.
+    #[must_use]
+    pub fn view(&self) -> SizesView {
+        let mut view = self.current().view(&self.node, &self.paths);
+        view.open_files_max = open_files::allowed();
+        view.drives.iter_mut().for_each(|drive| drive.open_files_max = open_files_max() as u64);
+        view
+    }
+}
+
+/// The memory for the process: what an operator sets, or what there is.
+fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
+    match set {
+        Some(bytes) if bytes > found.bytes => {
+            tracing::warn!(
+                "HOLDFAST_MEMORY is {}, but the {} has only {}; using the smaller value",
+                show_bytes(bytes),
+                found.of,
+                show_bytes(found.bytes)
+            );
+            found
+        }
+        Some(bytes) => MemoryLimit { bytes, of: "setting" },
+        None => found,
+    }
+}
+
+/// The transfer sizes, for connections that are made before the drives are measured.
+pub(crate) fn transfer_sizes(platform: &dyn Platform, config: &Config) -> TransferSizes {
+    TransferSizes::of(platform.memory().bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
+}
+
+/// The capacity of each of `paths`, or its part when several share a device. A device that does not
+/// say, because it hangs or is not mounted, counts as its siblings do.
+async fn capacities(
+    storage: &Arc<dyn Storage>,
+    paths: &[String],
+    allow_root_disk: bool,
+) -> Vec<u64> {
+    let asked = paths.iter().cloned().map(|path| async move {
+        let storage = storage.clone();
+        let ask = holdfast_blocking::spawn(move || storage.capacity(&path, allow_root_disk));
+        tokio::time::timeout(CAPACITY_TIMEOUT, ask).await.ok()?.ok()?
+    });
+    shared(&futures::future::join_all(asked).await)
+}
+
+/// Folders on one device share its bytes.
+fn shared(found: &[Option<(u64, u64)>]) -> Vec<u64> {
+    let part = |(device, bytes): (u64, u64)| {
+        let sharing = found.iter().flatten().filter(|(other, _)| *other == device).count();
+        bytes / sharing.max(1) as u64
+    };
+    let usual = found.iter().flatten().copied().map(part).max().unwrap_or_default();
+    found.iter().map(|one| one.map_or(usual, part)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::drives::local_storage::LocalStorage;
+
+    const GIB: u64 = 1 << 30;
+
+    /// Goal: four folders on one disk are not four disks, and a drive that does not say its size
+    /// counts as its siblings do.
+    #[test]
+    fn folders_on_one_device_share_it() {
+        assert_eq!(shared(&[Some((1, 1000)); 4]), [250; 4]);
+        assert_eq!(shared(&[Some((1, 1000)), None, Some((2, 900))]), [1000, 1000, 900]);
+        assert_eq!(shared(&[None, None]), [0, 0]);
+    }
+
+    /// The story: drives that were mounted after the start had the sizes of drives of 0 bytes until
+    /// the next restart. Method: a drive whose folder comes after the sizes were asked for.
+    #[tokio::test]
+    async fn a_drive_has_the_sizes_of_what_is_there_when_it_is_opened() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("d1").display().to_string();
+        let machine = MachineResources {
+            memory_bytes: 16 * GIB,
+            memory_of: "machine",
+            processors: 2,
+            drives: vec![0],
+            requests: None,
+            read_cache_bytes: None,
+            // Drives of tests are small: with this scale the caches of two capacities differ.
+            scale: 1024,
+        };
+        let paths = vec![path.clone()];
+
+        let sizes = NodeSizes {
+            machine: Mutex::new(machine),
+            node: "n1".to_owned(),
+            storage: Arc::new(LocalStorage),
+            paths,
+            allow_root_disk: true,
+        };
+        sizes.measure().await;
+        let missing = sizes.opening(0);
+        assert_eq!(sizes.view().drives[0].capacity_bytes, 0);
+        fs::create_dir(&path).expect("mounted");
+        sizes.measure().await;
+        let there = sizes.opening(0);
+        assert!(there.run_cache_bytes > missing.run_cache_bytes, "{there:?}");
+        assert!(sizes.view().drives[0].capacity_bytes > 0);
+        let view = sizes.view();
+        let of_drive = view.drives[0].open_files_max;
+        assert!(of_drive > 0 && view.open_files_max > 0, "{of_drive} of {}", view.open_files_max);
+    }
+}

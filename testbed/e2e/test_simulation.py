@@ -1,0 +1,102 @@
+"""Whole clusters in virtual time. The results depend on the seed and the build, and not on the machine's load."""
+
+import json
+import shlex
+import shutil
+import subprocess
+
+import pytest
+from harness import BIN
+
+COMMON_PATHS = ["adoption", "seal", "hand-over", "merge", "heal", "resolve"]
+RAREST_PATHS = ["interrupted write", "re-encode", "purge"]
+QUICK_BUGS = [
+    "ack-early",
+    "read-below-quorum",
+    "heal-stale-shard",
+    "set-epoch-ignored",
+    "retention-ignored",
+    "tombstone-hides-older",
+    "null-ranks-oldest",
+    "move-drops-markers",
+    "bucket-epoch-ignored",
+    "events-not-stored",
+]
+# docs/testbed.md names the two planted bugs that the simulator has not caught.
+SLOW_BUGS = [
+    "repairs-dropped",
+    "move-skips-last-pass",
+    "reencode-only-latest",
+    "delete-needs-memory",
+    "failed-rounds-forgotten",
+]
+
+
+def run(command):
+    """The JSON and the standard error of a `testbed` command line."""
+    program, *args = shlex.split(command)
+    done = subprocess.run([BIN / program, *args, "--json"], capture_output=True, text=True, timeout=7200)
+    assert done.stdout, done.stderr
+    return json.loads(done.stdout), done.stderr
+
+
+def simulate(options):
+    summary, printed = run(f"testbed simulate --jobs 1 {options}")
+    assert not summary["failures"], printed
+    assert summary["requests"] > 100 * summary["seeds"], summary
+    return summary
+
+
+def test_fixed_seeds_pass_and_reach_the_rare_paths():
+    summary = simulate("--seeds 1..12")
+    assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS), summary
+
+
+@pytest.mark.long("CI runs the first seeds")
+def test_more_seeds_pass_and_reach_every_rare_path():
+    summary = simulate("--seeds 13..40")
+    assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
+
+
+def test_two_runs_of_a_seed_are_equal():
+    simulate("--seeds 1 --twice --shapes 3x1 --workloads uploads,copies,events,locks,encryption,buckets,pools")
+
+
+def test_a_run_does_not_depend_on_its_path_environment_or_logs(folder):
+    options = shlex.split("--seed 1 --shapes 3x1 --workloads events,encryption --faults power-cut --clients 2")
+    usual = subprocess.run([BIN / "holdfast-sim", *options], capture_output=True, text=True, timeout=900)
+    moved = shutil.copy(BIN / "holdfast-sim", folder / "another-name")
+    env = {"TZ": "Asia/Tokyo", "RUST_BACKTRACE": "full", "RUST_LOG": "trace", "HOLDFAST_MEMORY": "3GiB"}
+    command = [moved, *options, "--log", "info,holdfast_engine=debug"]
+    other = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=900)
+    report = json.loads(usual.stdout)
+    assert report["trace"] and report["requests"] > 0, report
+    assert json.loads(other.stdout) == report
+    assert " s node3 INFO holdfast_daemon::run::readiness: ready" in other.stderr
+
+
+def test_a_rolling_restart_never_costs_the_quorum():
+    summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,copies --faults rolling --overlap 1 --clients 4")
+    assert "fault: no quorum" not in summary["explained"], summary
+
+
+def test_concurrent_writers_all_succeed():
+    summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,writers --faults none --clients 8 --burst 30")
+    assert not summary["explained"], summary
+
+
+def test_a_failure_prints_its_faults_and_a_command_that_replays_it():
+    options = "--shapes 1x4 --workloads suspended --faults slow --sabotage null-ranks-oldest"
+    summary, printed = run(f"testbed simulate --jobs 1 --until-failure {options}")
+    (failure,) = summary["failures"]
+    assert failure["replay"] in printed and "fault 0: slow" in printed and "g00000/k" in printed
+    assert run(failure["replay"])[0]["failures"] == [failure]
+
+
+@pytest.mark.parametrize(
+    "bug", QUICK_BUGS + [pytest.param(bug, marks=pytest.mark.long("the search takes minutes")) for bug in SLOW_BUGS]
+)
+def test_a_planted_bug_is_caught(folder, bug):
+    """The command searches a range of seeds, and checks that the seed that fails passes without the bug."""
+    (report,), printed = run(f"testbed reliability --only controls --bugs {bug} --evidence {folder}")
+    assert report["kind"] == "simulate" and report["violations"], printed

@@ -1,0 +1,39 @@
+//! The section of docs/reliability.md about the simulator.
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use serde_json::Value as Json;
+
+/// The counts of a summary, and the headings of their tables.
+const TABLES: [(&str, &str); 5] = [
+    ("shapes", "Nodes x drives | Seeds"),
+    ("workloads", "Workload | Seeds"),
+    ("faults", "Fault | Times"),
+    ("explained", "Why a request failed | Requests"),
+    ("rare_paths", "Rare path | Times"),
+];
+
+/// Describes summaries of `testbed simulate`.
+pub(super) fn describe(out: &mut String, summaries: &[&Json]) -> Result<()> {
+    for summary in summaries {
+        let number = |field: &str| summary[field].as_f64().unwrap_or(0.0);
+        writeln!(
+            out,
+            "[The simulator](testbed.md#simulation) ran {} seeds with {} requests in {:.1} virtual \
+             hours, at {:.1} CPU seconds per seed. **{} seeds failed.**",
+            summary["seeds"],
+            summary["requests"],
+            number("virtual_hours"),
+            number("cpu_seconds") / number("seeds"),
+            summary["failures"].as_array().map_or(0, Vec::len),
+        )?;
+        for (field, headings) in TABLES {
+            writeln!(out, "\n| {headings} |\n|---|---|")?;
+            for (name, count) in summary[field].as_object().into_iter().flatten() {
+                writeln!(out, "| {name} | {count} |")?;
+            }
+        }
+    }
+    Ok(())
+}

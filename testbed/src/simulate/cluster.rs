@@ -1,0 +1,253 @@
+//! The simulated nodes: their settings, their start, and whether they have converged.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::RangeInclusive,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, ensure};
+use futures::future::{BoxFuture, try_join_all};
+use tokio::sync::Mutex;
+
+use super::{plan::Plan, selection::Workload};
+use crate::{
+    admin::metrics,
+    bench::{client::Target, sign::Credentials},
+    machines::{Action, ClientHost, Listener, Machines, NodeAction},
+    torture::{
+        BUCKET, Shared, book::Book, events::Webhook, injector::Injector, lifecycle::DAY, moves,
+        pace::Pace, wiping::unhealthy,
+    },
+};
+
+/// The host of the clients and the webhook. The nodes are `node1`, `node2` and so on.
+pub const CLIENT_HOST: &str = "client";
+
+/// The port of every node.
+const NODE_PORT: u16 = 9000;
+
+/// The port of the webhook.
+pub(super) const WEBHOOK_PORT: u16 = 8080;
+
+/// The root password and the cluster secret.
+pub(super) const SECRET: &str = "a-secret-of-a-simulated-cluster-only";
+
+const ROOT_USER: &str = "simulator";
+const KMS_KEY: &str = "simulated:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+
+/// Drives are healthy, and repairs are done, within this time after the last fault.
+const CONVERGED_WITHIN: Duration = Duration::from_secs(240);
+
+/// The metrics that are zero when no background work is left.
+const BACKLOGS: [&str; 2] = ["holdfast_drive_repairs", "holdfast_reencode_pending_versions"];
+
+/// Rare paths, and the metrics that count them since a node's last start.
+const RARE_PATHS: [(&str, &str); 4] = [
+    ("heal", "holdfast_heal_items_total{worker=\"healer\""),
+    ("resolve", "holdfast_heal_items_total{worker=\"resolver\""),
+    ("purge", "holdfast_heal_items_total{worker=\"purger\""),
+    ("re-encode", "holdfast_reencode_versions_total"),
+];
+
+/// Simulated machines. All nodes are down at first, and have empty drives.
+pub trait Simulator: Machines {
+    /// The network and the true time on [`CLIENT_HOST`].
+    fn client_host(&self) -> ClientHost;
+
+    /// Listens on a port of [`CLIENT_HOST`].
+    fn listen(&self, port: u16) -> BoxFuture<'_, io::Result<Listener>>;
+
+    /// Sets the arguments and the environment for the later starts of a node.
+    fn configure(&self, node: usize, args: Vec<String>, env: Vec<(String, String)>);
+}
+
+/// The cluster of one run.
+pub(super) struct SimulatedCluster {
+    pub plan: Plan,
+    pub shared: Arc<Shared>,
+    pub simulator: Arc<dyn Simulator>,
+    /// For each node, held by the fault that stops and starts it.
+    pub restarts: Vec<Mutex<()>>,
+    /// What was done to the cluster, with the times.
+    pub timeline: RefCell<Vec<String>>,
+    /// The faults that began, by kind.
+    pub faults: RefCell<BTreeMap<String, u64>>,
+    injector: Injector,
+    running: RefCell<BTreeSet<usize>>,
+}
+
+impl SimulatedCluster {
+    pub(super) fn new(plan: Plan, simulator: Arc<dyn Simulator>) -> Self {
+        let credentials = Arc::new(Credentials {
+            access_key: ROOT_USER.to_owned(),
+            secret_key: SECRET.to_owned(),
+            region: "us-east-1".to_owned(),
+        });
+        let target = |node| Target {
+            authority: format!("node{node}:{NODE_PORT}"),
+            tls: None,
+            bucket: BUCKET.to_owned(),
+            credentials: credentials.clone(),
+            sign_payload: true,
+            host: simulator.client_host(),
+        };
+        let shared = Shared::new(plan.seed, (1..=plan.nodes()).map(target).collect())
+            .with_uploads(if plan.has(Workload::Uploads) { 15 } else { 0 });
+        let shared = Arc::new(Shared {
+            book: Book::new(1),
+            mix: plan.mix,
+            pace: Pace::in_bursts(),
+            ..shared
+        });
+        Self {
+            injector: Injector { machines: simulator.clone(), shared: shared.clone() },
+            restarts: (0..plan.nodes()).map(|_| Mutex::new(())).collect(),
+            timeline: RefCell::default(),
+            faults: RefCell::default(),
+            running: RefCell::default(),
+            plan,
+            shared,
+            simulator,
+        }
+    }
+
+    /// Starts the first pool, and adds the second one with its move paused.
+    pub(super) async fn start(&self) -> Result<()> {
+        let first = 1..=self.plan.shape.nodes;
+        self.configure(first.clone());
+        self.apply_to(first, NodeAction::Start).await?;
+        if self.plan.has(Workload::Pools) {
+            self.configure(self.nodes());
+            let second = self.plan.shape.nodes + 1..=self.plan.nodes();
+            let volumes = self.volumes(second.clone());
+            let added = moves::add_pool(&self.shared, &volumes);
+            tokio::try_join!(self.apply_to(second, NodeAction::Start), added)?;
+        }
+        self.wait_healthy().await
+    }
+
+    /// The nodes that have not been removed.
+    pub(super) fn nodes(&self) -> RangeInclusive<usize> {
+        self.shared.nodes().start + 1..=self.plan.nodes()
+    }
+
+    /// Turns the first pool off for good, and takes it out of the other nodes' volumes.
+    pub(super) async fn remove_first_pool(&self) -> Result<()> {
+        self.shared.removed.store(self.plan.shape.nodes, Ordering::Relaxed);
+        self.configure(self.nodes());
+        self.shared.availability().retire_first_pool(self.shared.book.now());
+        self.apply_to(1..=self.plan.shape.nodes, NodeAction::Kill).await
+    }
+
+    /// Applies an action, unless the removal of a pool has made it pointless.
+    pub(super) async fn apply(&self, action: Action) -> Result<()> {
+        let is_possible = match action {
+            Action::Node(node, NodeAction::Start) => {
+                self.nodes().contains(&node) && self.running.borrow_mut().insert(node)
+            }
+            Action::Node(node, NodeAction::Stop | NodeAction::Kill | NodeAction::PowerCut) => {
+                self.running.borrow_mut().remove(&node)
+            }
+            _ => true,
+        };
+        if is_possible {
+            self.note(&format!("  {action:?}"));
+            self.injector.apply(action).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies an action to several nodes at the same time.
+    pub(super) async fn apply_to(
+        &self,
+        nodes: RangeInclusive<usize>,
+        action: NodeAction,
+    ) -> Result<()> {
+        try_join_all(nodes.map(|node| self.apply(Action::Node(node, action)))).await.map(drop)
+    }
+
+    /// Adds a line to the timeline.
+    pub(super) fn note(&self, what: &str) {
+        self.timeline.borrow_mut().push(format!("{:>10} {what}", self.shared.book.now()));
+    }
+
+    /// Waits until every node reports all drives as healthy.
+    pub(super) async fn wait_healthy(&self) -> Result<()> {
+        let mut admin = self.shared.admin();
+        let begin = Instant::now();
+        for (index, node) in self.nodes().enumerate() {
+            while let Some(why) = unhealthy(&admin.drives(index).await) {
+                ensure!(begin.elapsed() < CONVERGED_WITHIN, "node {node} still reports: {why}");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until no version lacks a shard or waits to be re-encoded.
+    pub(super) async fn wait_repaired(&self) -> Result<()> {
+        let begin = Instant::now();
+        for target in &self.shared.targets[self.shared.nodes()] {
+            loop {
+                let text = metrics(target).await.unwrap_or_default();
+                let left = BACKLOGS.map(|name| (name, sum(&text, name)));
+                if left.iter().all(|(_, count)| *count == Some(0)) {
+                    break;
+                }
+                ensure!(begin.elapsed() < CONVERGED_WITHIN, "{} has {left:?}", target.authority);
+                tokio::time::sleep(Duration::from_secs(1) + begin.elapsed() / 4).await;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn rare_paths(&self) -> BTreeMap<String, u64> {
+        let mut text = String::new();
+        for target in &self.shared.targets[self.shared.nodes()] {
+            text.extend(metrics(target).await);
+        }
+        RARE_PATHS.map(|(path, name)| (path.to_owned(), sum(&text, name).unwrap_or(0))).into()
+    }
+
+    fn volumes(&self, nodes: RangeInclusive<usize>) -> Vec<String> {
+        let of_node = |node| {
+            (1..=self.plan.shape.drives)
+                .map(move |drive| format!("http://node{node}:{NODE_PORT}/drive{drive}"))
+        };
+        nodes.flat_map(of_node).collect()
+    }
+
+    /// Gives each of `nodes` the volumes of all of them.
+    fn configure(&self, nodes: RangeInclusive<usize>) {
+        let mut args =
+            vec!["server".to_owned(), "--address".to_owned(), format!("0.0.0.0:{NODE_PORT}")];
+        args.extend(self.volumes(nodes.clone()));
+        let scale = if self.plan.has(Workload::Lifecycle) { 86_400 / DAY.as_secs() } else { 256 };
+        let scale = format!("1/{scale}");
+        let settings = [
+            ("HOLDFAST_ROOT_USER", ROOT_USER),
+            ("HOLDFAST_ROOT_PASSWORD", SECRET),
+            ("HOLDFAST_CLUSTER_SECRET", SECRET),
+            ("HOLDFAST_KMS_KEY", KMS_KEY),
+            ("HOLDFAST_SCALE", &scale),
+            ("HOLDFAST_MEMORY", "1GiB"),
+            ("HOLDFAST_READ_CACHE", if self.plan.seed.is_multiple_of(3) { "8MiB" } else { "off" }),
+        ];
+        let mut env = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        if self.plan.has(Workload::Events) {
+            env.extend(Webhook::env(&format!("{CLIENT_HOST}:{WEBHOOK_PORT}")));
+        }
+        nodes.for_each(|node| self.simulator.configure(node, args.clone(), env.clone()));
+    }
+}
+
+/// The sum of the samples that begin with `prefix`, if there are any.
+fn sum(metrics: &str, prefix: &str) -> Option<u64> {
+    let samples = metrics.lines().filter(|line| line.starts_with(prefix));
+    let values = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+    values.map(|value| value as u64).reduce(|sum, value| sum + value)
+}

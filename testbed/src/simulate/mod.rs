@@ -1,0 +1,32 @@
+//! Whole clusters from a seed: torture's clients and checkers against simulated machines.
+//!
+//! `testbed simulate` starts `holdfast-sim` once for each seed. That program provides the
+//! [`Simulator`], runs the [`Scenario`] on it, and prints the [`Report`].
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `batch` | The command, which runs many seeds |
+//! | `selection` | The options that limit what a seed may pick |
+//! | `plan` | What a seed picks |
+//! | `scenario` | The phases of one run |
+//! | `cluster` | The simulated nodes and their settings |
+//! | `workloads` | The clients and their final checks |
+//! | `faults` | The steps of each fault |
+//! | `pools` | The operator who retires and removes the first pool |
+//! | `report` | The result of a seed, and the summary of many |
+
+pub(crate) mod batch;
+mod cluster;
+mod faults;
+mod plan;
+mod pools;
+mod report;
+mod scenario;
+mod selection;
+mod workloads;
+
+pub use self::{
+    cluster::{CLIENT_HOST, Simulator},
+    report::Report,
+    scenario::Scenario,
+};

@@ -1,0 +1,145 @@
+//! One simulated run: faults, recovery, the liveness phase, and the final checks.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use clap::Parser;
+use holdfast_types::sabotage::{self, Bug};
+
+use super::{
+    cluster::{SimulatedCluster, Simulator},
+    faults::{run_liveness, run_operations, run_wave},
+    plan::Plan,
+    pools,
+    report::Report,
+    selection::{FaultKind, Selection, Workload, name_of},
+    workloads::Workloads,
+};
+use crate::torture::{availability::Outage, settle};
+
+/// Simulate one seed, and print the result as JSON. `testbed simulate` runs this program.
+#[derive(Parser)]
+#[command(name = "holdfast-sim", version)]
+struct Args {
+    /// The seed.
+    #[arg(long)]
+    seed: u64,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// What happens in the run of one seed.
+#[derive(Clone)]
+pub struct Scenario {
+    plan: Plan,
+    selection: Selection,
+}
+
+impl Scenario {
+    /// The scenario that the arguments name. Exits if they are invalid.
+    pub fn from_command_line() -> Self {
+        let Args { seed, selection } = Args::parse();
+        Self { plan: Plan::draw(seed, &selection), selection }
+    }
+
+    /// The seed.
+    pub const fn seed(&self) -> u64 {
+        self.plan.seed
+    }
+
+    /// The bug to plant.
+    pub fn bug(&self) -> Option<Bug> {
+        self.selection.sabotage.as_deref().and_then(sabotage::named)
+    }
+
+    /// Which of the nodes' log lines to print.
+    pub fn log_filter(&self) -> Option<&str> {
+        self.selection.log.as_deref()
+    }
+
+    /// The number of nodes in all pools.
+    pub fn nodes(&self) -> usize {
+        self.plan.nodes()
+    }
+
+    /// The number of drives of each node.
+    pub const fn drives(&self) -> usize {
+        self.plan.shape.drives
+    }
+
+    /// Runs the scenario on the clients' host.
+    pub async fn run(self, simulator: Arc<dyn Simulator>) -> Report {
+        let begin = Instant::now();
+        let cluster = SimulatedCluster::new(self.plan, simulator);
+        let SimulatedCluster { plan, shared, .. } = &cluster;
+        let outcome = tokio::select! {
+            outcome = Box::pin(run_phases(&cluster)) => outcome,
+            () = first_violation(&cluster) => Ok(()),
+        };
+        if let Err(error) = outcome {
+            shared.book.violation(format!("{error:#}"));
+        }
+        let rare_paths = cluster.rare_paths().await;
+        let explained = shared.check_availability(plan.shape);
+        Report {
+            seed: plan.seed,
+            shape: format!("{}x{}", plan.shape.nodes, plan.shape.drives),
+            workloads: plan.workloads.iter().map(name_of).collect(),
+            clients: plan.clients,
+            virtual_seconds: begin.elapsed().as_secs_f64(),
+            requests: shared.book.counts().operations,
+            faults: cluster.faults.take(),
+            timeline: cluster.timeline.take(),
+            explained,
+            history: format!("{:016x}", shared.availability().digest()),
+            trace: String::new(),
+            rare_paths,
+            violations: shared.book.violations(),
+        }
+    }
+}
+
+/// Returns once the run has failed, so that a failure is quick to find and to replay.
+async fn first_violation(cluster: &SimulatedCluster) {
+    let SimulatedCluster { plan, shared, .. } = cluster;
+    let is_available = || shared.availability().check(plan.shape).1.is_empty();
+    while shared.book.violations().is_empty() && is_available() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn run_phases(cluster: &SimulatedCluster) -> Result<()> {
+    let SimulatedCluster { plan, shared, .. } = cluster;
+    cluster.start().await?;
+    let workloads = Workloads::start(cluster).await?;
+    // A move needs something to move.
+    run_operations(cluster, if plan.has(Workload::Pools) { 60 } else { plan.burst }).await;
+    let waves = async {
+        for wave in &plan.waves {
+            run_wave(cluster, wave).await?;
+        }
+        anyhow::Ok(())
+    };
+    if plan.has(Workload::Pools) {
+        tokio::try_join!(waves, pools::replace_first_pool(cluster))?;
+    } else {
+        waves.await?;
+    }
+    cluster.note("recovery");
+    cluster.wait_healthy().await?;
+    if let Some(fault) = plan.waves.iter().flatten().find(|it| it.kind == FaultKind::Corrupt) {
+        settle::scrub_to_full_width(shared).await;
+        shared.end_outage(Outage::Corrupt(fault.node, fault.drive), Duration::ZERO);
+    }
+    // From here on, no earlier fault explains a failure.
+    let last_end = shared.availability().last_end();
+    let rest = Duration::from_micros(last_end.saturating_sub(shared.book.now()));
+    tokio::time::sleep(plan.idle.max(rest)).await;
+    cluster.note("liveness");
+    run_liveness(cluster).await?;
+    cluster.note("convergence");
+    workloads.finish(cluster).await
+}

@@ -1,0 +1,149 @@
+//! The options that `testbed simulate` passes on to each seed.
+
+use clap::{ValueEnum, builder::PossibleValuesParser};
+use holdfast_types::sabotage::BUGS;
+
+/// Nodes times drives of a pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum PoolShape {
+    #[value(name = "4x1")]
+    FourByOne,
+    #[value(name = "1x4")]
+    OneByFour,
+    #[value(name = "3x1")]
+    ThreeByOne,
+    #[value(name = "3x2")]
+    ThreeByTwo,
+    #[value(name = "4x4")]
+    FourByFour,
+}
+
+/// What clients and operators do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Workload {
+    /// Reads, listings, deletes, and plain and conditional writes.
+    Objects,
+    /// Objects, also written by multipart uploads.
+    Uploads,
+    /// Objects, also written by copies.
+    Copies,
+    /// Objects in a bucket whose versioning is suspended.
+    Suspended,
+    /// Objects whose events go to a webhook that has an outage.
+    Events,
+    /// Versions and delete markers that are written, read, listed and deleted.
+    Versions,
+    /// Versions with retention and legal holds.
+    Locks,
+    /// Versions that are read only at the end.
+    Writers,
+    /// Versions, and a rule that expires some.
+    Lifecycle,
+    /// SSE-S3 for half of the writes.
+    Encryption,
+    /// Most bodies have 16 to 400 KB, so they are encoded at full width.
+    Large,
+    /// Buckets that are created and deleted while they are used.
+    Buckets,
+    /// A second pool replaces the first, which is removed as soon as it is reported retired.
+    Pools,
+}
+
+/// What goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum FaultKind {
+    /// Requests without a fault.
+    None,
+    /// A node is killed.
+    Kill,
+    /// A node is stopped gracefully.
+    Stop,
+    /// The nodes restart in turn, each as soon as the previous one is ready.
+    Rolling,
+    /// A node loses power, and its peers get no reset.
+    PowerCut,
+    /// All nodes lose power.
+    Blackout,
+    /// One link delivers nothing.
+    Hold,
+    /// One or two nodes are cut off from the rest. Clients reach both sides.
+    Partition,
+    /// The connections between two nodes break.
+    Reset,
+    /// A node's clock jumps, and later jumps back.
+    Skew,
+    /// A drive is slow.
+    Slow,
+    /// A drive hangs.
+    Hang,
+    /// A drive has no space left.
+    Full,
+    /// Blocks of a drive are corrupted.
+    Corrupt,
+    /// A drive loses all its files.
+    Wipe,
+}
+
+/// Limits on what a seed picks.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct Selection {
+    /// Pick one of these shapes (nodes x drives).
+    #[arg(long, value_delimiter = ',')]
+    pub shapes: Vec<PoolShape>,
+    /// Run exactly these workloads.
+    #[arg(long, value_delimiter = ',')]
+    pub workloads: Vec<Workload>,
+    /// Leave these workloads out.
+    #[arg(long, value_delimiter = ',', hide_possible_values = true)]
+    pub without_workloads: Vec<Workload>,
+    /// Pick only faults of these kinds.
+    #[arg(long, value_delimiter = ',')]
+    pub faults: Vec<FaultKind>,
+    /// Leave faults of these kinds out.
+    #[arg(long, value_delimiter = ',', hide_possible_values = true)]
+    pub without_faults: Vec<FaultKind>,
+    /// Leave out the faults with these numbers, as a failure prints them.
+    #[arg(long, value_delimiter = ',')]
+    pub drop_faults: Vec<usize>,
+    /// Number of clients of objects, and of versions.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=16))]
+    pub clients: Option<u64>,
+    /// Number of operations around each start and end of a fault.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(4..=200))]
+    pub burst: Option<u16>,
+    /// The most faults at a time.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=8))]
+    pub overlap: Option<u8>,
+    /// Plant a bug in the nodes.
+    #[arg(long, value_parser = PossibleValuesParser::new(BUGS.map(|bug| bug.1)))]
+    pub sabotage: Option<String>,
+    /// Print the nodes' logs with this filter, such as `info`.
+    #[arg(long)]
+    pub log: Option<String>,
+}
+
+impl Selection {
+    /// The arguments that give this selection.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let options: [(&str, Vec<String>); 11] = [
+            ("shapes", self.shapes.iter().map(name_of).collect()),
+            ("workloads", self.workloads.iter().map(name_of).collect()),
+            ("without-workloads", self.without_workloads.iter().map(name_of).collect()),
+            ("faults", self.faults.iter().map(name_of).collect()),
+            ("without-faults", self.without_faults.iter().map(name_of).collect()),
+            ("drop-faults", self.drop_faults.iter().map(usize::to_string).collect()),
+            ("clients", self.clients.iter().map(u64::to_string).collect()),
+            ("burst", self.burst.iter().map(u16::to_string).collect()),
+            ("overlap", self.overlap.iter().map(u8::to_string).collect()),
+            ("sabotage", self.sabotage.iter().cloned().collect()),
+            ("log", self.log.iter().cloned().collect()),
+        ];
+        let given = options.into_iter().filter(|(_, values)| !values.is_empty());
+        given.flat_map(|(name, values)| [format!("--{name}"), values.join(",")]).collect()
+    }
+}
+
+/// The name of a value on the command line.
+pub(super) fn name_of(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no variant is skipped").get_name().to_owned()
+}
