@@ -16,6 +16,7 @@ mod figures;
 mod open;
 mod parts;
 mod replies;
+pub mod sim;
 mod tick;
 
 use std::sync::Arc;

@@ -34,6 +34,16 @@ impl Pins {
         self.pinned.contains_key(&operation)
     }
 
+    /// The number of pins, one for each lease and operation.
+    pub(crate) fn count(&self) -> usize {
+        self.leases.values().map(|lease| lease.operations.len()).sum()
+    }
+
+    /// The number of operations whose dropped shards are kept.
+    pub(crate) fn lingering_count(&self) -> usize {
+        self.lingering.len()
+    }
+
     /// Keeps a dropped shard for who pinned it.
     pub(crate) fn linger(&mut self, dropped: Dropped) {
         assert!(self.holds(dropped.operation), "what nobody pins is free");

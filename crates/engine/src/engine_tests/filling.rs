@@ -196,7 +196,9 @@ async fn operators_are_told_of_rot() {
     };
     assert_eq!(reported().await, []);
     hide(at, 5, 25);
-    assert_eq!(reported().await, [(at.1.to_string(), "rot hides 1 ranges".to_owned())]);
+    let detail = "its metadata is corrupt for 1 key ranges, which it does not serve until they \
+                  are restored from the other drives of its set";
+    assert_eq!(reported().await, [(at.1.to_string(), detail.to_owned())]);
     world.engine.rebuilds.fill_drive(SET, at.1).await.unwrap();
     assert_eq!(reported().await, []);
 }

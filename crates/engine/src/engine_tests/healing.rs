@@ -320,7 +320,12 @@ async fn what_nobody_reads_is_scrubbed_and_healed() {
     }
     let view = world.engine.scrubs.order(ScrubOrder::Rate(123)).await;
     assert!(view.drives.len() == 8 && view.drives.iter().all(|row| row.bytes_per_second == 123));
-    let view = world.engine.scrubs.order(ScrubOrder::Start).await;
+    world.engine.scrubs.order(ScrubOrder::Rate(1 << 30)).await;
+    let mut view = world.engine.scrubs.order(ScrubOrder::Start).await;
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        view = world.engine.scrubs.order(ScrubOrder::Status).await;
+    }
     let found: u64 = view.drives.iter().map(|row| row.found).sum();
     assert_eq!(found as usize, SIZES.len() - 1);
     assert!(view.drives.iter().all(|row| row.last_complete.as_ref().is_some_and(|p| p.complete)));

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_types::{
-    DriveId, EntryKind, OperationId, RegisterKey, SetIndex, VersionId, view::QuarantineRow,
+    DriveId, EntryKind, OperationId, RegisterKey, ScrubOrder, SetIndex, VersionId,
+    view::QuarantineRow,
 };
 
 use super::{
@@ -83,7 +84,15 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     node.wipe(old, fresh);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
     engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
-    let rebuilt = engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
+    // The drives learn of their losses from the first attempt's reads. A node then tries again.
+    let attempt = || engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
+    let rebuilt = async {
+        if let Ok(proof) = attempt().await {
+            return Ok(proof);
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        attempt().await
+    };
     let timeout = Duration::from_secs(600);
     let proof = tokio::time::timeout(timeout, rebuilt).await.expect("it concludes").unwrap();
     let short =
@@ -115,6 +124,12 @@ async fn parts_lost_here_and_there_are_restored() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     for (at, node) in [(0, 0), (0, 1), (1, 2), (1, 3), (2, 0), (2, 3)] {
         lose(&nodes[node], parts[at]);
+    }
+    // The drives know of their losses only after a scrub.
+    engine.scrubs.order(ScrubOrder::Start).await;
+    for _ in 0..30 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        engine.scrubs.order(ScrubOrder::Status).await;
     }
     engine.quarantine.load(vec![row(&key, operation)]);
     let reported = engine.quarantine.restore(&row(&key, operation).register).await.unwrap();

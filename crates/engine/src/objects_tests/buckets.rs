@@ -249,6 +249,11 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     remove(&engine, "b", "k").await.unwrap();
     engine.store.buckets.delete("b").await.unwrap();
     for node in 0..3 {
+        // A drive erases one keyspace in each tick, and these drives tick only when they are used.
+        for _ in 0..3 {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            held(node);
+        }
         assert_eq!(held(node), (0, 1), "node {node} was told");
     }
     down(&cluster.nodes[3], false);

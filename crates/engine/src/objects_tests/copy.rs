@@ -76,7 +76,7 @@ async fn copies_are_objects_of_their_own() {
 }
 
 /// Goal: whoever writes to a full store is told that there is no space. Method: puts, copies, parts, parts that are copied,
-/// a new upload and a completion, of bytes that ride inline and that are streamed, while every drive is full.
+/// and a new upload, of bytes that ride inline and that are streamed, while every drive is full.
 #[tokio::test(start_paused = true)]
 async fn every_way_to_write_says_that_there_is_no_space() {
     let (engine, nodes) = with_bucket().await;
@@ -109,7 +109,8 @@ async fn every_way_to_write_says_that_there_is_no_space() {
     let create =
         CreateUpload { bucket: "b".to_owned(), key: "k".into(), ..CreateUpload::default() };
     reported.push(store.create_upload(create).await.err());
-    reported.push(store.complete_upload(completion(&upload, named)).await.err());
+    // A completion only names stored parts, so it may use the reserve.
+    store.complete_upload(completion(&upload, named)).await.unwrap();
     for (at, error) in reported.iter().enumerate() {
         assert!(matches!(error, Some(StoreError::Full { .. })), "{at}: {error:?}");
     }

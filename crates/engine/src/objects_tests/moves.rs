@@ -388,16 +388,12 @@ async fn a_write_to_a_full_set_waits_for_the_move() {
     let Pools { mover, gateway, cluster, .. } = &pools;
     pools.aim([0, 1]).await;
     gateway.read_layout().await.unwrap();
-    let set_full =
-        |full| cluster.nodes[..4].iter().for_each(|it| it.set_full(it.drives()[0], full));
-    set_full(true);
+    cluster.nodes[..4].iter().for_each(|it| it.set_full(it.drives()[0], true));
     gateway.moves.measure_space().await;
     let slow = put_object(gateway, "k", "late".into(), None).await;
     assert!(matches!(slow, Err(StoreError::Overloaded { .. })), "{slow:?}");
     let moving = async {
         sleep(Duration::from_secs(20)).await;
-        // Drives in memory refuse even the records that real ones keep a reserve for.
-        set_full(false);
         finish(mover).await;
     };
     tokio::join!(put_object(gateway, "k", "in time".into(), None), moving).0.unwrap();

@@ -1,13 +1,14 @@
-//! A cluster in memory for tests: nodes whose drives follow the register rules for real, with faults
-//! at will, and an engine over them.
+//! A cluster in memory for tests: real drives on simulated disks, nodes that inject faults, and an
+//! engine over them.
 
-mod drive;
 mod node;
+mod observed;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
+use holdfast_drive_api::Standing::Counting;
 use holdfast_placement::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId, NodeIndex,
@@ -15,8 +16,8 @@ use holdfast_types::{
     seam::{Clock, SeededRandom},
 };
 
-pub use drive::MemoryDrive;
 pub use node::{Fuse, MemoryNode};
+pub use observed::MemoryDrive;
 
 use crate::{
     api::{Body, BodyDigest, BoxBody},
@@ -121,11 +122,10 @@ impl Cluster {
     fn with_clock(nodes: usize, drives: usize, sets: usize, clock: Arc<dyn Clock>) -> Self {
         assert_eq!(drives % sets, 0, "every node has as many drives of each set");
         let per_set = drives / sets;
-        let size = (nodes * per_set) as u8;
         let id = |node: usize, at: usize| DriveId(((node + 1) * 100 + at + 1) as u128);
         let path = |at: usize| format!("/mnt/drive{}", at + 1);
         let memory = |node: usize| {
-            let make = |at| MemoryDrive::new(id(node, at), path(at), size, SetEpoch(1));
+            let make = |at| MemoryDrive::new(id(node, at), path(at), Counting, clock.clone());
             let name = format!("http://node{}:9000", node + 1);
             Arc::new(MemoryNode::new(name, clock.clone(), (0..drives).map(make).collect()))
         };
@@ -169,7 +169,7 @@ impl Cluster {
             let drive = DriveId((node as u128 + 1) * 100 + 1);
             let path = "/mnt/drive1".to_owned();
             let name = format!("http://node{}:9000", node + 1);
-            let memory = MemoryDrive::new(drive, path.clone(), nodes as u8, SetEpoch(1));
+            let memory = MemoryDrive::new(drive, path.clone(), Counting, self.clock.clone());
             specs.push(NodeSpec::new(name.clone()));
             self.nodes.push(Arc::new(MemoryNode::new(name, self.clock.clone(), vec![memory])));
             drives.push(DriveSlot { drive, node: NodeIndex(node as u16), path, rebuilding: false });

@@ -11,9 +11,12 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_drive::host::gather::{AnswerSlot, Gathering};
+use holdfast_drive::{
+    host::gather::{AnswerSlot, Gathering},
+    volume::read::Medium,
+};
 use holdfast_drive_api::{
-    DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, UploadHandle, UploadTarget,
+    DriveError, DriveReply, DriveRequest, ShardRead, Standing, UploadHandle, UploadTarget,
     node::{Answers, BlockStream, Blocks, Node, ShardUpload},
 };
 use holdfast_macros::dyn_async;
@@ -22,7 +25,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::task;
 
-use super::drive::MemoryDrive;
+use super::observed::MemoryDrive;
 
 /// From this delay on a drive counts as hanging.
 const HANGS_MICROS: u64 = 3_600_000_000;
@@ -89,7 +92,7 @@ impl Fuse {
     }
 }
 
-/// An in-memory [`Node`] whose drives follow the register rules.
+/// An in-memory [`Node`] with real drives.
 pub struct MemoryNode {
     name: String,
     clock: Arc<dyn Clock>,
@@ -138,7 +141,10 @@ impl MemoryNode {
     /// # Panics
     /// When the drive is not of this node.
     pub fn with_drive<T>(&self, drive: DriveId, look: impl FnOnce(&mut MemoryDrive) -> T) -> T {
-        look(&mut self.cell(drive).drive.lock())
+        let cell = self.cell(drive);
+        let mut drive = cell.drive.lock();
+        drive.catch_up();
+        look(&mut drive)
     }
 
     /// The drive does not serve: every request is answered `Unavailable`.
@@ -181,15 +187,14 @@ impl MemoryNode {
         self.cell(drive).faults.drop_answers.store(count, SeqCst);
     }
 
-    /// No space for new entries.
+    /// No space for new objects or repairs.
     pub(crate) fn set_full(&self, drive: DriveId, full: bool) {
-        self.cell(drive).drive.lock().full = full;
+        self.cell(drive).drive.lock().set_full(full);
     }
 
     /// The drive's process is killed and starts again.
     pub fn restart(&self, drive: DriveId) {
-        let now = self.now();
-        self.cell(drive).drive.lock().restart(now);
+        self.cell(drive).drive.lock().restart();
     }
 
     /// A byte of the operation's shard rots. False when it is not here.
@@ -199,8 +204,8 @@ impl MemoryNode {
 
     /// The drive is replaced by a blank one, `fresh`, which joins: its former identity is gone.
     pub fn wipe(&self, drive: DriveId, fresh: DriveId) {
-        let now = self.now();
-        let blank = self.cell(drive).drive.lock().wiped(fresh, now);
+        let path = self.cell(drive).drive.lock().path.clone();
+        let blank = MemoryDrive::new(fresh, path, Standing::Joining, self.clock.clone());
         let cell = Cell { faults: Faults::default(), drive: Mutex::new(blank) };
         let mut cells = self.cells.write();
         cells.remove(&drive);
@@ -254,12 +259,7 @@ impl MemoryNode {
     }
 
     /// Carries one drive's requests out in order.
-    async fn run(
-        cell: Arc<Cell>,
-        clock: Arc<dyn Clock>,
-        requests: Vec<(AnswerSlot, DriveRequest)>,
-        is_heard: bool,
-    ) {
+    async fn run(cell: Arc<Cell>, requests: Vec<(AnswerSlot, DriveRequest)>, is_heard: bool) {
         let delay = cell.faults.delay.load(SeqCst);
         let mut requests = requests;
         if delay >= HANGS_MICROS {
@@ -267,9 +267,11 @@ impl MemoryNode {
             let is_answered =
                 |(_, request): &mut (AnswerSlot, DriveRequest)| *request == DriveRequest::Facts;
             for (reply, _) in requests.extract_if(.., is_answered) {
-                let facts = cell.drive.lock().facts();
-                let facts = DriveFacts { state: DriveState::Suspect, ..facts };
-                reply.answer(Ok(DriveReply::Facts(facts)));
+                let mut result = cell.drive.lock().handle(DriveRequest::Facts);
+                if let Ok(DriveReply::Facts(facts)) = &mut result {
+                    facts.state = DriveState::Suspect;
+                }
+                reply.answer(result);
             }
         }
         if delay > 0 {
@@ -277,8 +279,7 @@ impl MemoryNode {
         }
         for (reply, request) in requests {
             let mut drive = cell.drive.lock();
-            let now = HybridTime::from_micros(clock.wall_micros());
-            let result = drive.handle(now, request);
+            let result = drive.handle(request);
             let lost = |left: usize| left.checked_sub(1);
             let lost = cell.faults.drop_answers.fetch_update(SeqCst, SeqCst, lost).is_ok();
             let lost = lost || !is_heard;
@@ -312,7 +313,7 @@ impl Node for MemoryNode {
                     requests.into_iter().for_each(|(reply, _)| reply.answer(Err(error.clone())));
                 }
                 Ok((cell, is_heard)) => {
-                    let run = Self::run(cell, self.clock.clone(), requests, is_heard);
+                    let run = Self::run(cell, requests, is_heard);
                     // One that takes its time is carried out even if nobody waits any more.
                     let mut run = run.boxed();
                     if (&mut run).now_or_never().is_none() {
@@ -335,7 +336,13 @@ impl Node for MemoryNode {
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
         self.streams.fetch_add(1, SeqCst);
         let cell = self.serving(read.drive)?;
-        let blocks = cell.drive.lock().blocks(&read)?;
+        let reader = cell.drive.lock().open_shard(&read)?;
+        if cell.drive.lock().is_lost(read.operation) {
+            // As when its file is gone: the reader gets an error instead of corrupt blocks.
+            return Err(DriveError::failed(read.drive, ErrorClass::Damaged, "the shard is lost"));
+        }
+        let blocks = read.first_block..read.first_block + read.block_count;
+        let blocks = blocks.map(move |block| reader.read_sealed(Medium::Cache, block, 1));
         let counter = self.blocks_read.clone();
         let stream = stream::iter(blocks).then(move |block| {
             let (cell, counter) = (cell.clone(), counter.clone());
@@ -349,7 +356,7 @@ impl Node for MemoryNode {
                     return Err(DriveError::failed(drive, ErrorClass::Unavailable, "node is lost"));
                 }
                 counter.fetch_add(1, SeqCst);
-                Ok(Blocks::unseen(block))
+                block.map(Blocks::unseen)
             }
         });
         Ok(stream.boxed())
@@ -404,7 +411,7 @@ impl ShardUpload for MemoryUpload {
                 let lost = "connection lost";
                 return Err(DriveError::failed(target.drive, ErrorClass::Unavailable, lost));
             }
-            cell.drive.lock().uploaded(target, buffer.freeze())
+            cell.drive.lock().upload(target, &buffer)
         })
         .collect()
     }

@@ -1,0 +1,362 @@
+//! [`SimDrive`]: a real drive on a [`SimDisk`], for tests of the layers above it. The caller does
+//! the work of the drive's threads, so a request takes no time and an idle drive needs no timer.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, mpsc},
+};
+
+use bytes::Bytes;
+use holdfast_drive_api::{
+    DriveError, DriveRequest, DriveResult, RotRange, RotStanding, ShardRead, Standing,
+    UploadHandle, UploadTarget,
+};
+use holdfast_register::KeyState;
+use holdfast_types::{
+    Ballot, BucketId, ClusterLevel, DriveId, Lsn, OperationId, RegisterKey, SetEpoch, SharedLevel,
+    seam::Clock,
+};
+
+use crate::{
+    device::{Access, BLOCK_U64, Disk, DiskFile, identity::Identity, sim::SimDisk},
+    log::{record::Record, segment::segment_path},
+    lsm::key_range::prefix_end,
+    options::DriveOptions,
+    state::core::Core,
+    value::{PLACE_SPACE, Place, PlaceRecord, Value},
+    volume::{read::ShardReader, volume_path},
+};
+
+use super::{Drive, ReadJob, run_jobs};
+
+const CAPACITY_BYTES: u64 = 1 << 40;
+
+/// The shortest time between two rounds of maintenance, as for a drive's actor.
+const TICK_MICROS: u64 = 200_000;
+
+/// A drive, with ways to inspect and damage what it stores. Its methods panic if the drive fails.
+pub struct SimDrive {
+    drive: Drive,
+    disk: SimDisk,
+    next_tick_micros: u64,
+}
+
+impl SimDrive {
+    /// Formats and opens a drive.
+    #[must_use]
+    pub fn new(identity: &Identity, standing: Standing, clock: Arc<dyn Clock>) -> Self {
+        let disk = SimDisk::new(CAPACITY_BYTES);
+        let device: Arc<dyn Disk> = Arc::new(disk.clone());
+        let options = DriveOptions { segment_bytes: 2 << 20, ..DriveOptions::default() };
+        Drive::format_as(&device, identity, &options, standing).expect("the disk is blank");
+        let drive = Drive::open(device, options, clock).expect("the disk is formatted");
+        Self { drive, disk, next_tick_micros: 0 }
+    }
+
+    /// Opens the drive again without closing it, as after its process was killed.
+    pub fn restart(&mut self) {
+        self.catch_up();
+        let Core { disk, options, clock, .. } = self.core();
+        let opened = Drive::open(disk.clone(), options.clone(), clock.clone());
+        self.drive = opened.expect("a killed drive recovers");
+    }
+
+    /// Does the maintenance that has become due.
+    pub fn catch_up(&mut self) {
+        let now = self.core().micros();
+        if now >= self.next_tick_micros {
+            self.next_tick_micros = now + TICK_MICROS;
+            run_jobs(&mut self.drive);
+        }
+    }
+
+    /// Carries out a request.
+    pub fn call(&mut self, request: DriveRequest) -> DriveResult {
+        self.complete(|drive, done| drive.handle(request, done))
+    }
+
+    /// Opens a shard for reading.
+    pub fn open_shard(&mut self, read: &ShardRead) -> Result<ShardReader, DriveError> {
+        self.complete(|drive, done| drive.open_shard(read, done))
+    }
+
+    /// Writes a whole shard to the volumes.
+    pub fn upload(&self, target: &UploadTarget, shard: &[u8]) -> Result<UploadHandle, DriveError> {
+        let mut upload = self.drive.upload_port().begin(target)?;
+        upload.write(shard)?;
+        upload.finish()
+    }
+
+    fn complete<T: Send + 'static>(
+        &mut self,
+        begin: impl FnOnce(&mut Drive, Box<dyn FnOnce(T) + Send>),
+    ) -> T {
+        self.catch_up();
+        let drive = &mut self.drive;
+        let (sender, reply) = mpsc::sync_channel(1);
+        begin(drive, Box::new(move |result| drop(sender.send(result))));
+        while let Some(batch) = drive.take_batch() {
+            drive.batch_done(batch.run());
+        }
+        reply.try_recv().unwrap_or_else(|_| {
+            run_jobs(drive);
+            drive.take_read_jobs().into_iter().for_each(ReadJob::run);
+            reply.try_recv().expect("a drive with no work left has replied")
+        })
+    }
+
+    const fn core(&self) -> &Core {
+        &self.drive.parts.core
+    }
+}
+
+/// Inspection.
+impl SimDrive {
+    /// Its identity.
+    #[must_use]
+    pub const fn id(&self) -> DriveId {
+        self.core().id()
+    }
+
+    /// Whether it is joining, rebuilding or counts towards quorums.
+    #[must_use]
+    pub const fn standing(&self) -> Standing {
+        self.core().table.facts.standing
+    }
+
+    /// The set epoch that it has adopted.
+    #[must_use]
+    pub const fn set_epoch(&self) -> SetEpoch {
+        self.core().table.facts.set_epoch
+    }
+
+    /// The ballot at or below which it promises and accepts nothing.
+    #[must_use]
+    pub const fn floor(&self) -> Ballot {
+        self.core().promises.floor
+    }
+
+    /// The corrupt ranges of keys that are not filled yet.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<RotRange> {
+        let all = self.core().table.layers.rot().all().iter();
+        all.filter(|range| range.is_of_registers() && range.is_unfilled()).cloned().collect()
+    }
+
+    /// What it holds for a key.
+    #[must_use]
+    pub fn state(&self, key: &RegisterKey) -> KeyState {
+        let encoded = key.encode();
+        let end = prefix_end(&encoded).expect("a key begins with its keyspace");
+        let mut state = self.keys(&encoded, &end).remove(key).unwrap_or_default();
+        self.core().promises.complete(&encoded, &mut state);
+        state
+    }
+
+    /// The keys that have a register, in all keyspaces.
+    #[must_use]
+    pub fn keys_held(&self) -> Vec<RegisterKey> {
+        self.keys(&[1], &[PLACE_SPACE]).into_keys().collect()
+    }
+
+    /// The number of [`Self::keys_held`].
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.keys_held().len()
+    }
+
+    /// The number of a bucket's registers, in all keyspaces.
+    #[must_use]
+    pub fn registers_of(&self, bucket: BucketId) -> usize {
+        let keys = self.keys(&[1], &[PLACE_SPACE]).into_iter();
+        keys.filter(|(key, _)| key.bucket == bucket).map(|(_, state)| state.registers.len()).sum()
+    }
+
+    /// The number of shards that entries name or readers have pinned.
+    #[must_use]
+    pub fn shard_count(&self) -> usize {
+        let named = self.places(&[PLACE_SPACE]).filter(|record| !record.place.is_none());
+        named.count() + self.core().pins.lingering_count()
+    }
+
+    /// The number of shards that it has found corrupt and that are not healed yet.
+    #[must_use]
+    pub fn rotten_count(&self) -> usize {
+        self.places(&[PLACE_SPACE]).filter(|record| record.rotten).count()
+    }
+
+    /// Whether it stores the operation's shard.
+    #[must_use]
+    pub fn has_shard(&self, operation: OperationId) -> bool {
+        !self.spans(operation).is_empty() && !self.is_lost(operation)
+    }
+
+    /// Whether [`Self::lose_shard`] has erased the shard, and it was not written again.
+    #[must_use]
+    pub fn is_lost(&self, operation: OperationId) -> bool {
+        self.spans(operation).first().is_some_and(|span| {
+            let mut bytes = vec![0; span.len.min(BLOCK_U64) as usize];
+            self.file(span).read_at(span.offset, &mut bytes).expect("the disk works");
+            bytes.iter().all(|byte| *byte == ERASED)
+        })
+    }
+
+    /// The number of finished uploads that no entry names.
+    #[must_use]
+    pub fn upload_count(&self) -> usize {
+        self.core().uploads.shared.finished.lock().len()
+    }
+
+    /// The number of pins, one for each lease and operation.
+    #[must_use]
+    pub fn pin_count(&self) -> usize {
+        self.core().pins.count()
+    }
+
+    fn records(&self, start: &[u8], end: &[u8]) -> Vec<(Bytes, Arc<Value>)> {
+        let mut records = Vec::new();
+        let mut next = Some(Bytes::copy_from_slice(start));
+        while let Some(start) = next {
+            let page = self.core().table.layers.scan_blocking(&start, Some(end));
+            let page = page.expect("the disk works");
+            records.extend(page.items);
+            next = page.next;
+        }
+        records
+    }
+
+    fn keys(&self, start: &[u8], end: &[u8]) -> BTreeMap<RegisterKey, KeyState> {
+        let mut keys = BTreeMap::<_, KeyState>::new();
+        for (register, value) in self.records(start, end) {
+            let Value::Register(record) = &*value else { continue };
+            let (key, version) = RegisterKey::decode_register(&register).expect("a register");
+            keys.entry(key).or_default().registers.insert(version, record.state.clone());
+        }
+        keys
+    }
+
+    fn places(&self, prefix: &[u8]) -> impl Iterator<Item = PlaceRecord> + use<> {
+        let end = prefix_end(prefix).expect("other keyspaces follow");
+        self.records(prefix, &end).into_iter().filter_map(|(_, value)| match &*value {
+            Value::Place(record) => Some(record.clone()),
+            _ => None,
+        })
+    }
+
+    fn spans(&self, operation: OperationId) -> Vec<ShardSpan> {
+        let named = self.places(&PlaceRecord::key(operation)).next();
+        let record = named.or_else(|| self.core().pins.lingering(operation).cloned());
+        ShardSpan::of(record.unwrap_or_default().place)
+    }
+
+    fn file(&self, span: &ShardSpan) -> Arc<dyn DiskFile> {
+        self.disk.open(&span.path, Access::Direct).expect("a shard's file exists")
+    }
+}
+
+/// What a lost shard is overwritten with.
+const ERASED: u8 = 0xe5;
+
+/// Faults.
+impl SimDrive {
+    /// Leaves only enough space for deletes and the cluster's records, or frees the space again.
+    pub fn set_full(&mut self, is_full: bool) {
+        let core = &mut self.drive.parts.core;
+        let space = self.disk.space().expect("the disk works");
+        let full = space.capacity_bytes - space.free_bytes + core.options.volumes.reserve / 6;
+        self.disk.set_capacity(if is_full { full } else { CAPACITY_BYTES });
+        core.room.device = self.disk.space().expect("the disk works");
+        core.share_space();
+    }
+
+    /// Makes it behave as it does at a cluster level, even a lower one than it has had.
+    pub fn set_level(&mut self, level: ClusterLevel) {
+        let core = &mut self.drive.parts.core;
+        if core.level != level {
+            core.level = level;
+            core.options.level = SharedLevel::new(level);
+        }
+    }
+
+    /// Promises every key at `ballot`, as a restart does with the promise ceiling.
+    pub fn promise_all(&mut self, ballot: Ballot) {
+        self.record(&Record::Ceiling(ballot));
+        self.drive.parts.core.promises.floor = self.floor().max(ballot);
+    }
+
+    /// Records the keys from `first` up to, but not including, `end` as lost in a corrupt run.
+    pub fn hide(&mut self, first: RegisterKey, end: RegisterKey) {
+        self.drive.begin_checkpoint();
+        run_jobs(&mut self.drive);
+        self.record(&Record::Rot(RotRange {
+            start: first.encode().into(),
+            end: end.encode().into(),
+            upto: Lsn(self.core().commits.durable()),
+            highest: self.core().table.highest,
+            epoch: self.set_epoch(),
+            standing: RotStanding::Hidden,
+        }));
+    }
+
+    /// Flips a bit in the middle of the operation's shard. Returns whether there is one.
+    pub fn rot(&mut self, operation: OperationId) -> bool {
+        let len: u64 = self.spans(operation).iter().map(|span| span.len).sum();
+        self.rot_at(operation, len as usize / 2)
+    }
+
+    /// Flips a bit of the operation's shard at `offset`. Returns whether there is one.
+    pub fn rot_at(&mut self, operation: OperationId, offset: usize) -> bool {
+        let mut offset = offset as u64;
+        for span in self.spans(operation) {
+            if offset < span.len {
+                self.disk.rot(&span.path, span.offset + offset, 0x40);
+                return true;
+            }
+            offset -= span.len;
+        }
+        false
+    }
+
+    /// Overwrites the operation's shard, unknown to the drive. Returns whether there was one.
+    pub fn lose_shard(&mut self, operation: OperationId) -> bool {
+        let had_shard = self.has_shard(operation);
+        for span in self.spans(operation) {
+            let bytes = vec![ERASED; span.len as usize];
+            self.file(&span).write_at(span.offset, &bytes).expect("the disk works");
+        }
+        had_shard
+    }
+
+    fn record(&mut self, record: &Record) {
+        assert!(self.drive.parts.core.record(record, true).is_ok(), "the log has space");
+        self.drive.flush();
+    }
+}
+
+/// Consecutive bytes of a shard in a file.
+struct ShardSpan {
+    path: String,
+    offset: u64,
+    len: u64,
+}
+
+impl ShardSpan {
+    fn of(place: Place) -> Vec<Self> {
+        match place {
+            Place::None => Vec::new(),
+            Place::Inline { segment, offset, len } => {
+                vec![Self { path: segment_path(segment), offset, len: len.into() }]
+            }
+            Place::Extents { len: mut left, extents } => {
+                // The first block of an extent is its header.
+                let spans = extents.iter().map(|extent| {
+                    let offset = u64::from(extent.block + 1) * BLOCK_U64;
+                    let len = left.min(u64::from(extent.blocks - 1) * BLOCK_U64);
+                    left -= len;
+                    Self { path: volume_path(extent.volume), offset, len }
+                });
+                spans.collect()
+            }
+        }
+    }
+}
