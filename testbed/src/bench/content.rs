@@ -75,6 +75,11 @@ impl Window {
         Some(piece)
     }
 
+    /// All bytes that are left.
+    pub(crate) fn into_vec(mut self) -> Vec<u8> {
+        std::iter::from_fn(|| self.next_piece()).collect::<Vec<_>>().concat()
+    }
+
     /// Whether `bytes` are the next ones; they are then behind us.
     pub fn matches(&mut self, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
@@ -106,26 +111,18 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn whole(mut window: Window) -> Vec<u8> {
-        let mut out = Vec::new();
-        while let Some(piece) = window.next_piece() {
-            out.extend_from_slice(&piece);
-        }
-        out
-    }
-
     /// Goal: an object's bytes are reproducible, of the right length, and its own. Method: compare
     /// two makers of one seed, two keys, two seeds; sizes around the pad's end.
     #[test]
     fn content_belongs_to_key_and_seed() {
         let (one, again, other) = (Content::new(1), Content::new(1), Content::new(2));
         for size in [0, 1, 10_240, PAD_BYTES as u64, 2 * PAD_BYTES as u64 + 3] {
-            let bytes = whole(one.of("k", size));
+            let bytes = one.of("k", size).into_vec();
             assert_eq!(bytes.len() as u64, size);
-            assert!(bytes == whole(again.of("k", size)));
+            assert!(bytes == again.of("k", size).into_vec());
         }
-        let bytes = whole(one.of("k", 1000));
-        assert!(bytes != whole(one.of("l", 1000)) && bytes != whole(other.of("k", 1000)));
+        let bytes = one.of("k", 1000).into_vec();
+        assert!(bytes != one.of("l", 1000).into_vec() && bytes != other.of("k", 1000).into_vec());
         assert!(!one.of("l", 1000).matches(&bytes));
     }
 
@@ -135,7 +132,7 @@ mod tests {
     fn wrong_bytes_are_seen() {
         let content = Content::new(7);
         let size = PAD_BYTES as u64 + 100_000;
-        let mut bytes = whole(content.of("k", size));
+        let mut bytes = content.of("k", size).into_vec();
         for chunk in [1000, 16_384, 5_000_000] {
             let mut window = content.of("k", size);
             assert!(bytes.chunks(chunk).all(|part| window.matches(part)));

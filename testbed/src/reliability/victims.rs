@@ -42,8 +42,7 @@ pub(crate) struct LiveShard {
 impl LiveShard {
     /// The bytes of a data shard of an object with one stripe.
     fn payload(&self, content: &Content) -> Vec<u8> {
-        let mut window = content.of(&self.key, self.geometry.size);
-        let body = std::iter::from_fn(|| window.next_piece()).collect::<Vec<_>>().concat();
+        let body = content.of(&self.key, self.geometry.size).into_vec();
         let mut shards = body.chunks(self.geometry.payload_len(0) as usize);
         shards.nth(self.index.into()).unwrap_or_default().to_vec()
     }

@@ -128,12 +128,7 @@ impl Shared {
 
     /// The bytes of a value.
     pub(super) fn bytes(&self, name: &str, value: Value, size: u64) -> Bytes {
-        let mut window = self.content.of(&format!("{name}#{value}"), size);
-        let mut bytes = Vec::with_capacity(size as usize);
-        while let Some(piece) = window.next_piece() {
-            bytes.extend_from_slice(&piece);
-        }
-        bytes.into()
+        self.content.of(&format!("{name}#{value}"), size).into_vec().into()
     }
 }
 
