@@ -54,7 +54,7 @@ def test_fixed_seeds_pass_and_reach_the_rare_paths():
 
 @pytest.mark.long("CI runs the first seeds")
 def test_more_seeds_pass_and_reach_every_rare_path():
-    summary = simulate("--seeds 13..40")
+    summary = simulate("--seeds 13..100")
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
 
 

@@ -44,7 +44,7 @@ const CONTROLS: [(&str, &str); 19] = [
     ),
     (
         "ceiling-ignored",
-        "simulate --shapes 4x4 --workloads large --faults rolling --overlap 1 --clients 1",
+        "simulate --shapes 4x4 --workloads ingest,large --faults rolling --overlap 1",
     ),
     (
         "failed-rounds-forgotten",

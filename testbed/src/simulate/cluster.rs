@@ -17,10 +17,10 @@ use super::{plan::Plan, selection::Workload};
 use crate::{
     admin::metrics,
     bench::{client::Target, sign::Credentials},
-    machines::{Action, ClientHost, Listener, Machines, NodeAction},
+    machines::{Action, ClientHost, DriveAction, Listener, Machines, NodeAction},
     torture::{
-        BUCKET, Shared, book::Book, events::Webhook, injector::Injector, lifecycle::DAY, moves,
-        pace::Pace, wiping::unhealthy,
+        BUCKET, Shared, availability::Outage, book::Book, events::Webhook, injector::Injector,
+        lifecycle::DAY, moves, pace::Pace, wiping::unhealthy,
     },
 };
 
@@ -156,7 +156,16 @@ impl SimulatedCluster {
         };
         if is_possible {
             self.note(&format!("  {action:?}"));
-            self.injector.apply(action).await?;
+            match action {
+                Action::Drive(node, drive, DriveAction::Restore)
+                    if !self.running.borrow().contains(&node) =>
+                {
+                    // The node starts with a healthy drive, so no repair remains to be noticed.
+                    self.simulator.apply(action).await?;
+                    self.shared.end_outage(Outage::Drive(node, drive), Duration::ZERO);
+                }
+                _ => self.injector.apply(action).await?,
+            }
         }
         Ok(())
     }

@@ -22,6 +22,9 @@ use crate::{
 /// The operations of the liveness phase.
 const LIVENESS_OPERATIONS: usize = 40;
 
+/// How long a drive hangs at most before its node is killed. This outlasts its promise ceiling.
+const HANG_BEFORE_KILL_MAX: Duration = Duration::from_secs(6);
+
 /// Runs the faults of a wave at the same time, and repairs all but corruption.
 pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Result<()> {
     let mut wiped = None;
@@ -145,12 +148,26 @@ impl<'a> Injection<'a> {
         }
         // A machine without power does not close its connections.
         let silent = Vec::from_iter(nodes.clone().filter(|_| stop == NodeAction::PowerCut));
+        let restore = self.hang_before_kill(*nodes.start(), stop).await?;
         self.burst().await;
         let held = self.apply(self.border(&silent, LinkAction::Hold));
         tokio::try_join!(held, cluster.apply_to(nodes.clone(), stop))?;
+        self.apply(Vec::from_iter(restore)).await?;
         self.stay().await;
         self.apply(self.border(&silent, LinkAction::Release)).await?;
         cluster.apply_to(nodes, NodeAction::Start).await
+    }
+
+    /// Hangs one drive before half of the kills, so that the drives of a node restart from
+    /// different moments. Returns the action that ends the hang.
+    async fn hang_before_kill(&mut self, node: usize, stop: NodeAction) -> Result<Option<Action>> {
+        if stop != NodeAction::Kill || self.cluster.plan.shape.drives == 1 || self.random.random() {
+            return Ok(None);
+        }
+        let drive = self.fault.drive;
+        self.cluster.apply(Action::Drive(node, drive, DriveAction::Hang)).await?;
+        sleep(self.random.random_range(Duration::ZERO..HANG_BEFORE_KILL_MAX)).await;
+        Ok(Some(Action::Drive(node, drive, DriveAction::Restore)))
     }
 
     async fn stay(&mut self) {

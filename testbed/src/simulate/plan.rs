@@ -16,7 +16,7 @@ use crate::torture::{mix::Mix, plan::Shape};
 pub(super) const SKEW_MAX: Duration = Duration::from_secs(4);
 
 /// Each workload with the percentage of seeds that pick it.
-const WORKLOADS: [(Workload, u32); 13] = [
+const WORKLOADS: [(Workload, u32); 14] = [
     (Workload::Objects, 30),
     (Workload::Uploads, 25),
     (Workload::Copies, 20),
@@ -30,6 +30,7 @@ const WORKLOADS: [(Workload, u32); 13] = [
     (Workload::Large, 20),
     (Workload::Buckets, 15),
     (Workload::Pools, 15),
+    (Workload::Ingest, 25),
 ];
 
 /// One fault. Nodes and drives count from 1.
@@ -207,7 +208,8 @@ fn draw_shape(selection: &Selection, random: &mut ChaCha8Rng) -> Shape {
 
 fn draw_workloads(selection: &Selection, random: &mut ChaCha8Rng) -> Vec<Workload> {
     use Workload::{
-        Buckets, Copies, Events, Lifecycle, Locks, Objects, Suspended, Uploads, Versions, Writers,
+        Buckets, Copies, Events, Ingest, Lifecycle, Locks, Objects, Suspended, Uploads, Versions,
+        Writers,
     };
     let mut picked = selection.workloads.clone();
     if picked.is_empty() {
@@ -226,7 +228,7 @@ fn draw_workloads(selection: &Selection, random: &mut ChaCha8Rng) -> Vec<Workloa
             picked.push(base);
         }
     }
-    let with_clients = [Objects, Versions, Buckets];
+    let with_clients = [Objects, Versions, Buckets, Ingest];
     if !with_clients.iter().any(|workload| picked.contains(workload)) {
         picked.extend(with_clients.iter().find(|it| !selection.without_workloads.contains(it)));
     }

@@ -39,6 +39,8 @@ pub(super) enum Workload {
     Writers,
     /// Versions, and a rule that expires some.
     Lifecycle,
+    /// One client that writes each key once, and soon reads it back.
+    Ingest,
     /// SSE-S3 for half of the writes.
     Encryption,
     /// Most bodies have 16 to 400 KB, so they are encoded at full width.
@@ -54,7 +56,7 @@ pub(super) enum Workload {
 pub(super) enum FaultKind {
     /// Requests without a fault.
     None,
-    /// A node is killed.
+    /// A node is killed. If it has several drives, one of them may hang first.
     Kill,
     /// A node is stopped gracefully.
     Stop,

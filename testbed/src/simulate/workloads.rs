@@ -17,7 +17,7 @@ use crate::{
     torture::{
         Worker,
         events::Webhook,
-        life,
+        ingest, life,
         lifecycle::Lifecycle,
         resources::{Resources, check_space},
         settle,
@@ -54,6 +54,9 @@ impl Workloads {
         clients.spawn(versions.clone().run(seed, end));
         for number in 0..clients_of(Workload::Objects) {
             clients.spawn(Worker::new(shared.clone(), seed, number).work(end));
+        }
+        if plan.has(Workload::Ingest) {
+            clients.spawn(ingest::run(shared.clone(), seed, end));
         }
         if plan.has(Workload::Buckets) {
             let lives = life::live(shared.clone(), seed, end);

@@ -17,6 +17,7 @@
 //! | [`suspended`] | older versions below the objects, with `--suspended` |
 //! | [`events`] | a webhook and the check of its events, with `--events` |
 //! | [`lifecycle`] | a client that watches a lifecycle rule, in the simulator |
+//! | [`ingest`] | a client that writes each key once, in the simulator |
 //! | [`mix`], [`pace`] | which requests the clients send, and when |
 //! | [`availability`] | whether each failed request had a cause |
 //! | [`book`] | what the clients did and saw |
@@ -66,6 +67,7 @@ mod client;
 mod epochs;
 pub(crate) mod events;
 mod faults;
+pub(crate) mod ingest;
 pub(crate) mod injector;
 mod lasting;
 mod left;
