@@ -9,7 +9,7 @@ use holdfast_types::seam::Clock;
 use tokio::time::Instant;
 
 /// Every run starts on 2027-01-01.
-const EPOCH_MICROS: u64 = 1_798_761_600_000_000;
+pub(crate) const EPOCH_MICROS: u64 = 1_798_761_600_000_000;
 
 /// The clock of the host on which it was started.
 pub(crate) struct SimClock {

@@ -11,10 +11,12 @@
 //! | [`platform`] | that machine as its daemon sees it |
 //! | [`network`], [`storage`], [`clock`] | connections, drives and time |
 //! | [`hardware`] | the speeds and sizes that a seed picks |
+//! | [`crash_check`] | whether a drive is intact after a power cut |
 //! | [`observer`] | panics, rare paths and logs |
 
 mod clock;
 mod cluster;
+mod crash_check;
 mod hardware;
 mod network;
 mod node;

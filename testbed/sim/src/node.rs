@@ -13,7 +13,7 @@ use std::{
     collections::HashMap,
     ffi::OsString,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicI64, Ordering::Relaxed},
     },
     time::Duration,
@@ -25,14 +25,22 @@ use holdfast_daemon::{
     run::run,
     system::ending::Ending,
 };
-use holdfast_drive::device::sim::{Mishap, SimDisk};
+use holdfast_drive::{
+    DriveOptions,
+    device::sim::{Mishap, SimDisk},
+};
 use holdfast_testbed::machines::{DriveAction, NodeAction};
 use holdfast_types::seam::{Random, SeededRandom};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clock::SimClock, hardware::Hardware, network::SimNetwork, observer, platform::SimPlatform,
+    clock::{EPOCH_MICROS, SimClock},
+    crash_check::check_drive,
+    hardware::Hardware,
+    network::SimNetwork,
+    observer,
+    platform::SimPlatform,
     storage::SimStorage,
 };
 
@@ -61,6 +69,7 @@ pub(crate) struct SimNode {
     network: SimNetwork,
     random: Arc<SeededRandom>,
     skew_ms: Arc<AtomicI64>,
+    drive_sizes: Arc<OnceLock<DriveOptions>>,
     state: Mutex<NodeState>,
 }
 
@@ -90,7 +99,15 @@ impl SimNode {
             env: HashMap::new(),
             stop: CancellationToken::new(),
         });
-        Arc::new(Self { name, hardware, network, random, skew_ms: Arc::default(), state })
+        Arc::new(Self {
+            name,
+            hardware,
+            network,
+            random,
+            skew_ms: Arc::default(),
+            drive_sizes: Arc::default(),
+            state,
+        })
     }
 
     /// Sets the command line and the environment of later starts.
@@ -149,6 +166,7 @@ impl SimNode {
         state.storage.detach();
         if matches!(state.phase, Phase::LosingPower { .. }) {
             state.storage.disks.iter().for_each(|disk| disk.crash(&*self.random));
+            self.check_drives(&state.storage, world.elapsed());
         }
         state.phase = next;
         state.stop = CancellationToken::new();
@@ -187,6 +205,7 @@ impl SimNode {
             network: self.network.clone(),
             storage: Arc::new(self.state.lock().storage.clone()),
             hardware: self.hardware,
+            drive_sizes: self.drive_sizes.clone(),
         });
         Ok(run(platform, config, &env, Box::pin(stop), Arc::new(|| Ok(())), Vec::new()).await?)
     }
@@ -198,6 +217,18 @@ impl SimNode {
         }
         let now = turmoil::sim_elapsed().expect("scenarios run on a host");
         state.phase = Phase::LosingPower { deadline: now + POWER_CUT_WITHIN };
+    }
+
+    fn check_drives(&self, storage: &SimStorage, elapsed: Duration) {
+        let sizes = self.drive_sizes.get().expect("power is cut only after a node was ready");
+        for (drive, copy) in storage.undamaged_copies() {
+            let options = self.hardware.drive_options(sizes.clone());
+            if let Err(why) = check_drive(copy, options, EPOCH_MICROS + elapsed.as_micros() as u64)
+            {
+                let place = format!("drive {drive} of {}", self.name);
+                observer::record_violation(&format!("{place}, power cut at {elapsed:?}: {why}"));
+            }
+        }
     }
 
     fn phase(&self) -> Phase {

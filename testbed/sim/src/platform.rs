@@ -1,6 +1,9 @@
 //! A simulated machine, as its daemon sees it.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use holdfast_daemon::{
     config::Listen,
@@ -26,6 +29,8 @@ pub(crate) struct SimPlatform {
     pub network: SimNetwork,
     pub storage: Arc<dyn Storage>,
     pub hardware: Hardware,
+    /// Receives the sizes that the daemon picks for its drives.
+    pub drive_sizes: Arc<OnceLock<DriveOptions>>,
 }
 
 #[dyn_async]
@@ -83,6 +88,7 @@ impl Platform for SimPlatform {
     }
 
     fn drive_options(&self, sized: DriveOptions) -> DriveOptions {
+        self.drive_sizes.get_or_init(|| sized.clone());
         self.hardware.drive_options(sized)
     }
 }

@@ -1,6 +1,6 @@
 //! A node's drives, and their faults.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
 use holdfast_daemon::drives::storage::Storage;
@@ -18,6 +18,8 @@ const CAPACITY_BYTES: u64 = 1 << 30;
 pub(crate) struct SimStorage {
     pub disks: Vec<SimDisk>,
     latency_max: Duration,
+    /// The drives that a fault has corrupted or wiped.
+    damaged: BTreeSet<usize>,
 }
 
 impl SimStorage {
@@ -29,7 +31,7 @@ impl SimStorage {
             disk.set_cold(hardware.has_cold_disks);
             disk
         };
-        Self { disks: (0..drives).map(blank).collect(), latency_max }
+        Self { disks: (0..drives).map(blank).collect(), latency_max, damaged: BTreeSet::new() }
     }
 
     /// Continues on copies of the disks, which the destructors of a killed daemon cannot reach.
@@ -37,13 +39,27 @@ impl SimStorage {
         self.disks = self.disks.iter().map(SimDisk::fork).collect();
     }
 
+    /// Working copies of the disks whose data no fault has damaged, with their numbers.
+    pub(crate) fn undamaged_copies(&self) -> impl Iterator<Item = (usize, SimDisk)> {
+        let undamaged = (1..).zip(&self.disks).filter(|(drive, _)| !self.damaged.contains(drive));
+        undamaged.map(|(drive, disk)| {
+            let copy = disk.fork();
+            copy.set_capacity(CAPACITY_BYTES);
+            copy.resume();
+            (drive, copy)
+        })
+    }
+
     /// Starts or ends a fault of a drive. Drives count from 1.
     pub(crate) fn apply(
-        &self,
+        &mut self,
         drive: usize,
         action: DriveAction,
         random: &dyn Random,
     ) -> Result<()> {
+        if matches!(action, DriveAction::Corrupt(_) | DriveAction::Wipe) {
+            self.damaged.insert(drive);
+        }
         let disk = &self.disks[drive - 1];
         let delay_by =
             |extra| disk.set_latency(Duration::ZERO..=self.latency_max + extra, random.next_u64());

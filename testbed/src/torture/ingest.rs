@@ -20,7 +20,7 @@ const READ_LAG: usize = 3;
 
 /// Writes and reads until `end`.
 pub(crate) async fn run(shared: Arc<Shared>, seed: u64, end: Instant) {
-    let mut worker = Worker::new(shared.clone(), seed, 9_000);
+    let mut worker = Worker::new(shared.clone(), seed, 10_000);
     let mut unread = VecDeque::new();
     let mut number = 0;
     while shared.pace.admit(end).await {
