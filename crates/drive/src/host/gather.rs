@@ -140,15 +140,15 @@ pub struct Gathering {
 impl Gathering {
     /// Of one answer from each of `drives`, at most `until` then; and the places to put them.
     pub fn new(
-        drives: Vec<DriveId>,
+        drives: impl IntoIterator<Item = DriveId>,
         permits: Option<BatchPermits>,
         until: Instant,
     ) -> (Self, Arc<Gather>) {
-        let (gather, complete) = Gather::new(drives.len());
-        let has_siblings = drives.iter().any(|drive| *drive != drives[0]);
+        let waiting: Vec<_> = drives.into_iter().map(Some).collect();
+        let (gather, complete) = Gather::new(waiting.len());
+        let has_siblings = waiting.iter().any(|drive| *drive != waiting[0]);
         let look_at =
             if has_siblings { tokio::time::sleep(SIBLINGS_WAIT).deadline() } else { until };
-        let waiting = drives.into_iter().map(Some).collect();
         let look_again = SIBLINGS_WAIT;
         let shared = gather.clone();
         (Self { gather, complete, waiting, permits, until, look_at, look_again }, shared)
@@ -255,7 +255,7 @@ mod tests {
     /// is tokio's.
     #[tokio::test(start_paused = true)]
     async fn answers_do_not_wait_for_a_late_one() {
-        let (gathering, gather) = Gathering::new(DRIVES.to_vec(), None, within(1_000));
+        let (gathering, gather) = Gathering::new(DRIVES, None, within(1_000));
         let [first, second, third] = [0, 1, 2].map(|n| gather.reply(n, DRIVES[n]));
         let begun = within(0);
         first.answer(Ok(DriveReply::Done));
@@ -298,7 +298,7 @@ mod tests {
             Some(BatchPermits { operations, log_bytes })
         };
         let share = DriveShare::new(1);
-        let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
+        let (gathering, gather) = Gathering::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
         let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire().unwrap());
         assert!(share.try_acquire().is_none());
         completion(Ok(DriveReply::Done));
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(part, [(0, Ok(DriveReply::Done)), (1, Ok(DriveReply::Done))]);
         assert_eq!(room.available_permits(), 3);
         assert!(rest.next().await.is_none());
-        let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
+        let (gathering, gather) = Gathering::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
         let hung = gather.reply(0, DRIVES[0]);
         gather.reply(1, DRIVES[1]).answer(Ok(DriveReply::Done));
         let (_, rest) = gathering.next().await.expect("the one that does not hang");

@@ -13,7 +13,7 @@ const LEASES_MAX: usize = 4096;
 /// The files of segments, and the leases that keep segments from being used again.
 pub(crate) struct LogFiles {
     files: Arc<OpenFiles>,
-    leases: HashMap<u32, Arc<()>>,
+    leases: HashMap<u32, Arc<dyn DiskFile>>,
 }
 
 impl LogFiles {
@@ -32,9 +32,14 @@ impl LogFiles {
         self.files.file(&segment_path(segment), Access::Direct)
     }
 
-    /// Whoever holds it keeps the segment as it is.
-    pub fn lease(&mut self, segment: u32) -> Arc<()> {
-        self.leases.entry(segment).or_default().clone()
+    /// The file of a segment, shared by its readers. The segment is not reused while one holds it.
+    pub fn lease(&mut self, segment: u32) -> Arc<dyn DiskFile> {
+        if let Some(file) = self.leases.get(&segment) {
+            return file.clone();
+        }
+        let file = self.file(segment);
+        self.leases.insert(segment, file.clone());
+        file
     }
 
     /// Whether somebody holds a lease of the segment.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use holdfast_types::{OperationId, limits::INLINE_SHARD_BYTES_MAX};
 
 use crate::{
-    device::{Access, BLOCK_U64, DiskError, open_files::OpenFiles},
+    device::{Access, BLOCK_U64, DiskError, DiskFile, open_files::OpenFiles},
     log::{
         inventory::WHOLE,
         record::{NewShard, Record},
@@ -298,7 +298,7 @@ fn window_job(core: &Core, segment: u32, from: u64, token: TurnToken) -> Job<Com
 struct Emptying {
     segment: u32,
     /// Keeps it from being used again under another number.
-    _lease: Arc<()>,
+    _lease: Arc<dyn DiskFile>,
     step: Turn,
     /// Where the next window begins; `None`: there is none.
     next: Option<u64>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard, Prepare, Read, ShardRead};
 use holdfast_register::{KeyExtent, KeyView, decide::remembers_since, decide_prepare};
-use holdfast_types::{ErrorClass, Geometry, OperationId, ShardIndex};
+use holdfast_types::{ErrorClass, OperationId, ShardIndex};
 
 use crate::{
     log::commits::{CommitWaiters, Completion},
@@ -176,10 +176,9 @@ impl InlineShards {
         basis: &mut BasisBatch,
     ) -> Result<Self, Rejection> {
         let registers = view.registers.values().flat_map(|register| &register.entries);
-        let shapes: Vec<(OperationId, Geometry)> = registers
+        let shapes = registers
             .filter(|held| asked && held.entry.geometry.has_data())
-            .map(|held| (held.entry.operation, held.entry.geometry))
-            .collect();
+            .map(|held| (held.entry.operation, held.entry.geometry));
         // One wait for all: a key may have more versions than a request has rounds.
         let mut missing = Vec::new();
         let mut shards = Self::default();

@@ -239,10 +239,9 @@ impl Core {
             Place::None => return None,
             Place::Inline { segment, offset, len } => HeldPlace::Inline {
                 // One that is lost shows when it is read.
-                file: self.log_files.file(*segment),
+                file: self.log_files.lease(*segment),
                 offset: *offset,
                 len: u64::from(*len),
-                lease: self.log_files.lease(*segment),
             },
             place @ Place::Extents { .. } => HeldPlace::hold(&self.volumes, place)?,
         };

@@ -53,8 +53,8 @@ impl Medium {
 
 /// Where a shard lies, held against reuse.
 pub(crate) enum HeldPlace {
-    /// In a segment of the log; the lease counts in the drive's table.
-    Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64, lease: Arc<()> },
+    /// In a segment of the log; `file` is a lease of that segment.
+    Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64 },
     /// In volumes.
     Extents { volumes: Arc<VolumeSet>, extents: Vec<Extent>, len: u64 },
 }
@@ -371,7 +371,7 @@ impl Drop for ShardReader {
     fn drop(&mut self) {
         match &self.source {
             HeldPlace::Extents { volumes, extents, .. } => volumes.unhold(extents),
-            HeldPlace::Inline { lease, .. } => debug_assert!(Arc::strong_count(lease) > 0),
+            HeldPlace::Inline { .. } => {}
         }
     }
 }

@@ -150,7 +150,7 @@ fn caller_searches_for_requests_that_it_queues() {
     };
     let requests = [DriveRequest::Facts, plain("a"), DriveRequest::Facts, plain("b")];
     let (dones, replies): (Vec<_>, Vec<_>) = requests.iter().map(|_| channel()).unzip();
-    let queued = drive.try_handle(requests.into_iter().zip(dones).collect(), u64::MAX);
+    let queued = drive.try_handle(requests.into_iter().zip(dones).collect::<Vec<_>>(), u64::MAX);
     disk.hang();
     drive.handle(queued.expect_err("Facts go to the actor"), u64::MAX);
     let replies = [1, 3].map(|index| replies[index].try_recv());

@@ -24,7 +24,10 @@ use crate::{
         suspect::Meter,
     },
     drive::{BackgroundJob, Drive, DriveFigures, Prefetched, ReadJob, RunSearcher, ShardDone},
-    log::writer::{BatchJob, BatchOutcome},
+    log::{
+        commits::Completion,
+        writer::{BatchJob, BatchOutcome},
+    },
 };
 
 use super::{DriveEvent, EventReporter, Requests, gone, traced};
@@ -129,7 +132,7 @@ struct SharedDrive {
 
 impl SharedDrive {
     /// Searches the runs for the first requests. The result may be shorter than the batch.
-    fn search(&self, requests: &Requests) -> Searched {
+    fn search(&self, requests: &[(DriveRequest, Completion)]) -> Searched {
         let Some(searcher) = &self.searcher else { return Searched::new() };
         let search = || {
             let first = &requests[..requests.len().min(SEARCHED_MAX)];
@@ -214,16 +217,24 @@ impl DriveHandle {
     /// # Errors
     /// Returns them for the actor when another thread works on the drive or waits for it, or when
     /// they may take long.
-    pub fn try_handle(&self, requests: Requests, deadline: u64) -> Result<(), QueuedRequests> {
-        let searched = self.shared.search(&requests);
+    pub fn try_handle<R>(&self, requests: R, deadline: u64) -> Result<(), QueuedRequests>
+    where
+        R: AsRef<[(DriveRequest, Completion)]> + IntoIterator<Item = (DriveRequest, Completion)>,
+    {
+        let all = requests.as_ref();
+        let searched = self.shared.search(all);
         let is_short = |(request, _): &(DriveRequest, _)| request.key().is_some();
-        let may = requests.len() <= IN_PLACE_MAX
-            && requests.iter().all(is_short)
+        let may = all.len() <= IN_PLACE_MAX
+            && all.iter().all(is_short)
             && self.queued.load(Ordering::Acquire) == 0;
         let Some(mut cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
             self.queued.fetch_add(1, Ordering::Relaxed);
             let turn = QueueTurn(self.queued.clone());
-            return Err(QueuedRequests { requests, searched, turn });
+            return Err(QueuedRequests {
+                requests: requests.into_iter().collect(),
+                searched,
+                turn,
+            });
         };
         cell.handle(requests, searched, deadline);
         self.shared.end_turn(cell);
@@ -345,9 +356,15 @@ impl DriveCell {
     }
 
     /// Decides requests in order, and sends off what they made ready, together.
-    fn handle(&mut self, requests: Requests, searched: Searched, deadline: u64) {
+    fn handle(
+        &mut self,
+        requests: impl AsRef<[(DriveRequest, Completion)]>
+        + IntoIterator<Item = (DriveRequest, Completion)>,
+        searched: Searched,
+        deadline: u64,
+    ) {
         let _timed = Counter::DriveLock.time();
-        Counter::DriveRequests.count(requests.len());
+        Counter::DriveRequests.count(requests.as_ref().len());
         let mut searched = searched.into_iter();
         for (request, done) in requests {
             let found = searched.next().flatten();

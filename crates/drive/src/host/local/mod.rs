@@ -90,11 +90,11 @@ impl LocalNode {
 
     /// Admits a batch and sends it to the drives.
     async fn begin(self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Gathering {
-        let drives: Vec<DriveId> = batch.iter().map(|(drive, _)| *drive).collect();
         let wait = u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX);
         let until_micros = self.shared.clock.monotonic_micros().saturating_add(wait);
         let until = tokio::time::sleep(deadline).deadline();
         let admitted = timeout_at(until, self.admit_batch(&batch)).await;
+        let drives = batch.iter().map(|(drive, _)| *drive);
         match admitted.unwrap_or(Err(CROWDED)) {
             Ok(permits) => {
                 let (gathering, gather) = Gathering::new(drives, Some(permits), until);
@@ -121,37 +121,50 @@ impl LocalNode {
         batch: Vec<(DriveId, DriveRequest)>,
         gather: &Arc<Gather>,
     ) {
-        let mut asked: Vec<(&DriveRoute, Requests)> = Vec::with_capacity(routes.seats.len());
+        let queue = |route: &DriveRoute, handled| {
+            if let Err(requests) = handled {
+                let span = tracing::Span::current();
+                route.actor.do_send(RequestBatch { requests, deadline_micros, span });
+            }
+        };
+        let needs_grouping = batch.len() > routes.seats.len() || repeats_a_drive(&batch);
+        let mut asked: Vec<(&DriveRoute, Requests)> = Vec::new();
         // Requests are large, and a list that grows copies them: each begins with room for an even share.
         let share = batch.len().div_ceil(routes.seats.len().max(1));
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
-            match routes.route_to(drive) {
-                Ok(route) => match route.under_way.try_acquire() {
-                    Some(permit) => {
-                        let item = (request, reply.completion(permit));
-                        match asked.iter_mut().find(|(other, _)| std::ptr::eq(*other, route)) {
-                            Some((_, requests)) => requests.push(item),
-                            None => {
-                                let mut requests = Vec::with_capacity(share);
-                                requests.push(item);
-                                asked.push((route, requests));
-                            }
-                        }
-                    }
-                    // Its siblings are not held up by it.
-                    None => reply.answer(Err(behind(drive))),
-                },
-                Err(error) => reply.answer(down(routes, drive, &request, error)),
+            let route = match routes.route_to(drive) {
+                Ok(route) => route,
+                Err(error) => {
+                    reply.answer(down(routes, drive, &request, error));
+                    continue;
+                }
+            };
+            let Some(permit) = route.under_way.try_acquire() else {
+                // Its siblings are not held up by it.
+                reply.answer(Err(behind(drive)));
+                continue;
+            };
+            let item = (request, reply.completion(permit));
+            if !needs_grouping {
+                queue(route, route.drive.try_handle([item], deadline_micros));
+            } else if let Some(group) = asked.iter_mut().find(|it| std::ptr::eq(it.0, route)) {
+                group.1.push(item);
+            } else {
+                let mut requests = Vec::with_capacity(share);
+                requests.push(item);
+                asked.push((route, requests));
             }
         }
         for (route, requests) in asked {
-            if let Err(requests) = route.drive.try_handle(requests, deadline_micros) {
-                let span = tracing::Span::current();
-                route.actor.do_send(RequestBatch { requests, deadline_micros, span });
-            }
+            queue(route, route.drive.try_handle(requests, deadline_micros));
         }
     }
+}
+
+/// Whether a drive has several requests in a short batch. A batch about one key has one for each.
+fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
+    (1..batch.len()).any(|at| batch[..at].iter().any(|(drive, _)| *drive == batch[at].0))
 }
 
 /// What is answered for a drive that has its share of the node's requests under way.
