@@ -74,6 +74,16 @@ impl Resource {
         is_ours || matches!(self, Self::MinioApi(_))
     }
 
+    /// Whether `uri` is just this object's [`Self::path`] without any escapes, as most targets are.
+    pub(crate) fn is_plain_target(&self, uri: &Uri) -> bool {
+        let Self::Object { bucket, key } = self else { return false };
+        let names = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
+        uri.authority().is_none()
+            && uri.query().is_none()
+            && names == Some((bucket.as_str(), key.as_str()))
+            && text::is_plain_path(uri.path())
+    }
+
     /// The path in the one form that all later steps use: the bucket in the path, everything escaped.
     pub(crate) fn path(&self) -> String {
         match self {
@@ -169,4 +179,28 @@ impl RequestInfo {
 pub fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');
     s3s::path::check_bucket_name(name) && name.split('.').all(is_label)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: s3s gets a target as it was sent only if rewriting would not change it. Method:
+    /// targets that differ from the rewritten one in each possible way.
+    #[test]
+    fn only_a_target_that_needs_no_rewriting_is_plain() {
+        let is_plain = |key, uri| Resource::of("b", key).is_plain_target(&Uri::from_static(uri));
+        assert!(is_plain("dir/a-1_~.bin", "/b/dir/a-1_~.bin"));
+        let others = [
+            ("a+b", "/b/a+b"),
+            ("%41", "/b/%41"),
+            ("A", "/b/%41"),
+            ("b/k", "/b/k"),
+            ("k", "/b/k?X-Amz-Signature=0"),
+            ("k", "http://host/b/k"),
+        ];
+        for (key, uri) in others {
+            assert!(!is_plain(key, uri), "{key} as {uri}");
+        }
+    }
 }

@@ -460,7 +460,9 @@ impl GatewayService {
     ) -> S3Result<Response<s3s::Body>> {
         let resource = address.resource;
         original_headers::take_response_headers(&mut parts, &mut query)?;
-        parts.uri = written(&resource, &query)?;
+        if !query.is_empty() || !resource.is_plain_target(&parts.uri) {
+            parts.uri = written(&resource, &query)?;
+        }
         original_headers::replace_misread(&mut parts)?;
         self.attach_facts(&mut parts)?;
         let makes_bucket = parts.method == Method::PUT && resource.key().is_none();

@@ -43,7 +43,7 @@ impl Sent<'_> {
         let folds = [Some(Spaces::Ascii), self.has_other_spaces().then_some(Spaces::Unicode)];
         let forms = || {
             folds.into_iter().flatten().flat_map(|spaces| {
-                [Some(escaped.as_str()), raw].into_iter().flatten().map(move |path| (path, spaces))
+                [Some(&*escaped), raw].into_iter().flatten().map(move |path| (path, spaces))
             })
         };
         let is_signed = |query: &str| {
@@ -66,12 +66,15 @@ impl Sent<'_> {
         self.canonical_by(&self.escaped_path(), &text::query(self.query), Spaces::Ascii)
     }
 
-    fn escaped_path(&self) -> String {
-        text::path(&text::decode_path(self.path))
+    fn escaped_path(&self) -> Cow<'_, str> {
+        if text::is_plain_path(self.path) {
+            return self.path.into();
+        }
+        text::path(&text::decode_path(self.path)).into()
     }
 
     fn canonical_by(&self, path: &str, query: &str, spaces: Spaces) -> Vec<u8> {
-        let headers: Vec<(&str, Vec<u8>)> =
+        let headers: Vec<_> =
             self.headers.iter().map(|(name, values)| (*name, folded(values, spaces))).collect();
         text::request(self.method, path, query, &headers, self.payload)
     }
@@ -87,11 +90,11 @@ impl Sent<'_> {
 
 /// Values of one header as they are signed: without spaces around them and with one where several were, commas
 /// between them.
-fn folded(values: &[&[u8]], spaces: Spaces) -> Vec<u8> {
+fn folded<'v>(values: &[&'v [u8]], spaces: Spaces) -> Cow<'v, [u8]> {
     if let [value] = values
         && value.iter().all(u8::is_ascii_graphic)
     {
-        return value.to_vec();
+        return Cow::Borrowed(value);
     }
     let mut out = Vec::new();
     for (n, value) in values.iter().enumerate() {
@@ -111,7 +114,7 @@ fn folded(values: &[&[u8]], spaces: Spaces) -> Vec<u8> {
             out.extend_from_slice(word.as_bytes());
         }
     }
-    out
+    out.into()
 }
 
 /// A header's value as text: UTF-8, or else Latin-1, in which every byte is a character.

@@ -16,6 +16,12 @@ pub fn path(decoded: &[u8]) -> String {
     Cow::from(percent_encode(decoded, PATH)).into_owned()
 }
 
+/// Whether a path has nothing to decode and nothing to escape, so that all its forms are equal.
+#[must_use]
+pub fn is_plain_path(path: &str) -> bool {
+    percent_encode(path.as_bytes(), PATH).next().is_none_or(|unescaped| unescaped == path)
+}
+
 /// Decoded names and values, escaped and in order.
 #[must_use]
 pub fn query<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> String {
@@ -64,10 +70,11 @@ pub fn request(
     method: &str,
     path: &str,
     query: &str,
-    headers: &[(&str, Vec<u8>)],
+    headers: &[(&str, impl AsRef<[u8]>)],
     payload: &str,
 ) -> Vec<u8> {
-    let of_headers: usize = headers.iter().map(|(name, it)| 2 * name.len() + it.len() + 3).sum();
+    let of_headers: usize =
+        headers.iter().map(|(name, it)| 2 * name.len() + it.as_ref().len() + 3).sum();
     let of_others = method.len() + path.len() + query.len() + payload.len() + 5;
     let mut text = Vec::with_capacity(of_headers + of_others);
     for line in [method, path, query] {
@@ -77,7 +84,7 @@ pub fn request(
     for (name, value) in headers {
         text.extend_from_slice(name.as_bytes());
         text.push(b':');
-        text.extend_from_slice(value);
+        text.extend_from_slice(value.as_ref());
         text.push(b'\n');
     }
     text.push(b'\n');
