@@ -136,14 +136,28 @@ impl KeyText {
         if self.url {
             out.extend(utf8_percent_encode(&text, URL));
         } else {
-            out.push_str(&quick_xml::escape::escape(text));
+            out.push_str(&escape_xml(&text));
         }
     }
+}
+
+/// Escapes text for XML. Most text needs no escapes, and a check without branches is vectorized.
+pub(crate) fn escape_xml(text: &str) -> Cow<'_, str> {
+    let is_special = |byte: u8| (byte <= b'\'') | (byte == b'<') | (byte == b'>');
+    let has_special = text.bytes().fold(false, |found, byte| found | is_special(byte));
+    if has_special { quick_xml::escape::escape(text) } else { Cow::Borrowed(text) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn xml_escaping_agrees_with_the_library_on_every_character() {
+        for text in ('\0'..='\u{ff}').map(|character| format!("a{character}b")) {
+            assert_eq!(escape_xml(&text), quick_xml::escape::escape(text.as_str()));
+        }
+    }
 
     #[test]
     fn url_encoding_leaves_slashes_and_encodes_plus_and_space() {

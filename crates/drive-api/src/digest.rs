@@ -5,19 +5,28 @@ use holdfast_types::VersionId;
 
 use crate::ScannedKey;
 
+/// The input for a key with one entry and a name of ordinary length.
+const KEY_BYTES_TYPICAL: usize = 128;
+
 /// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An operation
 /// and a ballot determine the rest of an entry.
 ///
 /// Nodes compare digests across the network. If this encoding changes, lists stay correct during an
 /// upgrade, but fetch every page in full.
-#[derive(Default)]
+#[derive(Debug)]
 pub struct DigestInput(Vec<u8>);
 
 impl DigestInput {
+    /// An empty input with capacity for about `count` keys.
+    #[must_use]
+    pub fn for_keys(count: usize) -> Self {
+        Self(Vec::with_capacity(count * KEY_BYTES_TYPICAL))
+    }
+
     /// The input for keys that were sent in full.
     #[must_use]
     pub fn of(keys: &[ScannedKey]) -> Self {
-        let mut input = Self::default();
+        let mut input = Self::for_keys(keys.len());
         for ScannedKey { name, view } in keys {
             input.add(name, view.more, view.registers.iter().map(|(id, state)| (*id, state)));
         }
@@ -32,22 +41,27 @@ impl DigestInput {
         registers: impl Iterator<Item = (VersionId, &'a RegisterState)>,
     ) {
         let out = &mut self.0;
-        out.extend((name.len() as u32).to_le_bytes());
+        out.extend_from_slice(&(name.len() as u32).to_le_bytes());
         out.extend_from_slice(name);
         for (version, state) in registers {
             out.push(b'r');
-            out.extend(version.0.to_le_bytes());
+            out.extend_from_slice(&version.0.to_le_bytes());
             for held in &state.entries {
                 let ballot = held.entry.ballot;
-                out.extend([b'e', held.shard as u8, u8::from(held.settled)]);
-                out.extend(held.holders.0.to_le_bytes());
-                out.extend(held.entry.operation.to_bytes());
-                out.extend(ballot.generation.to_le_bytes());
-                out.extend(ballot.time.0.to_le_bytes());
-                out.extend(ballot.writer.to_bytes());
+                out.extend_from_slice(&[b'e', held.shard as u8, u8::from(held.settled)]);
+                out.extend_from_slice(&held.holders.0.to_le_bytes());
+                out.extend_from_slice(&held.entry.operation.to_bytes());
+                out.extend_from_slice(&ballot.generation.to_le_bytes());
+                out.extend_from_slice(&ballot.time.0.to_le_bytes());
+                out.extend_from_slice(&ballot.writer.to_bytes());
             }
         }
         out.push(u8::from(more));
+    }
+
+    /// Adds whole keys from the [bytes](Self::bytes) of another input.
+    pub fn append(&mut self, keys: &[u8]) {
+        self.0.extend_from_slice(keys);
     }
 
     /// What is hashed.

@@ -7,10 +7,9 @@ use std::{fmt::Write as _, time::Duration};
 
 use holdfast_engine::api::{ListedObject, ListedVersion, ObjectAttributes};
 use http::Response;
-use quick_xml::escape::escape;
 use s3s::dto::Owner;
 
-use crate::convert::{KeyText, checksum_type};
+use crate::convert::{KeyText, checksum_type, escape_xml};
 
 /// The XML of one object, roughly, without its key.
 const ROW_BYTES: usize = 256;
@@ -92,11 +91,11 @@ fn write_object(
     // Text is copied without a formatter, which would cost more than the copy.
     if let Some(checksum) = &meta.checksum {
         let kind = checksum_type(checksum.composite);
-        let algorithm = escape(&checksum.algorithm[..]);
+        let algorithm = escape_xml(&checksum.algorithm);
         out.extend(["<ChecksumAlgorithm>", &algorithm, "</ChecksumAlgorithm>"]);
         out.extend(["<ChecksumType>", kind.as_str(), "</ChecksumType>"]);
     }
-    out.extend(["<ETag>\"", &escape(&meta.etag[..]), "\"</ETag>"]);
+    out.extend(["<ETag>\"", &escape_xml(&meta.etag), "\"</ETag>"]);
     write_entry(out, object, keys, owner)?;
     write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)?;
     if let Some(attributes) = &object.attributes {
@@ -133,7 +132,7 @@ fn write_attributes(out: &mut String, attributes: &ObjectAttributes) {
     all.sort_unstable();
     out.push_str("<UserMetadata>");
     for (name, value) in all {
-        out.extend(["<", &name, ">", &escape(&value[..]), "</", &name, ">"]);
+        out.extend(["<", &name, ">", &escape_xml(value), "</", &name, ">"]);
     }
     out.push_str("</UserMetadata>");
 }
@@ -151,7 +150,7 @@ fn user_header(name: &str) -> String {
 
 fn owner_element(owner: &Owner) -> String {
     let field = |tag: &str, value: &Option<String>| {
-        let value = value.as_deref().map(|value| format!("<{tag}>{}</{tag}>", escape(value)));
+        let value = value.as_deref().map(|value| format!("<{tag}>{}</{tag}>", escape_xml(value)));
         value.unwrap_or_default()
     };
     let (name, id) = (field("DisplayName", &owner.display_name), field("ID", &owner.id));

@@ -73,6 +73,15 @@ pub enum Missing {
         /// Which versions.
         depth: Depth,
     },
+    /// A page of [`Depth::Fronts`] for a scan that returns only a digest.
+    Digest {
+        /// The first key, inclusive.
+        start: Bytes,
+        /// The end, exclusive.
+        end: Option<Bytes>,
+        /// The maximum number of records.
+        limit: usize,
+    },
 }
 
 /// A page of raw records.
@@ -259,7 +268,7 @@ impl Base for RunsBase {
         }
         let set = self.runs.set();
         let mut items = set.iter(start, end);
-        let mut page = BasePage::default();
+        let mut page = BasePage { items: Vec::with_capacity(limit), ..BasePage::default() };
         let mut ends = FrontEnds::default();
         // Versions read behind the front that ended last.
         let mut passed: Option<usize> = None;

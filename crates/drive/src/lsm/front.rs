@@ -1,10 +1,16 @@
 //! Where the front of a key ends. The front is the register `null` and the versions from the newest
 //! down to the first one that is settled and live. Listings read no further.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use holdfast_register::{KeyExtent, RegisterState};
-use holdfast_types::VersionId;
+use holdfast_types::{RegisterKey, VersionId, codec::CodecError};
 
 use crate::value::RegisterRecord;
+
+/// Bytes of keyspace and bucket at the beginning of a register's key.
+pub(crate) const SCOPE_BYTES: usize = 17;
 
 /// Bytes of a version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
@@ -53,6 +59,14 @@ fn ends_front(register: &[u8], state: &RegisterState) -> bool {
 /// A register's key without its version.
 pub(crate) fn key_of(register: &[u8]) -> &[u8] {
     &register[..register.len().saturating_sub(VERSION_BYTES)]
+}
+
+/// The name in a register, without the reference counting of [`RegisterKey::name_in`].
+pub(crate) fn name_of(register: &Bytes) -> Result<Cow<'_, [u8]>, CodecError> {
+    match key_of(register).get(SCOPE_BYTES..) {
+        Some([name @ .., 0, 1]) if !name.contains(&0) => Ok(Cow::Borrowed(name)),
+        _ => Ok(Cow::Owned(RegisterKey::name_in(register)?.into())),
+    }
 }
 
 /// The version of a register.

@@ -9,6 +9,7 @@
 
 pub mod base;
 pub mod checkpoint;
+pub(crate) mod digested;
 pub(crate) mod front;
 pub mod key_range;
 pub(crate) mod layers;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::{
     lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan},
+    lsm::digested::DigestedPage,
     value::Value,
 };
 
@@ -24,6 +25,8 @@ pub struct Prefetched {
     /// At most one for each attempt to decide.
     spans: Vec<(VersionSpan, BasePage)>,
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
+    /// The start and end of a range, and its first page.
+    digested: Option<Box<(Bytes, Option<Bytes>, DigestedPage)>>,
 }
 
 impl Prefetched {
@@ -58,6 +61,15 @@ impl Prefetched {
                     Depth::Fronts => base.scan_fronts(&start, end.as_deref(), limit)?,
                 };
                 prefetched.pages.insert((start, end, depth), Arc::new(page.try_into()?));
+            }
+            Missing::Digest { start, end, limit } => {
+                match DigestedPage::new(base.scan_fronts(&start, end.as_deref(), limit)?) {
+                    Ok(page) => prefetched.digested = Some(Box::new((start, end, page))),
+                    Err(page) => {
+                        let page = Arc::new(page.try_into()?);
+                        prefetched.pages.insert((start, end, Depth::Fronts), page);
+                    }
+                }
             }
         }
         Ok(prefetched)
@@ -99,6 +111,7 @@ impl Prefetched {
         self.keys.extend(later.keys);
         self.spans.extend(later.spans);
         self.pages.extend(later.pages);
+        self.digested = later.digested.or_else(|| self.digested.take());
     }
 
     pub(crate) const fn generation(&self) -> u64 {
@@ -120,7 +133,13 @@ impl Prefetched {
     /// How many pages were asked for.
     #[must_use]
     pub(crate) fn page_count(&self) -> usize {
-        self.pages.len()
+        self.pages.len() + usize::from(self.digested.is_some())
+    }
+
+    /// The digested page of a range, if one was loaded.
+    pub(crate) fn digested(&self, start: &[u8], end: Option<&[u8]>) -> Option<&DigestedPage> {
+        let (from, to, page) = self.digested.as_deref()?;
+        (from[..] == *start && to.as_deref() == end).then_some(page)
     }
 
     /// A page, if it was asked for.

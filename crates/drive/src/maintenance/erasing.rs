@@ -12,7 +12,7 @@ use holdfast_types::{BucketId, BucketPhase, Keyspace, RegisterKey};
 
 use crate::{
     log::record::Record,
-    lsm::layers::{deleted::SCOPE_BYTES, prefix_end},
+    lsm::{front::SCOPE_BYTES, layers::prefix_end},
     state::{
         core::Core,
         decision::Rejection,

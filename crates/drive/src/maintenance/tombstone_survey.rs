@@ -4,9 +4,10 @@
 use bytes::Bytes;
 
 use crate::{
+    lsm::front::SCOPE_BYTES,
     lsm::layers::{
         BaseError, Depth, Layers,
-        deleted::{LiveWalk, SCOPE_BYTES, UnreadTombstones, WalkItem},
+        deleted::{LiveWalk, UnreadTombstones, WalkItem},
         prefix_end,
     },
     state::decision::Rejection,

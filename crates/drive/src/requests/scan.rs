@@ -1,6 +1,6 @@
 //! Scan: a page of a bucket's keys in order, each with its front or all its versions.
 
-use std::{borrow::Cow, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -15,10 +15,12 @@ use holdfast_types::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    lsm::front::{key_of, version_of},
+    lsm::digested::{digest_plain, metadata_bytes},
+    lsm::front::{key_of, name_of, version_of},
     lsm::layers::{
         BaseError, Depth, Layers,
-        deleted::{LiveWalk, SCOPE_BYTES, WalkItem},
+        deleted::{LiveWalk, WalkItem},
+        plain::{PlainPage, PlainValue},
         prefix_end,
     },
     state::{
@@ -73,6 +75,8 @@ struct FoundKeys {
     skipped_bytes: usize,
     /// The name and version at which the scan stopped early.
     next: Option<(Bytes, VersionId)>,
+    /// Replaces `keys` in the digest of a plain page. The flag says whether more keys follow.
+    digested: Option<(DigestInput, bool)>,
 }
 
 /// A decided scan. Its page or digest is built from it after the drive is unlocked.
@@ -135,6 +139,7 @@ impl FoundKeys {
             skipped: Vec::new(),
             skipped_bytes: 0,
             next: None,
+            digested: None,
         }
     }
 
@@ -181,6 +186,14 @@ impl FoundKeys {
         mut walk: LiveWalk,
         basis: &mut BasisBatch,
     ) -> Result<(), Rejection> {
+        if let Some(page) = walk.peek_plain(layers, self.limit + 1, self.scan.digest)? {
+            basis.add(page.basis);
+            if self.scan.digest {
+                return self.digest_page(&page).map_err(unreadable);
+            }
+            self.add_page(page);
+            return Ok(());
+        }
         let mut is_skipping = false;
         while let Some(position) = walk.position().filter(|_| !self.is_full()) {
             let name = name_in(&position)?;
@@ -222,6 +235,42 @@ impl FoundKeys {
             }
         }
         Ok(())
+    }
+
+    /// Digests the keys that [`Self::into_page`] would send of a plain page.
+    fn digest_page(&mut self, page: &PlainPage<'_>) -> Result<(), CodecError> {
+        let sizes = page.registers.iter().map(|(register, value)| {
+            let metadata = match value {
+                PlainValue::Decoded(value) => state_of(value).map_or(0, metadata_bytes),
+                PlainValue::Digested(key) => key.metadata_bytes,
+            };
+            register.len() + if self.scan.metadata { metadata } else { 0 }
+        });
+        let fitting = count_fitting(sizes).min(self.limit);
+        let mut input = DigestInput::for_keys(fitting);
+        for (register, value) in page.registers.iter().take(fitting) {
+            match value {
+                PlainValue::Decoded(value) => {
+                    let state = state_of(value).expect("a plain value is a register");
+                    digest_plain(&mut input, register, state)?;
+                }
+                PlainValue::Digested(key) => input.append(key.input),
+            }
+        }
+        self.digested = Some((input, page.registers.len() > fitting));
+        Ok(())
+    }
+
+    /// Takes all keys from a plain page.
+    fn add_page(&mut self, page: PlainPage<'_>) {
+        self.keys.reserve(page.registers.len());
+        self.versions.reserve(page.registers.len());
+        for (at, (register, value)) in page.registers.into_iter().enumerate() {
+            let PlainValue::Decoded(value) = value else { unreachable!("no digest was requested") };
+            let register = register.clone();
+            self.keys.push(FoundKey { register, versions: at..at + 1, more: false });
+            self.versions.push((VersionId::NULL, value.clone()));
+        }
     }
 
     const fn is_full(&self) -> bool {
@@ -289,20 +338,24 @@ impl FoundKeys {
         debug_assert!(self.keys.len() <= self.limit + 1, "one key more than asked for at most");
         debug_assert!(self.keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
         let fitting = self.fitting().min(self.limit);
-        let is_cut = self.keys.len() > fitting;
-        let shown = self.keys.iter().take(fitting);
+        let mut is_cut = self.keys.len() > fitting;
+        let shown = &self.keys[..fitting.min(self.keys.len())];
         let mut keys = Vec::new();
         let mut digest = None;
-        if self.scan.digest {
-            let mut input = DigestInput::default();
+        if let Some((input, more)) = &self.digested {
+            is_cut = *more;
+            digest = Some(xxh3_128(input.bytes()).to_be_bytes());
+        } else if self.scan.digest {
+            let mut input = DigestInput::for_keys(shown.len());
             for key in shown {
-                input.add(&borrowed_name(&key.register)?, key.more, self.registers(key));
+                input.add(&name_of(&key.register)?, key.more, self.registers(key));
             }
             digest = Some(xxh3_128(input.bytes()).to_be_bytes());
         } else {
             keys.reserve(shown.len());
+            let mut metadata = self.copy_metadata(shown);
             for key in shown {
-                keys.push(self.scanned(key, floor, counts)?);
+                keys.push(self.scanned(key, &mut metadata, floor, counts)?);
             }
         }
         let Self { gaps, skipped, next, .. } = self;
@@ -317,38 +370,58 @@ impl FoundKeys {
         versions.filter_map(|(version, value)| Some((*version, state_of(value)?)))
     }
 
-    /// How many keys fit a page: one at least.
     fn fitting(&self) -> usize {
-        let mut bytes = 0;
-        let fits = |key: &&FoundKey| {
+        count_fitting(self.keys.iter().map(|key| {
             let each = self.registers(key).map(|(_, state)| carried(state, self.scan.metadata));
-            bytes += key.register.len() + each.sum::<usize>();
-            bytes <= SCAN_BYTES_MAX
-        };
-        self.keys.iter().take_while(fits).count().max(1)
+            key.register.len() + each.sum::<usize>()
+        }))
     }
 
-    /// One key of a page: part lists are never carried, metadata on demand.
+    /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. Copying lets
+    /// the cache misses overlap, so it is faster than sharing each entry's buffer.
+    fn copy_metadata(&self, keys: &[FoundKey]) -> Bytes {
+        if !self.scan.metadata {
+            return Bytes::new();
+        }
+        let mut pieces = Vec::with_capacity(keys.len());
+        for (_, state) in keys.iter().flat_map(|key| self.registers(key)) {
+            pieces.extend(state.entries.iter().map(|held| &held.entry.metadata[..]));
+        }
+        pieces.concat().into()
+    }
+
+    /// One key of a page, without part lists. Its metadata is taken off the front of `copied`.
     fn scanned(
         &self,
         key: &FoundKey,
+        copied: &mut Bytes,
         floor: Ballot,
         counts: bool,
     ) -> Result<ScannedKey, CodecError> {
-        let listed = |held: &Held| {
-            let metadata =
-                if self.scan.metadata { held.entry.metadata.clone() } else { Bytes::new() };
+        let mut listed = |held: &Held| {
+            let length = if self.scan.metadata { held.entry.metadata.len() } else { 0 };
+            let metadata = copied.split_to(length);
             Held { entry: Entry { metadata, parts: PartList::EMPTY, ..held.entry }, ..*held }
         };
         let mut registers = Registers::with_capacity(key.versions.len());
         for (version, state) in self.registers(key) {
-            let entries = state.entries.iter().map(listed).collect();
+            let entries = state.entries.iter().map(&mut listed).collect();
             registers.insert(version, RegisterState { entries });
         }
         let view = KeyState { registers, ..KeyState::default() }.into_view(floor, counts, false);
         let name = RegisterKey::name_in(&key.register)?;
         Ok(ScannedKey { name, view: KeyView { more: key.more, ..view } })
     }
+}
+
+/// How many keys of these sizes fit a page: one at least.
+fn count_fitting(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut bytes = 0;
+    let fits = |size: &usize| {
+        bytes += size;
+        bytes <= SCAN_BYTES_MAX
+    };
+    sizes.take_while(fits).count().max(1)
 }
 
 const fn state_of(value: &Value) -> Option<&RegisterState> {
@@ -358,14 +431,6 @@ const fn state_of(value: &Value) -> Option<&RegisterState> {
 /// The name in an encoded key, or in anything that begins with one.
 fn name_in(position: &Bytes) -> Result<Bytes, Rejection> {
     RegisterKey::name_in(position).map_err(unreadable)
-}
-
-/// The name in a register, without the reference counting of [`RegisterKey::name_in`].
-fn borrowed_name(register: &Bytes) -> Result<Cow<'_, [u8]>, CodecError> {
-    match key_of(register).get(SCOPE_BYTES..) {
-        Some([name @ .., 0, 1]) if !name.contains(&0) => Ok(Cow::Borrowed(name)),
-        _ => Ok(Cow::Owned(RegisterKey::name_in(register)?.into())),
-    }
 }
 
 /// The lowest name whose register of version null is at or behind `position`.
@@ -381,7 +446,7 @@ fn unreadable(error: CodecError) -> Rejection {
 
 /// Bytes of metadata that a page carries for a register.
 fn carried(state: &RegisterState, metadata: bool) -> usize {
-    state.entries.iter().map(|held| if metadata { held.entry.metadata.len() } else { 0 }).sum()
+    if metadata { metadata_bytes(state) } else { 0 }
 }
 
 /// Whether the name of a register's key lies in a gap.

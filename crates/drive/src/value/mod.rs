@@ -67,6 +67,15 @@ impl RegisterRecord {
     /// # Errors
     /// [`CodecError`] when the bytes are not such a form.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let mut record = Self::default();
+        record.decode_in_place(bytes)?;
+        Ok(record)
+    }
+
+    /// As [`Self::decode`], but reuses the memory of this record.
+    pub(crate) fn decode_in_place(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        self.state.entries.clear();
+        self.notes.clear();
         let mut input = Reader::new(bytes);
         if input.u8()? != FORMAT {
             return Err(CodecError::Unknown("register format"));
@@ -74,15 +83,14 @@ impl RegisterRecord {
         let count = input.narrow::<usize>()?;
         // Most registers have one entry, and a list that grows by itself makes room for four.
         let room = count.min(2);
-        let state = RegisterState { entries: Vec::with_capacity(room) };
-        let mut record = Self { state, notes: Vec::with_capacity(room) };
+        self.state.entries.reserve_exact(room);
+        self.notes.reserve_exact(room);
         for _ in 0..count {
             let (held, note) = decode_held(&mut input)?;
-            record.state.entries.push(held);
-            record.notes.push(note);
+            self.state.entries.push(held);
+            self.notes.push(note);
         }
-        input.finish()?;
-        Ok(record)
+        input.finish()
     }
 
     /// The highest ballot in it.

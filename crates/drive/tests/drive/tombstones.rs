@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use holdfast_drive::{DriveOptions, device::sim::SimDisk, drive::run_jobs};
 use holdfast_drive_api::{
-    DriveError, DriveReply, DriveRequest, DriveResult, Install, ListPending, PendingKind, Scan,
-    ScanPage, Scope, Settle, ShardSource,
+    DigestInput, DriveError, DriveReply, DriveRequest, DriveResult, Install, ListPending,
+    PendingKind, Scan, ScanPage, Scope, Settle, ShardSource,
 };
 use holdfast_register::{HolderMask, Recheck, Refusal};
 use holdfast_types::{
@@ -33,6 +33,20 @@ struct Listed {
 
 fn name(n: u64) -> String {
     format!("q/{n:07}")
+}
+
+fn live_scan(start: Bytes, limit: u32) -> Scan {
+    Scan {
+        scope: scope(),
+        space: Keyspace::Object,
+        start,
+        end: None,
+        limit,
+        metadata: false,
+        skip_deleted: true,
+        versions_from: None,
+        digest: false,
+    }
 }
 
 impl Subject {
@@ -69,18 +83,10 @@ impl Subject {
     }
 
     fn page(&mut self, start: Bytes, limit: u32, listed: &mut Listed) -> ScanPage {
-        let space = Keyspace::Object;
-        let scan = Scan {
-            scope: scope(),
-            space,
-            start,
-            end: None,
-            limit,
-            metadata: false,
-            skip_deleted: true,
-            versions_from: None,
-            digest: false,
-        };
+        self.scan(live_scan(start, limit), listed)
+    }
+
+    fn scan(&mut self, scan: Scan, listed: &mut Listed) -> ScanPage {
         let (sender, receiver) = std::sync::mpsc::channel();
         let drive = &mut self.rig.drive;
         drive.handle(DriveRequest::Scan(scan), Box::new(move |reply| sender.send(reply).unwrap()));
@@ -199,6 +205,47 @@ fn a_scan_that_skips_shows_exactly_the_live_keys() {
         let limit = [1, 16, 1_000][below(3) as usize];
         assert!(subject.list(limit, &deleted).names.iter().eq(&live), "round {round}");
     }
+}
+
+/// Goal: the short path returns the keys of the general one, and their digest (INV-LIST-4). Method:
+/// random pages over runs and memtables, some of them cut by the size of their metadata. A scan
+/// that keeps tombstones always takes the general path.
+#[test]
+fn plain_pages_and_their_digests_agree_with_the_general_path() {
+    let random = SeededRandom::new(11);
+    let below = |bound: u64| random.next_u64() % bound;
+    let mut subject = Subject::new();
+    let mut listed = Listed::default();
+    let mut cut_by_size = 0;
+    for round in 0..120 {
+        for _ in 0..20 {
+            subject.ballots += 1;
+            let name = format!("{}\0", name(below(900)));
+            let metadata = vec![0; below(6_000) as usize].into();
+            let entry = Entry { metadata, ..entry(subject.ballots, Geometry::EMPTY) };
+            subject.send(DriveRequest::Accept(Box::new(accept(&name, entry, ShardSource::NoData))));
+            if below(10) > 0 {
+                subject.settle(&name, subject.ballots, 0b111);
+            }
+        }
+        let has_tombstones = round >= 90;
+        if has_tombstones {
+            subject.write(&name(below(900)), EntryKind::Tombstone);
+        }
+        run_jobs(&mut subject.rig.drive);
+        let limit = [1, 64, 1_001][round % 3];
+        let scan = Scan { metadata: below(4) > 0, ..live_scan(name(below(900)).into(), limit) };
+        let full = subject.scan(scan.clone(), &mut listed);
+        let short = subject.scan(Scan { digest: true, ..scan.clone() }, &mut listed);
+        let digest = xxhash_rust::xxh3::xxh3_128(DigestInput::of(&full.keys).bytes()).to_be_bytes();
+        assert_eq!((short.digest, short.more), (Some(digest), full.more), "round {round}");
+        if !has_tombstones {
+            let general = subject.scan(Scan { skip_deleted: false, ..scan }, &mut listed);
+            assert!(full == general, "round {round}");
+            cut_by_size += usize::from(full.more && full.keys.len() < limit as usize);
+        }
+    }
+    assert!(cut_by_size > 0 && listed.pages_read > 0);
 }
 
 /// Goal: a repair record is listed as new once, and again only when there is more to repair.

@@ -22,6 +22,9 @@ use crate::set::scan::{ScanPosition, prefix_end};
 /// Fewest names to ask a set for: below it the call costs more than the names.
 const FETCH_NAMES_MIN: usize = 16;
 
+/// Most names to ask a set for: a full page, and the name that shows that it is truncated.
+const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
+
 /// Most names to ask a set for while rolling up: a fetch that is seeked past was wasted.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
@@ -276,17 +279,14 @@ impl<T> Merger<T> {
         let missing = self.query.limit - self.emitted() + 1;
         // Keys spread evenly over the sets; an eighth more saves most second rounds.
         let share = missing.div_ceil(self.sources.len().max(1));
-        let most = if self.query.delimiter.is_empty() {
-            limits::PAGE_KEYS_MAX
-        } else {
-            FETCH_NAMES_ROLLUP_MAX
-        };
+        let most =
+            if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };
         let limit = (share + share / 8).clamp(FETCH_NAMES_MIN, most);
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
             let next = slot.next.as_ref().filter(|_| slot.ready.is_empty());
             let start = next.filter(|next| smallest.is_none_or(|name| *next <= name))?.clone();
             // Not every drive skips deleted keys: pages grow until they are behind them.
-            let limit = (limit << slot.empty_fetches.min(8)).min(limits::PAGE_KEYS_MAX);
+            let limit = (limit << slot.empty_fetches.min(8)).min(FETCH_NAMES_MAX);
             Some(ScanFetch { source, start, end: self.end.clone(), limit })
         };
         self.sources.iter().enumerate().filter_map(wanting).collect()
@@ -466,6 +466,24 @@ mod tests {
         merger.feed(0, names(&["c", "d"]), None);
         assert_eq!(merger.step(), MergeStep::Done);
         assert_eq!(merger.into_page().items, names(&["a", "c", "d"]));
+    }
+
+    #[test]
+    fn a_full_page_of_one_set_takes_one_fetch() {
+        let query = Query {
+            names: NameMapping::Objects,
+            prefix: Bytes::new(),
+            delimiter: Bytes::new(),
+            after: Bytes::new(),
+            after_name: None,
+            limit: limits::PAGE_KEYS_MAX,
+        };
+        let mut merger = Merger::new(query, 1);
+        let MergeStep::Fetch(fetches) = merger.step() else { panic!("nothing was fetched yet") };
+        let names = (0..fetches[0].limit).map(|n| (Bytes::from(format!("{n:05}")), ())).collect();
+        merger.feed(0, names, Some("z".into()));
+        assert_eq!(merger.step(), MergeStep::Done);
+        assert!(merger.into_page().truncated);
     }
 
     #[test]

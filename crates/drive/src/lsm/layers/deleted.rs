@@ -16,9 +16,13 @@ use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 use bytes::Bytes;
 use holdfast_types::{EntryKind, VersionId};
 
-use crate::value::Value;
+use crate::{lsm::front::SCOPE_BYTES, value::Value};
 
-use super::{BaseError, Depth, Layers, successor};
+use super::{
+    BaseError, Depth, Layers,
+    plain::{PlainPage, PlainScan},
+    successor,
+};
 
 /// Tombstones of one range, until the cache is full.
 const RANGE_TOMBSTONES: usize = 256;
@@ -37,9 +41,6 @@ const DEFERRED_TOMBSTONES_MAX: usize = 16_384;
 
 /// Buckets whose new tombstones are tracked at once.
 const UNREAD_MAX: usize = 64;
-
-/// Bytes of keyspace and bucket at the beginning of a register's key.
-pub(crate) const SCOPE_BYTES: usize = 17;
 
 /// Ranges of registers that hold nothing but settled tombstones. In memory only.
 #[derive(Default)]
@@ -251,6 +252,34 @@ impl LiveWalk {
         self.deleted_read
     }
 
+    /// The next `wanted` registers, or all that are left, if the short path can read them. The walk
+    /// stays where it is.
+    ///
+    /// # Errors
+    /// As [`PlainScan::read`].
+    pub(crate) fn peek_plain<'a>(
+        &self,
+        layers: &'a Layers,
+        wanted: usize,
+        digest: bool,
+    ) -> Result<Option<PlainPage<'a>>, BaseError> {
+        let Some(start) = self.position() else { return Ok(None) };
+        let is_skipped = layers.deleted.end_before(&start).is_some_and(|end| start < *end);
+        if is_skipped || self.depth != Depth::Fronts {
+            return Ok(None);
+        }
+        let known = self.next_range(layers, &start);
+        let end = known.clone().or_else(|| self.end.clone());
+        let page = PlainScan { layers, start, end, wanted, digest }.read()?;
+        Ok(page.filter(|page| known.is_none() || page.registers.len() == wanted))
+    }
+
+    /// The start of the first deleted range between `position` and the end of the walk.
+    fn next_range(&self, layers: &Layers, position: &[u8]) -> Option<Bytes> {
+        let (start, _) = layers.deleted.starting_at(position).next()?;
+        self.end.as_ref().is_none_or(|end| start < end).then(|| start.clone())
+    }
+
     /// Jumps over known ranges, or reads some `wanted` records up to the next one. Returns what it
     /// passed, and the batch that an answer resting on that waits for.
     ///
@@ -268,8 +297,7 @@ impl LiveWalk {
             self.position = Some(end.clone()).filter(is_inside);
             return Ok((vec![WalkItem::Deleted { start: position, end }], layers.deleted.basis));
         }
-        let known = layers.deleted.starting_at(&position).next().map(|(start, _)| start.clone());
-        let known = known.filter(is_inside);
+        let known = self.next_range(layers, &position);
         let until = known.as_deref().or(self.end.as_deref());
         let mut page = layers.scan_at(self.depth, &position, until, wanted)?;
         let mut passed = Vec::with_capacity(page.items.len());

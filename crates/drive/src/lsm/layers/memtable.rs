@@ -12,13 +12,12 @@ use holdfast_types::{Keyspace, VersionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    lsm::front::{key_of, version_of},
+    lsm::front::{SCOPE_BYTES, key_of, version_of},
     value::Value,
 };
 
 use super::{
     Found,
-    deleted::SCOPE_BYTES,
     key_order::KeyOrder,
     slots::{KeySlot, Slots},
 };

@@ -7,6 +7,7 @@ mod hidden;
 mod key_order;
 mod lookup_cache;
 mod memtable;
+pub(crate) mod plain;
 mod slots;
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,108 @@
+//! The short path of a listing: a page of keys that are neither deleted nor versioned.
+//!
+//! The page borrows from the layers. Reference counting would make the CPU wait for each cache miss
+//! in turn, and a register in a memtable has several.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use itertools::{EitherOrBoth, Itertools};
+
+use crate::{
+    lsm::digested::{DigestedKey, is_plain},
+    value::Value,
+};
+
+use super::{BaseError, Depth, Layers, Missing, PAGE_RECORDS, successor};
+
+/// A request for the first `wanted` registers of a range. No range of the drive may be corrupt.
+pub(crate) struct PlainScan<'a> {
+    pub layers: &'a Layers,
+    pub start: Bytes,
+    pub end: Option<Bytes>,
+    pub wanted: usize,
+    /// Whether values may be [`PlainValue::Digested`].
+    pub digest: bool,
+}
+
+/// The wanted registers, or all of the range if there are fewer.
+pub(crate) struct PlainPage<'a> {
+    pub registers: Vec<(&'a Bytes, PlainValue<'a>)>,
+    /// The batch that the reply waits for.
+    pub basis: u64,
+}
+
+pub(crate) enum PlainValue<'a> {
+    Decoded(&'a Arc<Value>),
+    Digested(DigestedKey<'a>),
+}
+
+impl<'a> PlainScan<'a> {
+    /// Returns `None` if the page needs the general path.
+    ///
+    /// # Errors
+    /// [`BaseError::Waits`] for the page of the base.
+    pub(crate) fn read(&self) -> Result<Option<PlainPage<'a>>, BaseError> {
+        let Self { layers, wanted: limit, .. } = *self;
+        debug_assert!(layers.rot().is_empty(), "a gap would pass for an empty range");
+        let end = self.end.as_deref();
+        if layers.replaying || limit > PAGE_RECORDS {
+            return Ok(None);
+        }
+        if let Some(page) = layers.prefetched.page(&self.start, end, Depth::Fronts) {
+            let below = page.items.iter().map(|(key, value)| (key, PlainValue::Decoded(value)));
+            return Ok(self.merge(below, end_of(&page.items, page.more)));
+        }
+        if let Some(page) = layers.prefetched.digested(&self.start, end) {
+            let below = page.keys().map(|(key, value)| (key, PlainValue::Digested(value)));
+            return Ok(self.merge(below, end_of(&page.stored.items, page.stored.more)));
+        }
+        let in_memtables = || self.merge(std::iter::empty(), None);
+        if layers.base.is_empty() {
+            return Ok(in_memtables());
+        }
+        // The general path cannot use a digested page, and would read the base again.
+        if self.digest && layers.pages_prefetched() == 0 && in_memtables().is_some() {
+            let start = self.start.clone();
+            return Err(BaseError::Waits(Missing::Digest { start, end: self.end.clone(), limit }));
+        }
+        Ok(None)
+    }
+
+    /// Merges the memtables with a page of the base, which may stop early at `base_end`.
+    fn merge(
+        &self,
+        below: impl Iterator<Item = (&'a Bytes, PlainValue<'a>)>,
+        base_end: Option<Bytes>,
+    ) -> Option<PlainPage<'a>> {
+        let is_base_whole = base_end.is_none();
+        let end = base_end.or_else(|| self.end.clone());
+        let above = self.layers.above(&self.start, end.as_deref());
+        let merged = above.merge_join_by(below, |(key, _), (other, _)| key.cmp(other));
+        let mut registers = Vec::with_capacity(self.wanted);
+        let mut basis = 0;
+        for held in merged.take(self.wanted) {
+            registers.push(match held {
+                EitherOrBoth::Right(item) => item,
+                EitherOrBoth::Left((key, entry)) | EitherOrBoth::Both((key, entry), _) => {
+                    basis = entry.basis.max(basis);
+                    (key, PlainValue::Decoded(entry.value.as_ref()?))
+                }
+            });
+        }
+        let is_complete = registers.len() == self.wanted || is_base_whole;
+        // In a short loop of their own, the cache misses of many values overlap.
+        let all_plain = registers.iter().all(|(key, value)| match value {
+            PlainValue::Decoded(value) => {
+                matches!(&***value, Value::Register(record) if is_plain(key, &record.state))
+            }
+            PlainValue::Digested(_) => true,
+        });
+        (is_complete && all_plain).then_some(PlainPage { registers, basis })
+    }
+}
+
+/// The position after a page of the base, if more follows.
+fn end_of<V>(items: &[(Bytes, V)], more: bool) -> Option<Bytes> {
+    items.last().filter(|_| more).map(|(last, _)| successor(last))
+}
