@@ -96,10 +96,13 @@ impl Replacement {
     pub fn decide(&self, current: Option<Registration>) -> Ruling {
         let is_claim = self.from.is_none();
         let is_end = self.to.stamp.phase == BucketPhase::Deleted;
+        // Two deletions in one microsecond have equal marks, and only the mark's writer may report
+        // success. The conditional write recognizes its own mark by the operation ID.
+        let is_mark = self.to.stamp.phase == BucketPhase::Deleting;
         match current {
             _ if current == self.from => Ruling::Write,
             None if is_end => Ruling::Stands,
-            Some(met) if met == self.to => Ruling::Stands,
+            Some(met) if met == self.to && !is_mark => Ruling::Stands,
             // Whoever met the claim may have carried the creation on: to write it anew would take that back.
             Some(met) if is_claim && met.stamp.id == self.to.stamp.id => Ruling::Stands,
             _ => Ruling::Overtaken,
@@ -165,7 +168,7 @@ mod tests {
         let rows = [
             (None, creating, [Write, Stands, Stands, Stands, Stands, Overtaken]),
             (Some(creating), live, [Overtaken, Write, Stands, Overtaken, Overtaken, Overtaken]),
-            (Some(live), deleting, [Overtaken, Overtaken, Write, Stands, Overtaken, Overtaken]),
+            (Some(live), deleting, [Overtaken, Overtaken, Write, Overtaken, Overtaken, Overtaken]),
             (Some(deleting), lives_on, [Overtaken, Overtaken, Overtaken, Write, Stands, Overtaken]),
             (Some(deleting), deleted, [Stands, Overtaken, Overtaken, Write, Overtaken, Overtaken]),
         ];

@@ -1,7 +1,12 @@
 //! The states of a bucket's change, as a whole.
 
+use std::collections::VecDeque;
+
 use super::*;
-use crate::tests::matrix::{table, tables, variant};
+use crate::{
+    bucket::Ruling,
+    tests::matrix::{table, tables, variant},
+};
 
 type Change = BucketChange<&'static str>;
 
@@ -82,4 +87,35 @@ fn a_change_gives_up_in_the_end() {
         }
     }
     panic!("it goes on: {change:?}");
+}
+
+/// The deletions take turns at one instant, so their marks are equal. Both used to succeed.
+#[test]
+fn only_one_of_two_simultaneous_deletions_succeeds() {
+    let mut stored = Registration::creating(BucketId(7), NOW).into_phase(BucketPhase::Live, NOW);
+    let mut running = VecDeque::from([Change::delete(), Change::delete()]);
+    let mut outcomes = Vec::new();
+    while let Some(change) = running.pop_front() {
+        let reply = match change.command() {
+            BucketCommand::Read => BucketReply::Registered(stored),
+            BucketCommand::Replace(replacement) => match replacement.decide(stored) {
+                Ruling::Write => {
+                    let Replacement { to, .. } = replacement;
+                    stored = (to.stamp.phase != BucketPhase::Deleted).then_some(to);
+                    BucketReply::Replaced
+                }
+                Ruling::Stands => BucketReply::Replaced,
+                Ruling::Overtaken => BucketReply::Registered(stored),
+            },
+            BucketCommand::Install(_) => BucketReply::Installed,
+            BucketCommand::List(_) => BucketReply::Listed { is_empty: true },
+            BucketCommand::Wait => BucketReply::Waited,
+        };
+        match change.on_reply(reply, NOW) {
+            ControlFlow::Continue(next) => running.push_back(next),
+            ControlFlow::Break(outcome) => outcomes.push(outcome),
+        }
+    }
+    assert!(outcomes.contains(&BucketOutcome::Deleted(BucketId(7))), "{outcomes:?}");
+    assert!(outcomes.contains(&BucketOutcome::NoBucket), "{outcomes:?}");
 }
