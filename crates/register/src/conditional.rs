@@ -34,7 +34,7 @@ use holdfast_types::{
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Destination, Drives, Failure, Round, Step},
-    finish::{FailedRounds, OperationEffect, effect, is_unchosen},
+    finish::{FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{Walk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, Tail, ViewRound, prepare, write},
@@ -385,6 +385,8 @@ impl Conditional {
         let quorum = self.drives.quorum;
         let is_unchosen = self.is_new_version()
             && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed);
+        let ballots: Vec<_> = self.attempts.iter().flat_map(|it| &it.ballots).copied().collect();
+        let is_unchanged = is_unchanged_since(quorum, &round.answers, self.version, &ballots);
         let mut unknown = false;
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
@@ -402,6 +404,7 @@ impl Conditional {
                 (_, OperationEffect::Took(_)) if holds => {
                     return self.took(round, ballot, index, by_us);
                 }
+                (_, OperationEffect::Unknown) if is_unchanged => {}
                 (_, OperationEffect::Took(_) | OperationEffect::Unknown) => unknown = true,
                 (_, OperationEffect::None) => {}
             }

@@ -109,6 +109,30 @@ pub(crate) fn is_unchosen(
     }
 }
 
+/// Whether the replies to a Prepare show that the register has chosen nothing since the first of a
+/// writer's `own` ballots. This needs no memory: a chosen entry, or whatever replaced it, would be
+/// the head.
+pub(crate) fn is_unchanged_since(
+    quorum: Quorum,
+    answers: &[Answer],
+    version: VersionId,
+    own: &[Ballot],
+) -> bool {
+    let Some(first) = own.iter().min() else { return false };
+    let holds_own = |answer: &Answer| {
+        let Answer::View(view) = answer else { return false };
+        let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
+        entries.any(|held| own.contains(&held.entry.ballot))
+    };
+    // Evaluated like reads, which never skip a lost entry: such an entry may have been chosen.
+    match judge(Basis::Reads, quorum, answers, version) {
+        Judgement::Found(head) => head.entry.ballot < *first,
+        // A purge empties the register too, but leaves no older entry on any drive (INV-PURGE-1).
+        Judgement::Absent => answers.iter().any(holds_own),
+        Judgement::Unknown { .. } => false,
+    }
+}
+
 /// Whether the absence of an operation from an answer means that it was not accepted.
 fn speaks(answer: &Answer, operation: OperationId) -> bool {
     let Answer::View(view) = answer else { return false };

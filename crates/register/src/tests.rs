@@ -6,6 +6,7 @@ pub mod matrix;
 mod memory;
 mod overwrite;
 mod plain;
+mod restarts;
 mod rot;
 mod stories;
 mod thin;

@@ -30,7 +30,7 @@ use crate::{
         ATTEMPTS_MAX, Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement,
         Step,
     },
-    finish::{FailedRounds, OperationEffect, effect, is_unchosen},
+    finish::{FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen},
     front::KeyExtent,
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{judge_latest, outranked},
@@ -384,6 +384,8 @@ impl Blind {
                 OperationEffect::None => {}
             }
         }
+        let unknown =
+            unknown && !is_unchanged_since(quorum, &round.answers, self.version, &self.own_ballots);
         match (took.is_empty(), unknown) {
             (false, _) => OperationEffect::Took(took),
             (true, true) => OperationEffect::Unknown,

@@ -101,6 +101,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     asked: HolderMask,
     /// The drives that refused a ballot because it was below the ceiling of their restart.
     restarted: HolderMask,
+    /// The drives that had no space.
+    pub(super) full: HolderMask,
     /// The drives that stored the chosen entry through Install.
     installed: HolderMask,
     grace_at: Option<Instant>,
@@ -138,6 +140,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             heard_last: None,
             asked: HolderMask::default(),
             restarted: HolderMask::default(),
+            full: HolderMask::default(),
             installed: HolderMask::default(),
             grace_at: None,
             failures: Vec::new(),
@@ -190,7 +193,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.staged.as_ref().is_some_and(|staged| {
             let is_lost =
                 self.reasons.upload_lost && matches!(staged.draft.data, Data::Uploaded(_));
-            is_lost || !staged.fits(&self.set.bodies, &self.route)
+            // A shard's checksums name its drive, which may have been replaced.
+            let is_outdated = self.outdated.is_some() && staged.inline_shard_bytes() > 0;
+            is_lost || is_outdated || !staged.fits(&self.set.bodies, &self.route)
         })
     }
 
@@ -555,7 +560,10 @@ impl<M: Machine> QuorumCoordinator<M> {
                 }
                 Reply::Refused(refusal)
             }
-            DriveError::Failed { class: ErrorClass::Full, .. } => Reply::Full,
+            DriveError::Failed { class: ErrorClass::Full, .. } => {
+                self.full = self.full.with(shard);
+                Reply::Full
+            }
             DriveError::Failed { .. } => Reply::Silent,
         }
     }

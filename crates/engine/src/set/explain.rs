@@ -1,18 +1,51 @@
-//! What a machine's failure means to a client.
+//! What a machine's failure means to a client, and whether a write is retried.
 
-use holdfast_register::{Candidate, Failure, Machine, Refusal};
-use holdfast_types::{Keyspace, VersionId, note::without_note};
+use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
+use holdfast_types::{BucketPhase, BucketStamp, Keyspace, VersionId, note::without_note};
 
 use crate::error::StoreError;
 
 use super::coordinator::QuorumCoordinator;
 
 impl<M: Machine> QuorumCoordinator<M> {
-    /// Whether the drives said why beginning again would not help: they are full, or bucket or set
-    /// are others.
-    pub(crate) const fn is_hopeless(&self) -> bool {
+    /// Whether the bucket or the set has changed under this coordinator.
+    pub(super) const fn is_outdated(&self) -> bool {
         let is_stopped = self.bucket.changed().is_some() || self.bucket.refused().is_some();
-        self.reasons.full || is_stopped || self.outdated.is_some()
+        is_stopped || self.outdated.is_some()
+    }
+
+    /// Whether so many drives are full that the others cannot acknowledge another attempt.
+    fn lacks_space(&self) -> bool {
+        if self.full.is_empty() {
+            return false;
+        }
+        let seen = self.drives().seen(&self.route);
+        let kept = self.staged.as_ref().filter(|_| !self.needs_reshaping());
+        let data_shards = kept.map_or(0, |staged| staged.geometry.data_shards);
+        let with_space = self.full.iter().fold(seen.up, HolderMask::without);
+        with_space.count() < seen.quorum.acknowledged(data_shards)
+    }
+
+    /// The stamp under which a write that may have left traces is retried, if it is. As between two
+    /// rounds, it follows the set's epoch, and the bucket's if its client may (INV-BUCKET-5).
+    pub(super) async fn retry_scope(&mut self, failure: Failure) -> Option<BucketStamp> {
+        // A seal needs no space, so only the next attempt shows whether the set is full.
+        let is_full = !matches!(failure, Failure::Overtaken) && self.lacks_space();
+        if is_full || self.bucket.refused().is_some() {
+            return None;
+        }
+        if let Some(current) = self.outdated {
+            self.drives().refresh(current).await;
+        }
+        let newer = self.bucket.clone().advance();
+        let client = self.staged.as_ref().and_then(|staged| staged.draft.client.clone());
+        let scope = match (newer, client) {
+            (Some(newer), Some(client)) => {
+                client.reconsider(newer, self.set.index(), &self.route.key).await.ok()?
+            }
+            _ => newer.unwrap_or(self.bucket.stamp()),
+        };
+        (scope.phase == BucketPhase::Live).then_some(scope)
     }
 
     /// As [`Self::explain`]. When a client's write was refused half-way, for its bucket had changed, the key is sealed first:
@@ -45,7 +78,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         let drives = self.drives();
         let crowd = self.reasons.crowd().filter(|_| drives.health.down_count() == 0);
         match (failure, crowd.map(str::to_owned)) {
-            (Failure::Unavailable { .. }, Some(message)) if !self.is_hopeless() => {
+            (Failure::Unavailable { .. }, Some(message)) if !self.is_outdated() => {
                 return StoreError::Overloaded { message };
             }
             (Failure::Unknown { .. }, Some(message)) => return StoreError::Unknown { message },

@@ -103,7 +103,9 @@ impl<D> Updating<'_, D> {
                     coordinator.settle_written(written);
                     return Ok((drafts.answers.of(&decided)?, version));
                 }
-                Err(Failure::Overtaken) if !is_last && !coordinator.is_hopeless() => {
+                Err(Failure::Overtaken) if !is_last => {
+                    let scope = Box::pin(coordinator.retry_scope(Failure::Overtaken)).await;
+                    drafts.scope = scope.ok_or(StoreError::ConditionalConflict)?;
                     coordinator.settle();
                     Box::pin(drafts.renew()).await.map_err(after_overtaken)?;
                     back_off(drives, attempt).await;
@@ -185,7 +187,7 @@ impl<D> Updating<'_, D> {
     where
         D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     {
-        let (set, scope) = (self.set, self.scope);
+        let set = self.set;
         let drives: &Arc<SetDrives> = &set.drives;
         drives.writable().await?;
         let end = task::after(drives.knobs.call);
@@ -193,23 +195,26 @@ impl<D> Updating<'_, D> {
         let seal = OperationId::draw(drives.random.as_ref());
         let machine = Conditional::new(seen, self.destination, self.subject, seal);
         let original = self.original.unwrap_or_default();
-        let coordinate = |machine| {
+        let coordinate = |scope, machine| {
             let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
             coordinator.floor = original.ballot_time;
             coordinator
         };
-        let mut coordinator = coordinate(machine).leaving_stuck();
+        let mut coordinator = coordinate(drafts.scope, machine).leaving_stuck();
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {
             let current = match coordinator.run(step).await {
                 Pause::Done(Err(failure @ Failure::Unknown { .. })) => {
                     let last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
-                    let is_hopeless = coordinator.is_hopeless();
+                    let scope = Box::pin(coordinator.retry_scope(failure)).await;
                     let version = coordinator.machine.version();
                     let error = Box::pin(coordinator.ended(failure, version)).await;
-                    if last || is_hopeless || drives.writable().await.is_err() {
-                        return Err(error);
+                    match scope {
+                        Some(scope) if !last && drives.writable().await.is_ok() => {
+                            drafts.scope = scope
+                        }
+                        _ => return Err(error),
                     }
                     let reshaped = Box::pin(drafts.reshaped(coordinator.needs_reshaping())).await;
                     let Some(staged) = reshaped else { return Err(error) };
@@ -219,7 +224,7 @@ impl<D> Updating<'_, D> {
                     seen = drives.seen(route);
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     let machine = coordinator.machine.clone().again(seen, entry, own);
-                    coordinator = coordinate(machine);
+                    coordinator = coordinate(drafts.scope, machine);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
                     step = coordinator.machine.start();
                     continue;
@@ -252,6 +257,7 @@ impl<D> Updating<'_, D> {
 /// What was decided so far.
 struct Drafts<'a, T> {
     bodies: &'a Bodies,
+    /// The newest stamp under which the write may go on.
     scope: BucketStamp,
     route: &'a Route,
     answers: DecidedAnswers<T, StoreError>,

@@ -90,6 +90,8 @@ pub(super) struct Writing<'a> {
     destination: Destination,
     /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
+    /// Whether an earlier operation was sealed. The request cannot start again after that.
+    was_overtaken: bool,
     /// Times the set's membership was learnt anew.
     set_changes: u32,
     /// When no more attempts begin: some time after its first turn.
@@ -103,11 +105,19 @@ impl<'a> Writing<'a> {
         route: &'a Route,
         destination: Destination,
     ) -> Self {
-        Self { set, scope, route, destination, unknown: None, set_changes: 0, end: None }
+        Self {
+            set,
+            scope,
+            route,
+            destination,
+            unknown: None,
+            was_overtaken: false,
+            set_changes: 0,
+            end: None,
+        }
     }
 
     pub(super) async fn run(mut self, mut draft: Draft) -> Result<VersionId, StoreError> {
-        let mut was_overtaken = false;
         for attempt in 1.. {
             let is_over = self.end.is_some_and(|end| task::until(end).is_zero());
             let last = attempt >= WRITE_ATTEMPTS_MAX || is_over;
@@ -119,10 +129,10 @@ impl<'a> Writing<'a> {
                 }
                 Ok(AttemptOutcome::Overtaken(staged)) => {
                     tracing::debug!(rare_path = "seal", "sealed an overtaken write; retrying");
-                    was_overtaken = true;
+                    self.was_overtaken = true;
                     Box::pin(self.renewed(staged, attempt)).await.map_err(after_overtaken)?
                 }
-                Err(error) if was_overtaken => return Err(after_overtaken(error)),
+                Err(error) if self.was_overtaken => return Err(after_overtaken(error)),
                 Err(error) => return Err(error),
             };
         }
@@ -163,32 +173,58 @@ impl<'a> Writing<'a> {
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("blind writes have no condition")
         };
-        let again = !last && !coordinator.is_hopeless();
+        let written = match outcome {
+            Ok(written) => written,
+            Err(failure) => {
+                return Box::pin(self.after_failure(coordinator, failure, traces, last)).await;
+            }
+        };
+        let version = coordinator.machine.version();
+        if has_note(&self.route.key, &written.entry) {
+            drop(lock); // The key's next writer need not wait for the event.
+            Box::pin(store_event(&mut coordinator, version, &written.entry)).await?;
+        }
+        coordinator.settle_written(Some(&written.entry));
+        Ok(AttemptOutcome::Written(version))
+    }
+
+    /// Decides whether a failed attempt is retried. `traces` says that an earlier attempt may have
+    /// left some.
+    async fn after_failure(
+        &mut self,
+        mut coordinator: QuorumCoordinator<Blind>,
+        failure: Failure,
+        traces: bool,
+        last: bool,
+    ) -> Result<AttemptOutcome, StoreError> {
+        let staged = coordinator.staged.clone().expect("every attempt has its entry");
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
-        match outcome {
-            Ok(written) => {
-                if has_note(&self.route.key, &written.entry) {
-                    drop(lock); // The key's next writer need not wait for the event.
-                    Box::pin(store_event(&mut coordinator, version, &written.entry)).await?;
-                }
-                coordinator.settle_written(Some(&written.entry));
-                Ok(AttemptOutcome::Written(version))
-            }
-            Err(Failure::Overtaken) if again => {
+        // After a change, a request that has written nothing starts again as a whole.
+        let has_written =
+            self.was_overtaken || matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
+        let may_retry = !last && (has_written || !coordinator.is_outdated());
+        let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
+        self.scope = scope.unwrap_or(self.scope);
+        let again = scope.is_some();
+        match failure {
+            Failure::Overtaken if again => {
                 coordinator.settle();
                 Ok(AttemptOutcome::Overtaken(staged))
             }
             // Nothing was written. The set may be narrower than thought: shape the body for it.
-            Err(Failure::Unavailable { .. }) if again && coordinator.needs_reshaping() => {
+            Failure::Unavailable { .. } if again && coordinator.needs_reshaping() => {
                 Ok(AttemptOutcome::Again(draft()))
             }
             // Nothing was written. Other writers were ahead, or their entries are not settled yet.
-            Err(Failure::Contended { .. } | Failure::Refused(Refusal::Crowded)) if again => {
+            Failure::Contended { .. } | Failure::Refused(Refusal::Crowded) if again => {
                 tokio::time::sleep(self.drives().knobs.settle_every).await;
                 Ok(AttemptOutcome::Again(draft()))
             }
-            Err(failure @ Failure::Unknown { .. }) if again => {
+            Failure::Refused(_) if again && coordinator.is_outdated() => {
+                Ok(AttemptOutcome::Again(draft()))
+            }
+            Failure::Unknown { .. } if again => {
                 let error = coordinator.explain(failure);
                 tracing::debug!(set = %self.set.index(), %error, "retrying");
                 self.unknown = Some(Box::new(UnknownAttempt {
@@ -199,7 +235,7 @@ impl<'a> Writing<'a> {
                 }));
                 Ok(AttemptOutcome::Again(draft()))
             }
-            Err(failure) => match Box::pin(coordinator.ended(failure, version)).await {
+            _ => match coordinator.ended(failure, version).await {
                 // Nothing was written: again, under the set's newer membership.
                 StoreError::SetChanged { current }
                     if !last && !traces && self.set_changes < SET_CHANGES_MAX =>

@@ -1,0 +1,62 @@
+//! Finishing a write when the drives have just restarted, and remember nothing.
+
+use super::*;
+
+/// The entries of the first three drives, as operations and ticks. The fourth drive is offline.
+type Holdings<'a> = [&'a [(u128, u64)]; 3];
+
+/// One drive accepts operation 1 at tick 10, one is silent, and two refuse. Returns the writer's
+/// step after its Prepare.
+fn finish<M: Machine>(machine: &mut M, round: u32, holdings: Holdings<'_>) -> Step<M::Outcome> {
+    let refused = || Reply::Refused(Refusal::Promised { promise: ballot(20) });
+    for (drive, reply) in [(0, OK), (3, Reply::Silent), (1, refused()), (2, refused())] {
+        machine.on_reply(Round(round), drive, reply);
+    }
+    machine.on_ballot(ballot(30));
+    machine.on_reply(Round(round + 1), 3, Reply::Silent);
+    for drive in [1, 2, 0] {
+        let view = KeyView { remembers: false, ..view(holdings[usize::from(drive)]) };
+        match machine.on_reply(Round(round + 1), drive, Reply::View(view)) {
+            Step::Wait | Step::Grace => {}
+            step => return step,
+        }
+    }
+    Step::Wait
+}
+
+fn unconditional(holdings: Holdings<'_>) -> Step<WriteOutcome> {
+    finish(&mut blind(&[]).0, 1, holdings)
+}
+
+fn with_condition(holdings: Holdings<'_>) -> Step<DecideOutcome> {
+    let drives = Drives::all_up(4);
+    let mut machine = Conditional::new(drives, NULL, Subject::Register, OperationId(99));
+    machine.start();
+    machine.on_ballot(ballot(10));
+    for drive in 0..4 {
+        machine.on_reply(Round(1), drive, Reply::View(view(&[])));
+    }
+    let entry = entry(1, Ballot::ZERO);
+    machine.on_decision(Decision::Write { entry, own: drives.up, keeps_order: false });
+    finish(&mut machine, 2, holdings)
+}
+
+#[test]
+fn a_write_is_repeated_if_its_register_has_not_changed() {
+    let overwrite: Holdings<'_> = [&[(1, 10), (7, 5)], &[(7, 5)], &[(7, 5)]];
+    let new_key: Holdings<'_> = [&[(1, 10)], &[], &[]];
+    for holdings in [overwrite, new_key] {
+        assert!(is_accept(&unconditional(holdings)), "{holdings:?}");
+        assert!(matches!(with_condition(holdings), Step::Evaluate(_)), "{holdings:?}");
+    }
+}
+
+#[test]
+fn a_write_that_may_have_been_read_and_replaced_is_not_repeated() {
+    let replaced: Holdings<'_> = [&[(1, 10)], &[(7, 25)], &[(7, 25)]];
+    let purged: Holdings<'_> = [&[], &[], &[]];
+    for holdings in [replaced, purged] {
+        assert!(matches!(unconditional(holdings), Step::Done(Err(Failure::Unknown { .. }))));
+        assert!(matches!(with_condition(holdings), Step::Done(Err(Failure::Unknown { .. }))));
+    }
+}
