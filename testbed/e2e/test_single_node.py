@@ -9,7 +9,6 @@ import socket
 import urllib.error
 import urllib.request
 
-import daemon_logs
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, client, free_port, run, until, wait_ready
@@ -131,7 +130,6 @@ def test_port_in_use_is_said(start):
         assert daemon.ended() != 0 and str(port) in daemon.output(), daemon.output()
 
 
-@pytest.mark.provokes('encrypted with a different cluster secret|status 500 method=GET path="/" ')
 def test_users_outlive_a_new_cluster_secret(start, folder):
     """A new secret alone opens no users. With the old one they sign, then, after a change, without it."""
     port = free_port()
@@ -157,12 +155,11 @@ def test_users_outlive_a_new_cluster_secret(start, folder):
     ann.create_bucket(Bucket="first")
     daemon.stop()
     daemon = serve(second)
-    with pytest.raises(ClientError, match="InternalError") as failed:
+    with pytest.raises(ClientError, match="ServiceUnavailable.*different cluster secret") as failed:
         ann.list_buckets()
     daemon.stop()
     request_id = failed.value.response["ResponseMetadata"]["RequestId"]
-    cause, response = daemon_logs.find_defects({"log": daemon.output()}, allowed=[])
-    assert "HOLDFAST_CLUSTER_SECRET_OLD" in cause and request_id in response
+    assert any("HOLDFAST_CLUSTER_SECRET_OLD" in line and request_id in line for line in daemon.output().splitlines())
     daemon = serve(both)
     ann.list_buckets()
     add("bob")

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_engine::{ObjectStore, StoreError, api::Document};
 use holdfast_iam::directory::{
-    ChangeError, Directory, SealingKey, SealingKeys,
+    ChangeError, Directory, DirectoryError, SealingKey, SealingKeys,
     sessions::{self, Session, SessionError},
 };
 use holdfast_macros::dyn_async;
@@ -168,8 +168,13 @@ impl Users {
             Document::Absent => (OperationId::NIL, Directory::new(&roots)),
             Document::Changed(document, bytes) => {
                 let read = Directory::read(&bytes, self.keys().await?, &roots);
-                let unreadable = |error| StoreError::Internal {
-                    message: format!("cannot read the user directory: {error}"),
+                let unreadable = |error: DirectoryError| match error {
+                    DirectoryError::OtherSecret => {
+                        StoreError::KeyUnavailable { message: error.to_string() }
+                    }
+                    _ => StoreError::Internal {
+                        message: format!("cannot read the user directory: {error}"),
+                    },
                 };
                 let directory = read.map_err(unreadable)?;
                 if directory.user(self.root()).is_some() {
