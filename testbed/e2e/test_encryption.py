@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import tink
 from botocore.exceptions import ClientError
-from harness import BIN, Cluster, client, retry_on, run, shared, until
+from harness import BIN, Cluster, client, run, shared, until
 from rotting import written
 from test_minio_admin import find_mc
 from tink import secret_key_access, streaming_aead
@@ -226,13 +226,16 @@ def test_no_node_stores_plaintext_after_a_default_is_set(folder):
         assert refusal(other.put_object, **at, **SSE_C) == (400, "InvalidRequest"), "SSE-C needs TLS"
         assert refusal(other.put_object, **at, ServerSideEncryption="aws:kms") == (400, "InvalidArgument")
         rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}, "BucketKeyEnabled": True}
-        for size in (10, 1 << 20):
+        for size in (0, 10, 64 << 10, 1 << 20):
+            body = random.randbytes(size)
             one.put_bucket_encryption(Bucket="docs", ServerSideEncryptionConfiguration={"Rules": [rule]})
-            retry_on("default encryption changed", other.put_object, **at, Body=bytes(size))
+            assert mode_of(other.put_object(**at, Body=body)) == "s3"
+            assert one.get_object(**at)["Body"].read() == body
             assert mode_of(one.head_object(**at)) == "s3"
             assert other.get_bucket_encryption(Bucket="docs")["ServerSideEncryptionConfiguration"] == {"Rules": [rule]}
             other.delete_bucket_encryption(Bucket="docs")
-            assert mode_of(retry_on("default encryption changed", one.put_object, **at)) == "plain"
+            assert mode_of(one.put_object(**at, Body=b"x")) == "plain"
+            assert other.get_object(**at)["Body"].read() == b"x"
     finally:
         cluster.down()
 

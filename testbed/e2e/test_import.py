@@ -18,7 +18,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from event_targets import Webhook
-from harness import BIN, client, free_port, retry_on, run, shared, until
+from harness import BIN, client, free_port, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
@@ -297,7 +297,7 @@ def test_settings_arrive_and_apply_only_after_finish(minio, cluster, bucket, ste
     assert error_of(new.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
     step("finish")
     with pytest.raises(ClientError, match="XMinioAdminBucketQuotaExceeded"):
-        retry_on("default encryption changed", new.put_object, Bucket=bucket, Key="k", Body=b"x")
+        new.put_object(Bucket=bucket, Key="k", Body=b"x")
 
 
 def test_notification_rules_arrive_once_their_target_exists(cluster, bucket, folder):

@@ -9,11 +9,7 @@ mod expected_owner;
 mod found;
 mod last_allowed;
 
-use std::{
-    cell::Cell,
-    fmt,
-    sync::{Arc, OnceLock},
-};
+use std::{cell::Cell, fmt, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_engine::{
@@ -26,6 +22,7 @@ use holdfast_iam::{
     Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal, directory::Directory,
 };
 use holdfast_macros::dyn_async;
+use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
@@ -49,7 +46,7 @@ pub(crate) struct Authority {
     /// Who is told of each decision that counts.
     pub(crate) witness: Witness,
     /// The bucket's default encryption, if the request chose how to encrypt by it.
-    pub(crate) default_encryption: OnceLock<Option<String>>,
+    pub(crate) default_encryption: Mutex<Option<Option<String>>>,
     allowed: LastAllowed,
 }
 
@@ -62,7 +59,7 @@ impl Authority {
         facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Self {
-        let default_encryption = OnceLock::new();
+        let default_encryption = Mutex::default();
         let allowed = LastAllowed::default();
         Self { authorizer, caller, asked, facts, witness, default_encryption, allowed }
     }

@@ -125,7 +125,7 @@ impl<'a> Encrypting<'a> {
             sse = decide(&settings);
         }
         if headers.depends_on_default() {
-            authority.default_encryption.get_or_init(|| settings.get(SETTING).map(str::to_owned));
+            *authority.default_encryption.lock() = Some(settings.get(SETTING).map(str::to_owned));
         }
         self.after_policy(bucket, sse).await
     }

@@ -2,20 +2,24 @@
 
 use bytes::Bytes;
 use holdfast_engine::{StoreError, api, checksum::Algorithm};
-use holdfast_types::limits::PART_BYTES_MAX;
+use holdfast_types::limits::{INLINE_SHARD_BYTES_MAX, PART_BYTES_MAX};
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     body::{
         integrity_headers::{ChecksumSource, IntegrityHeaders},
+        replayable::ReplayableBody,
         request_body::RequestBody,
         upload_body::UploadBody,
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
     headers::{conditions, original_headers::OriginalHeaders, replica},
-    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
+    ops::{
+        Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging,
+        terms::default_encryption_changed,
+    },
 };
 
 pub(crate) async fn put(
@@ -45,7 +49,11 @@ pub(crate) async fn put(
         replica,
     };
     let body = UploadBody::new(sent, announced);
-    let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;
+    let info = if put.length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX) {
+        put_small(gateway, put, ReplayableBody::new(body)).await?
+    } else {
+        gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?
+    };
     gateway.announce(&info).await;
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&info.meta.etag)),
@@ -56,6 +64,21 @@ pub(crate) async fn put(
     set_checksum!(output, &info.meta.checksum);
     output.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
+}
+
+/// A small body is encrypted by the bucket's cached default. If the drives know a newer one, the
+/// body is written again under that.
+async fn put_small(
+    gateway: &Gateway,
+    mut put: api::PutObject,
+    body: ReplayableBody,
+) -> S3Result<api::ObjectInfo> {
+    match gateway.store.put_object(put.clone(), Box::pin(body.clone())).await {
+        Err(error) if error == default_encryption_changed() => {}
+        outcome => return outcome.map_err(s3_error),
+    }
+    put.encryption = Box::pin(Encrypting(gateway).new_object(&put.bucket, put.length)).await?;
+    gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)
 }
 
 /// Headers, metadata, tags and access control list that a request gives a new object.

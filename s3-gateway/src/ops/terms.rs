@@ -22,6 +22,12 @@ use crate::{
 const GIVE_LISTS: [&str; 4] =
     ["s3:PutObject", "s3:PutObjectAcl", "s3:PutObjectVersionAcl", "s3:PutBucketAcl"];
 
+/// The error of a write that has stored nothing, because it used an outdated default.
+pub(crate) fn default_encryption_changed() -> StoreError {
+    let message = "the bucket's default encryption changed during the request".to_owned();
+    StoreError::Overloaded { message }
+}
+
 /// The terms of one request.
 pub(crate) struct RequestTerms {
     pub(crate) authority: Arc<Authority>,
@@ -101,10 +107,10 @@ impl RequestTerms {
     ) -> Result<(), StoreError> {
         let Authority { asked, default_encryption, .. } = &*self.authority;
         let is_target = asked.first().is_some_and(|asked| asked.bucket == bucket);
-        let used = default_encryption.get().filter(|_| is_target);
+        let used = default_encryption.lock();
+        let used = used.as_ref().filter(|_| is_target);
         if used.is_some_and(|used| used.as_deref() != settings.get(sse::SETTING)) {
-            let message = "the bucket's default encryption changed during the request".to_owned();
-            return Err(StoreError::Overloaded { message });
+            return Err(default_encryption_changed());
         }
         Ok(())
     }

@@ -370,7 +370,11 @@ impl Reconsider for BucketClient {
             let message = "the key moved to another pool during the write".to_owned();
             return Err(StoreError::Unknown { message });
         }
-        self.buckets.check(name, &settings).await?;
+        self.buckets.check(name, &settings).await.map_err(|error| match error {
+            // The gateway would retry, although a drive may have accepted the write.
+            StoreError::Overloaded { message } => StoreError::Unknown { message },
+            error => error,
+        })?;
         // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
         if self.decided.as_ref().is_some_and(|decided| !decided.writes_like(&settings)) {
             let message = "the bucket's settings changed during the write".to_owned();
