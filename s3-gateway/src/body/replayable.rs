@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::upload_body::UploadBody;
 
-/// A position in a body whose chunks stay in memory. Every clone gets the same chunks and errors
+/// A position in a body that stays in memory. Every clone gets the same bytes and the same error
 /// (INV-GATE-1). Only one clone may be read at a time.
 #[derive(Clone)]
 pub(crate) struct ReplayableBody {
@@ -24,20 +24,19 @@ pub(crate) struct ReplayableBody {
     position: usize,
 }
 
+#[derive(Default)]
 struct BodyRecording {
     /// `None` once it has ended.
     source: Option<UploadBody>,
-    chunks: Vec<Result<Bytes, StoreError>>,
+    /// A copy, because each chunk may keep a much larger buffer of its connection alive.
+    bytes: Vec<u8>,
+    error: Option<StoreError>,
     digest: BodyDigest,
 }
 
 impl ReplayableBody {
     pub(crate) fn new(source: UploadBody) -> Self {
-        let recording = BodyRecording {
-            source: Some(source),
-            chunks: Vec::new(),
-            digest: BodyDigest::default(),
-        };
+        let recording = BodyRecording { source: Some(source), ..BodyRecording::default() };
         Self { recording: Arc::new(Mutex::new(recording)), position: 0 }
     }
 }
@@ -48,18 +47,25 @@ impl Stream for ReplayableBody {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Self { recording, position } = self.get_mut();
         let mut recording = recording.lock();
-        let BodyRecording { source, chunks, digest } = &mut *recording;
-        if *position == chunks.len() {
-            let Some(body) = source else { return Poll::Ready(None) };
-            let Some(chunk) = ready!(body.poll_next_unpin(context)) else {
-                *digest = body.digest();
-                *source = None;
-                return Poll::Ready(None);
-            };
-            chunks.push(chunk);
+        let BodyRecording { source, bytes, error, digest } = &mut *recording;
+        if *position < bytes.len() {
+            let rest = Bytes::copy_from_slice(&bytes[*position..]);
+            *position = bytes.len();
+            return Poll::Ready(Some(Ok(rest)));
         }
-        *position += 1;
-        Poll::Ready(Some(chunks[*position - 1].clone()))
+        if let Some(body) = source {
+            match ready!(body.poll_next_unpin(context)) {
+                Some(Ok(chunk)) => {
+                    bytes.extend_from_slice(&chunk);
+                    *position = bytes.len();
+                    return Poll::Ready(Some(Ok(chunk)));
+                }
+                Some(Err(failure)) => *error = Some(failure),
+                None => *digest = body.digest(),
+            }
+            *source = None;
+        }
+        Poll::Ready(error.clone().map(Err))
     }
 }
 

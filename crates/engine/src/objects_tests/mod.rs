@@ -38,6 +38,7 @@ mod usage;
 mod version_faults;
 mod version_lists;
 mod versions;
+mod write_retries;
 
 use std::sync::Arc;
 
