@@ -111,8 +111,9 @@ impl Verification {
         let (record, place_basis) = core.table.place(operation)?;
         basis.add(place_basis);
         let missing = ComplaintStatus::Answer(DriveReply::Accepted(ShardStatus::Missing));
-        if !record.is_whole() && held.takes_loss_of_part(operation) {
-            // Found while the entry was open, or by way of the part's own register.
+        if !record.is_whole() && held.claims_shard(operation) {
+            // Found while the entry was open, or through another register that names the shard.
+            core.forget_open(&register, operation)?;
             let lost = Record::Lost { register, operation, place: record.place };
             basis.add(core.record(&lost, true)?.batch);
             return Ok(missing);
@@ -180,7 +181,8 @@ impl Verification {
         let (held, batch) = core.table.register(register)?;
         let (record, _) = core.table.place(operation)?;
         if !record.is_whole() {
-            if held.takes_loss_of_part(operation) {
+            if held.claims_shard(operation) {
+                core.forget_open(register, operation)?;
                 let place = record.place;
                 core.record(&Record::Lost { register: register.clone(), operation, place }, true)?;
             }

@@ -150,18 +150,17 @@ impl RegisterRecord {
     /// dropped by it.
     pub fn lose(&mut self, operation: OperationId) -> Vec<Held> {
         for held in &mut self.state.entries {
-            let own = held.entry.operation == operation && held.shard == ShardStatus::Present;
-            if own || lacks_by_part(held, operation) {
+            if claims_shard(held, operation) {
                 held.shard = ShardStatus::Missing;
             }
         }
         Vec::new()
     }
 
-    /// Whether a settled entry names `operation` as a part, and does not know yet that it is missing.
+    /// Whether [`Self::lose`] would change an entry.
     #[must_use]
-    pub(crate) fn takes_loss_of_part(&self, operation: OperationId) -> bool {
-        self.state.entries.iter().any(|held| lacks_by_part(held, operation))
+    pub(crate) fn claims_shard(&self, operation: OperationId) -> bool {
+        self.state.entries.iter().any(|held| claims_shard(held, operation))
     }
 
     /// Shards of the settled entry that are missing somewhere, once the set's size is known.
@@ -201,6 +200,12 @@ impl RegisterRecord {
             (self.missing() != HolderMask::default()).then_some(repair),
         ]
     }
+}
+
+/// Whether the entry says that the operation's shard is here, as its own or as a part's.
+fn claims_shard(held: &Held, operation: OperationId) -> bool {
+    let is_own = held.entry.operation == operation && held.shard == ShardStatus::Present;
+    is_own || lacks_by_part(held, operation)
 }
 
 /// Whether the loss of a part's shard makes this entry short. Only of a settled one: an open one that

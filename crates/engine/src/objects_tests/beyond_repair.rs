@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_types::{
-    DriveId, EntryKind, OperationId, RegisterKey, ScrubOrder, SetIndex, VersionId,
+    DriveId, EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId,
     view::QuarantineRow,
 };
 
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     Engine, ObjectStore,
+    drives::rot_reports::Suspected,
     testing::{MemoryNode, cluster},
 };
 
@@ -38,6 +39,23 @@ async fn object_of_parts(engine: &Engine) -> (RegisterKey, OperationId, Vec<Oper
 fn lose(node: &MemoryNode, operation: OperationId) {
     let drive = node.drives()[0];
     assert!(node.with_drive(drive, |drive| drive.lose_shard(operation)));
+}
+
+/// Has all drives verify the parts through the parts' own registers. The object's entries still
+/// claim all their shards afterwards.
+async fn verify_parts(engine: &Engine, node: &MemoryNode, parts: &[OperationId]) {
+    let mut keys = node.with_drive(node.drives()[0], |drive| drive.keys_held());
+    keys.retain(|key| key.space == Keyspace::Part);
+    assert_eq!(keys.len(), parts.len());
+    let stamp = engine.store.buckets.scope("b").await.unwrap();
+    let drives = &engine.sets().first().drives;
+    for (key, &operation) in keys.iter().zip(parts) {
+        for shard in 0..drives.n() {
+            let suspected = Suspected { version: VersionId::NULL, operation, shard };
+            suspected.report(drives, stamp, &drives.route(key).unwrap());
+        }
+    }
+    tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
 fn has(node: &MemoryNode, operation: OperationId) -> bool {
@@ -84,15 +102,7 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     node.wipe(old, fresh);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
     engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
-    // The drives learn of their losses from the first attempt's reads. A node then tries again.
-    let attempt = || engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
-    let rebuilt = async {
-        if let Ok(proof) = attempt().await {
-            return Ok(proof);
-        }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        attempt().await
-    };
+    let rebuilt = engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
     let timeout = Duration::from_secs(600);
     let proof = tokio::time::timeout(timeout, rebuilt).await.expect("it concludes").unwrap();
     let short =
@@ -125,12 +135,7 @@ async fn parts_lost_here_and_there_are_restored() {
     for (at, node) in [(0, 0), (0, 1), (1, 2), (1, 3), (2, 0), (2, 3)] {
         lose(&nodes[node], parts[at]);
     }
-    // The drives know of their losses only after a scrub.
-    engine.scrubs.order(ScrubOrder::Start).await;
-    for _ in 0..30 {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        engine.scrubs.order(ScrubOrder::Status).await;
-    }
+    verify_parts(&engine, &nodes[0], &parts).await;
     engine.quarantine.load(vec![row(&key, operation)]);
     let reported = engine.quarantine.restore(&row(&key, operation).register).await.unwrap();
     assert!(reported.starts_with("restored: "), "{reported}");
