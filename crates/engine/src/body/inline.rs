@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard};
 use holdfast_erasure::{decode_stripe, open_block};
-use holdfast_register::{Candidate, HolderMask};
+use holdfast_register::{Candidate, Held, HolderMask};
 
 use crate::{
     drives::{
@@ -132,10 +132,12 @@ impl<'a> InlineBody<'a> {
         for (shard, result) in results {
             let slot = self.question.route.slot_of(shard);
             match result {
-                Ok(DriveReply::View { inline, .. }) => {
+                Ok(DriveReply::View { view, inline }) => {
                     let operation = self.candidate.entry.operation;
                     if !inline.iter().any(|held| held.operation == operation) {
-                        if self.candidate.shards.has(shard) {
+                        let register = view.registers.get(&self.candidate.version);
+                        let held = register.and_then(|it| it.of_operation(operation));
+                        if held.is_some_and(Held::is_whole) {
                             // It says that it holds the shard, and did not bring it.
                             self.suspect(shard);
                         }
