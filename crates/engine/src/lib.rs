@@ -28,7 +28,7 @@
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
 //! | `moves` | moving data between pools |
 //! | `overview` | what operators see |
-//! | `testing` | a cluster of in-memory drives, behind the feature `testing` |
+//! | `testing` | a cluster of real drives on simulated disks, behind the feature `testing` |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.

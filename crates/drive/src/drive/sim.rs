@@ -34,6 +34,9 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 /// The shortest time between two rounds of maintenance, as for a drive's actor.
 const TICK_MICROS: u64 = 200_000;
 
+/// The most rounds that a drive makes up for after it was idle. Erasing a bucket takes three.
+const MISSED_TICKS_MAX: u64 = 3;
+
 /// A drive, with ways to inspect and damage what it stores. Its methods panic if the drive fails.
 pub struct SimDrive {
     drive: Drive,
@@ -64,8 +67,9 @@ impl SimDrive {
     /// Does the maintenance that has become due.
     pub fn catch_up(&mut self) {
         let now = self.core().micros();
-        if now >= self.next_tick_micros {
-            self.next_tick_micros = now + TICK_MICROS;
+        let Some(late_micros) = now.checked_sub(self.next_tick_micros) else { return };
+        self.next_tick_micros = now + TICK_MICROS;
+        for _ in 0..(1 + late_micros / TICK_MICROS).min(MISSED_TICKS_MAX) {
             run_jobs(&mut self.drive);
         }
     }

@@ -200,6 +200,9 @@ async fn operators_are_told_of_rot() {
                   are restored from the other drives of its set";
     assert_eq!(reported().await, [(at.1.to_string(), detail.to_owned())]);
     world.engine.rebuilds.fill_drive(SET, at.1).await.unwrap();
+    assert!(reported().await[0].1.contains("they are restored"));
+    // The drive drops the range from its record once it has rewritten its runs.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(reported().await, []);
 }
 

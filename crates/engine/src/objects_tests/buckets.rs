@@ -248,12 +248,9 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     let _ = put(&engine, "other", "finds out", b"").await;
     remove(&engine, "b", "k").await.unwrap();
     engine.store.buckets.delete("b").await.unwrap();
+    // Drives erase in the background.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     for node in 0..3 {
-        // A drive erases one keyspace in each tick, and these drives tick only when they are used.
-        for _ in 0..3 {
-            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-            held(node);
-        }
         assert_eq!(held(node), (0, 1), "node {node} was told");
     }
     down(&cluster.nodes[3], false);
@@ -265,6 +262,7 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     crate::bucket::cleanup::clean_up(&keep.store.buckets, holdfast_types::NodeIndex(3))
         .await
         .unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(held(3), (0, 2));
     assert!(exists(&engine, "b", "k").await && exists(&engine, "other", "k").await);
     // A registry that is lost deletes nothing.
@@ -275,6 +273,7 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     crate::bucket::cleanup::clean_up(&keep.store.buckets, holdfast_types::NodeIndex(3))
         .await
         .unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(held(3).1, 2);
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::{StreamExt, future::join_all, stream};
 use holdfast_types::{
     NodeIndex,
     seam::{Random, SeededRandom},
@@ -70,6 +70,7 @@ async fn overwrite(engines: &[Arc<Engine>], body: &Bytes, rounds: usize) {
 }
 
 /// Drives that just restarted, or are down, cannot tell a writer whether they accepted its entry.
+/// A writer that lost then needs a later write to succeed, so the key stays hot to the end.
 #[tokio::test(start_paused = true)]
 async fn small_writes_of_a_hot_key_all_succeed() {
     for fault in ["none", "restarted", "node down"] {
@@ -79,7 +80,15 @@ async fn small_writes_of_a_hot_key_all_succeed() {
         }
         cluster.nodes[3].set_all_down(fault == "node down");
         println!("fault: {fault}");
-        with_jitter(&cluster, overwrite(&engines, &pattern(1, 1_000), 60)).await;
+        let body = pattern(1, 1_000);
+        let ticks = stream::repeat(Duration::from_millis(400)).then(tokio::time::sleep);
+        let keep_hot = ticks.for_each_concurrent(None, |()| async {
+            put_object(&engines[0], "k", body.clone(), None).await.unwrap();
+        });
+        tokio::select! {
+            () = keep_hot, if fault != "none" => unreachable!("it never ends"),
+            () = with_jitter(&cluster, overwrite(&engines, &body, 60)) => {}
+        }
     }
 }
 
