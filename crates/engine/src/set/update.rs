@@ -212,7 +212,7 @@ impl<D> Updating<'_, D> {
                     let error = Box::pin(coordinator.ended(failure, version)).await;
                     match scope {
                         Some(scope) if !last && drives.writable().await.is_ok() => {
-                            drafts.scope = scope
+                            drafts.scope = scope;
                         }
                         _ => return Err(error),
                     }
