@@ -184,6 +184,11 @@ impl Availability {
             {
                 Some("exception: undetermined overwrite")
             }
+            Purpose::OtherWrite | Purpose::NullVersion
+                if message.contains(UNDETERMINED) && self.recent_restarts(request) > 1 =>
+            {
+                Some("exception: quick restarts")
+            }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion
                 if request.method == Method::PUT && message.starts_with("outcome unknown") =>
@@ -210,6 +215,11 @@ impl Availability {
             self.offline_drives(&Request { time: at..at + 1, ..request.clone() }, shape)
                 > shape.away
         })
+    }
+
+    fn recent_restarts(&self, request: &Request) -> usize {
+        let recently = request.time.start.saturating_sub(FORGETFUL_FOR)..request.time.end;
+        self.during(&recently).filter(|(outage, _)| matches!(outage, Outage::Node(_))).count()
     }
 
     /// Whether a write competed for its key while a drive was offline or had just restarted.

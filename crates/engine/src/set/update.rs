@@ -10,7 +10,7 @@ use holdfast_types::{Ballot, BucketStamp, OperationId, RegisterKey, VersionId};
 
 use crate::{
     body::Bodies,
-    drives::{SetDrives, members::SET_CHANGES_MAX, placement::Route},
+    drives::{members::SET_CHANGES_MAX, placement::Route},
     error::StoreError,
     task,
 };
@@ -187,8 +187,7 @@ impl<D> Updating<'_, D> {
     where
         D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     {
-        let set = self.set;
-        let drives: &Arc<SetDrives> = &set.drives;
+        let set @ Set { drives, .. } = self.set;
         drives.writable().await?;
         let end = task::after(drives.knobs.call);
         let mut seen = drives.seen(route);
@@ -210,11 +209,9 @@ impl<D> Updating<'_, D> {
                     let scope = Box::pin(coordinator.retry_scope(failure)).await;
                     let version = coordinator.machine.version();
                     let error = Box::pin(coordinator.ended(failure, version)).await;
-                    match scope {
-                        Some(scope) if !last && drives.writable().await.is_ok() => {
-                            drafts.scope = scope;
-                        }
-                        _ => return Err(error),
+                    drafts.scope = scope.ok_or_else(|| error.clone())?;
+                    if last || drives.writable().await.is_err() {
+                        return Err(error);
                     }
                     let reshaped = Box::pin(drafts.reshaped(coordinator.needs_reshaping())).await;
                     let Some(staged) = reshaped else { return Err(error) };
