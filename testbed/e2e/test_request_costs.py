@@ -7,12 +7,17 @@ import shutil
 import pytest
 from harness import BIN, run, shared
 
-OBJECTS = 400
+OBJECTS = 1000
 
-# For each count: the budget of a PUT, that of a GET, and what the cluster's periodic work may add in a second.
-# The budgets are 1.5 to 4 times what a debug build needs, and the periodic allowance is three times.
-DAEMON_BUDGETS = {"allocations": (650, 400, 18_000)}
-PERF_BUDGETS = {"system_calls": (170, 40, 3_800), "timers": (12, 3, 230), "semaphore_releases": (20, 6, 140)}
+# For each count: the budgets of a PUT, a GET and a HEAD, and what the cluster's periodic work may add in a second.
+# They are close to what a debug build needs, except where a count depends on timing: a PUT wakes threads and shares
+# its Settle with others, and a GET waits for an I/O thread if its shard is not in the page cache.
+DAEMON_BUDGETS = {"allocations": (350, 166, 148, 7_500)}
+PERF_BUDGETS = {
+    "system_calls": (90, 22, 5, 1_800),
+    "timers": (8, 2, 0.2, 120),
+    "semaphore_releases": (15, 3.2, 2.2, 60),
+}
 
 
 @pytest.fixture(scope="module")
@@ -24,10 +29,10 @@ def nodes():
 
 def check_budgets(cluster, option, budgets):
     """Requests are sent one at a time, so that none shares a flush or a frame with another."""
-    for index, operation in enumerate(("put", "get")):
+    for index, operation in enumerate(("put", "get", "stat")):
         report = cluster.bench(operation, "--objects", OBJECTS, "--concurrency", 1, "--bucket", option, f"--{option}")
         for name, budget in budgets.items():
-            periodic = budget[2] * (report["seconds"] + 2) / OBJECTS
+            periodic = budget[-1] * (report["seconds"] + 1) / OBJECTS
             assert 0 < report[option][f"{name}_per_object"] <= budget[index] + periodic, (operation, report[option])
 
 
