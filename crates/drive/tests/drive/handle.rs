@@ -82,7 +82,7 @@ fn what_would_hold_a_caller_up_comes_back() {
         let came_back = busy.try_handle(vec![heard(read("a")).0], u64::MAX);
         reported.send(came_back.is_err()).unwrap();
     };
-    let facts = drive.try_handle(vec![(DriveRequest::Facts, Box::new(done))], u64::MAX);
+    let facts = drive.try_handle::<Requests>(vec![(DriveRequest::Facts, Box::new(done))], u64::MAX);
     drive.handle(facts.expect_err("it names no key"), u64::MAX);
     assert_eq!(refused.try_recv(), Ok(true));
     let scan = Scan {
@@ -131,7 +131,7 @@ fn replies_and_their_inline_shards_are_sent_after_unlocking() {
     };
     let DriveRequest::Read(plain) = read("a") else { unreachable!() };
     let with_shard = DriveRequest::Read(Read { inline: true, ..plain });
-    assert!(drive.try_handle(vec![(with_shard, Box::new(done))], u64::MAX).is_ok());
+    assert!(drive.try_handle::<Requests>(vec![(with_shard, Box::new(done))], u64::MAX).is_ok());
     let (result, was_unlocked) = answer.recv_timeout(SOON).unwrap();
     let Ok(DriveReply::View { inline, .. }) = result else { panic!("{result:?}") };
     assert_eq!((inline.len(), was_unlocked), (1, true));
