@@ -92,14 +92,14 @@ impl Core {
 
     /// Whether its answers about a key count: it stands so, and no register of it lies in a range that is
     /// still to be filled (INV-FILL-1).
-    pub fn counts_for(&self, key: &[u8]) -> bool {
+    pub(crate) fn counts_for(&self, key: &[u8]) -> bool {
         let rot = self.table.layers.rot();
         let hidden = || rot.first_unfilled_in(key, prefix_end(key).as_deref()).is_some();
         self.counts() && (rot.is_empty() || !hidden())
     }
 
     /// A joining drive has no floor: whatever it said could contradict what it forgot.
-    pub fn check_joined(&self, request: &DriveRequest) -> Result<(), Rejection> {
+    pub(crate) fn check_joined(&self, request: &DriveRequest) -> Result<(), Rejection> {
         use DriveRequest::{Facts, Member};
         let may =
             matches!(request, Facts | Member(MemberRequest::Membership | MemberRequest::Begin(_)));

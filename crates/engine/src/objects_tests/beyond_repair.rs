@@ -76,7 +76,8 @@ fn row(key: &RegisterKey, operation: OperationId) -> QuarantineRow {
 /// and the parts that can be restored are brought; so is the part's own register, until it is swept. Method: 4 x 1, k = 2; part 2 is lost on two drives, a third is wiped.
 #[tokio::test(start_paused = true)]
 async fn a_part_beyond_repair_keeps_no_rebuild_from_its_end() {
-    rebuilt_without_a_part(4, 1, Duration::ZERO).await;
+    // Without any latency the rebuild would end before its reports of corrupt shards are sent.
+    rebuilt_without_a_part(4, 1, Duration::from_millis(1)).await;
 }
 
 /// Goal: "beyond repair" is concluded from the word of every drive, a late one's too, whose siblings answer before it.

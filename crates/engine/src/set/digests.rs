@@ -5,7 +5,7 @@ use holdfast_drive_api::{DigestInput, ScanPage, ScannedKey};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The digest that a drive sends for these keys.
-pub(crate) fn digest_of(keys: &[ScannedKey]) -> [u8; 16] {
+fn digest_of(keys: &[ScannedKey]) -> [u8; 16] {
     xxh3_128(DigestInput::of(keys).bytes()).to_be_bytes()
 }
 

@@ -121,7 +121,7 @@ impl Book {
     }
 
     /// The shards are behind it; what is owed now was missed. Runs up to `last_run` are next.
-    pub fn begin_runs(&mut self, last_run: u64) {
+    pub(crate) fn begin_runs(&mut self, last_run: u64) {
         assert_eq!(self.phase, ScrubPhase::Shards, "runs are read behind the shards");
         self.pass.missed.add(self.ledger.owed());
         self.ledger = Ledger::default();
