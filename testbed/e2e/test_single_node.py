@@ -155,7 +155,7 @@ def test_users_outlive_a_new_cluster_secret(start, folder):
     ann.create_bucket(Bucket="first")
     daemon.stop()
     daemon = serve(second)
-    with pytest.raises(ClientError, match="ServiceUnavailable.*different cluster secret") as failed:
+    with pytest.raises(ClientError, match=r"ServiceUnavailable.*different cluster secret") as failed:
         ann.list_buckets()
     daemon.stop()
     request_id = failed.value.response["ResponseMetadata"]["RequestId"]
