@@ -21,13 +21,14 @@ QUICK_BUGS = [
     "move-drops-markers",
     "bucket-epoch-ignored",
     "events-not-stored",
+    "extent-reused-early",
 ]
-# docs/testbed.md names the two planted bugs that the simulator has not caught.
 SLOW_BUGS = [
     "repairs-dropped",
     "move-skips-last-pass",
     "reencode-only-latest",
     "delete-needs-memory",
+    "ceiling-ignored",
     "failed-rounds-forgotten",
 ]
 
@@ -53,6 +54,7 @@ def test_fixed_seeds_pass_and_reach_the_rare_paths():
 
 
 @pytest.mark.long("CI runs the first seeds")
+@pytest.mark.timeout(3600)
 def test_more_seeds_pass_and_reach_every_rare_path():
     summary = simulate("--seeds 13..100")
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
@@ -93,6 +95,7 @@ def test_a_failure_prints_its_faults_and_a_command_that_replays_it():
     assert run(failure["replay"])[0]["failures"] == [failure]
 
 
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "bug", QUICK_BUGS + [pytest.param(bug, marks=pytest.mark.long("the search takes minutes")) for bug in SLOW_BUGS]
 )

@@ -18,7 +18,10 @@ const SIMULATED_SEEDS: &str = "1..300";
 const CONTROLS: [(&str, &str); 19] = [
     ("skip-log-sync", "powercut --runs 40"),
     ("skip-volume-sync", "powercut --runs 40"),
-    ("extent-reused-early", "powercut --runs 60"),
+    (
+        "extent-reused-early",
+        "simulate --shapes 1x4 --workloads large --faults blackout --overlap 4 --clients 4",
+    ),
     ("ack-early", "simulate --shapes 4x1 --workloads objects --faults partition"),
     ("read-below-quorum", "simulate --shapes 4x1 --workloads objects --faults partition"),
     ("heal-stale-shard", "simulate --shapes 4x1 --workloads versions --faults kill"),
