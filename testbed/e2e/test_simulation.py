@@ -60,6 +60,11 @@ def test_more_seeds_pass_and_reach_every_rare_path():
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
 
 
+def test_a_run_without_any_seed_does_not_pass():
+    done = subprocess.run([BIN / "testbed", "simulate", "--minutes", "0"], capture_output=True, text=True, timeout=60)
+    assert done.returncode != 0 and "no seed was run" in done.stderr
+
+
 def test_two_runs_of_a_seed_are_equal():
     simulate("--seeds 1 --twice --shapes 3x1 --workloads uploads,copies,events,locks,encryption,buckets,pools")
 

@@ -28,7 +28,7 @@ use std::{cell::Cell, process::ExitCode, rc::Rc, sync::Arc, time::Duration};
 
 use holdfast_testbed::simulate::{CLIENT_HOST, Report, Scenario};
 use rand::{SeedableRng as _, rngs::StdRng};
-use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 
 use crate::{cluster::SimCluster, hardware::Hardware};
 
@@ -43,6 +43,8 @@ const STACK_BYTES: usize = 64 << 20;
 
 fn main() -> ExitCode {
     let scenario = Scenario::from_command_line();
+    // A deadlocked seed would otherwise outlive a testbed that was killed.
+    set_parent_process_death_signal(Some(Signal::KILL)).expect("the signal is valid");
     let open_files = Rlimit { current: OPEN_FILES, maximum: OPEN_FILES };
     setrlimit(Resource::Nofile, open_files).expect("`ulimit -Hn` is at least 1024");
     let Ok(log_filter) = scenario.log_filter().unwrap_or("off").parse() else {

@@ -53,6 +53,7 @@ pub(crate) fn run(args: &Args) -> Result<bool> {
     ensure!(program.exists(), "{path} is missing; run `cargo build -p holdfast-sim`");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut summary = runtime.block_on(run_seeds(args, &program))?;
+    ensure!(summary.seeds > 0, "no seed was run; --minutes must be above zero");
     summary.cpu_seconds = cpu_seconds_of_children()?;
     if args.json {
         say!("{}", serde_json::to_string_pretty(&summary)?);

@@ -65,7 +65,7 @@ pub(super) struct Failure {
 #[derive(Default, Serialize)]
 #[serde(tag = "kind", rename = "simulate")]
 pub(super) struct Summary {
-    seeds: u64,
+    pub seeds: u64,
     virtual_hours: f64,
     pub cpu_seconds: f64,
     requests: u64,

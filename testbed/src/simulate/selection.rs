@@ -98,7 +98,7 @@ pub(super) struct Selection {
     /// Leave these workloads out.
     #[arg(long, value_delimiter = ',', hide_possible_values = true)]
     pub without_workloads: Vec<Workload>,
-    /// Pick only faults of these kinds.
+    /// Pick only faults of these kinds. A single node gets no faults of links.
     #[arg(long, value_delimiter = ',')]
     pub faults: Vec<FaultKind>,
     /// Leave faults of these kinds out.
