@@ -19,7 +19,7 @@ mod replies;
 pub mod sim;
 mod tick;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_drive_api::{DriveFacts, DriveRequest, ShardRead, scrub::ScrubStatus};
 use holdfast_types::limits;
@@ -52,6 +52,9 @@ use crate::{
 
 use self::parts::Parts;
 pub(crate) use self::replies::Replies;
+
+/// How often a drive looks after itself: leases, spare segments, batches that are due.
+pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// One drive.
 pub struct Drive {

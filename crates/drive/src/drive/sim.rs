@@ -27,12 +27,12 @@ use crate::{
     volume::{read::ShardReader, volume_path},
 };
 
-use super::{Drive, ReadJob, run_jobs};
+use super::{Drive, ReadJob, TICK, run_jobs};
 
 const CAPACITY_BYTES: u64 = 1 << 40;
 
 /// The shortest time between two rounds of maintenance, as for a drive's actor.
-const TICK_MICROS: u64 = 200_000;
+const TICK_MICROS: u64 = TICK.as_micros() as u64;
 
 /// The most rounds that a drive makes up for after it was idle. Erasing a bucket takes three.
 const MISSED_TICKS_MAX: u64 = 3;

@@ -17,7 +17,7 @@
 
 mod cell;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use actix::prelude::*;
 use holdfast_drive_api::{DriveError, DriveRequest, ShardRead};
@@ -25,10 +25,10 @@ use holdfast_types::{DriveId, seam::Clock};
 
 pub use self::cell::{DriveHandle, DriveParts, QueuedRequests, Released};
 
-use crate::{drive::ShardDone, log::commits::Completion};
-
-/// How often a drive looks after itself: leases, spare segments, batches that are due.
-const TICK: Duration = Duration::from_millis(200);
+use crate::{
+    drive::{ShardDone, TICK},
+    log::commits::Completion,
+};
 
 /// An actor yields after this many messages. actix empties a mailbox before it polls anything else,
 /// so a busy drive would starve the others on its arbiter.
