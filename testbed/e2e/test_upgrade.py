@@ -124,7 +124,7 @@ def test_a_new_cluster_starts_at_the_newest_level(make):
 
 
 def test_a_new_cluster_has_object_lock_as_soon_as_mc_finds_it_ready(folder, start):
-    """The health check of `mc ready` used to pass a second before the nodes stored the level."""
+    """The health check of `mc ready` must not pass before the nodes have stored the level."""
     ports = [free_port(), free_port()]
     url = f"http://127.0.0.1:{ports[0]}"
     s3 = client(url, *ROOT.values())

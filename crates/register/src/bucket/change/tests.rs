@@ -89,7 +89,7 @@ fn a_change_gives_up_in_the_end() {
     panic!("it goes on: {change:?}");
 }
 
-/// The deletions take turns at one instant, so their marks are equal. Both used to succeed.
+/// The deletions take turns at one instant, so their marks are equal.
 #[test]
 fn only_one_of_two_simultaneous_deletions_succeeds() {
     let mut stored = Registration::creating(BucketId(7), NOW).into_phase(BucketPhase::Live, NOW);
