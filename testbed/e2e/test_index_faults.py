@@ -28,6 +28,8 @@ def test_a_panic_of_sled_affects_only_the_index_of_its_drive(folder):
                 s3.put_object(Bucket="data", Key=keys[-1], Body=body)
             return s3.create_multipart_upload(Bucket="data", Key=keys[-1])
 
+        # A drive serves requests while it builds its index.
+        until("the index should be built", (cluster.drive(1, 1) / "index/certificate").exists)
         write()
         drives = [drive["drive"] for drive in cluster.ask("drive", "list")]
         link.hardlink_to(cluster.drive(1, 1) / "index/sled/db")
