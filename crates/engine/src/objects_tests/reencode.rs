@@ -255,6 +255,28 @@ async fn a_sweep_of_staged_parts_prevents_their_commit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_staged_parts_of_a_crashed_node_are_freed_once_their_version_needs_none() {
+    for is_deleted in [false, true] {
+        let outage = Outage::begin().await;
+        let bytes = outage.upload().await;
+        outage.end().await;
+        outage.worker.rebuilds.limit(1);
+        assert!(timeout(Duration::from_secs(5), outage.reencode().boxed()).await.is_err());
+        outage.worker.rebuilds.limit(0);
+        if is_deleted {
+            versions::delete(&outage.client, None).await;
+        } else {
+            assert_eq!(outage.reencode().await, 1);
+        }
+        sleep(Duration::from_secs(1)).await;
+        outage.client.store.uploads.clean_up().await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert!(outage.uploads_with_parts().await.is_empty());
+        assert!(is_deleted || read_whole(&outage.client, "k").await == bytes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_completion_is_finished_and_not_reopened() {
     let outage = Outage::begin().await;
     let engine = &outage.client;

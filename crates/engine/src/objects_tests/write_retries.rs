@@ -6,7 +6,7 @@ use holdfast_types::{Ballot, DriveId, HybridTime, SetIndex};
 use tokio::time::sleep;
 
 use super::{
-    body, pattern, quiet, read_whole,
+    body, multipart, pattern, quiet, read_whole,
     versions::{KEY, if_absent, listed, set_versioning},
 };
 use crate::{
@@ -105,4 +105,20 @@ async fn a_write_that_loses_a_node_follows_the_set_epoch() {
     admin.membership.take_in(SetIndex(0), new).await.unwrap();
     cluster.nodes[3].set_all_down(true);
     put_and_verify(&writer, Conditions::default()).await;
+}
+
+/// The part is encoded for all drives, and needs one of those that do not know its upload.
+#[tokio::test(start_paused = true)]
+async fn a_part_is_stored_although_a_node_missed_the_start_of_its_upload() {
+    for size in [100_000, 2 << 20] {
+        let (cluster, creator, writer) = start(4, 4).await;
+        cluster.nodes[3].set_all_down(true);
+        let upload = multipart::create(&creator, "k").await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.nodes[3].set_all_down(false);
+        let bytes = pattern(1, size);
+        let part = multipart::part(&writer, &upload, 1, bytes.clone()).await.unwrap();
+        writer.store.complete_upload(multipart::completion(&upload, vec![part])).await.unwrap();
+        assert!(read_whole(&writer, "k").await == bytes);
+    }
 }
