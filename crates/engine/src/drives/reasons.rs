@@ -17,6 +17,8 @@ pub(crate) struct Reasons {
     pub(crate) outbid: bool,
     /// An uploaded shard is gone: its drive restarted, or another write replaced its entry.
     pub(crate) upload_lost: bool,
+    /// A drive does not hold the multipart upload in the phase that the write needs.
+    pub(crate) upload_not_open: bool,
 }
 
 impl Reasons {
@@ -24,6 +26,9 @@ impl Reasons {
     pub(crate) fn note(&mut self, error: &DriveError) {
         match error {
             DriveError::Refused { refusal: Refusal::UploadLost, .. } => self.upload_lost = true,
+            DriveError::Refused { refusal: Refusal::UploadNotOpen, .. } => {
+                self.upload_not_open = true
+            }
             DriveError::Refused { refusal, .. } => self.outbid |= refusal.winner().is_some(),
             DriveError::Failed { class: ErrorClass::Full, .. } => self.full = true,
             DriveError::Failed { class: ErrorClass::Overloaded, .. } => self.busy = true,

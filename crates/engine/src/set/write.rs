@@ -14,8 +14,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_register::{Blind, Destination, Failure, Machine, Refusal, WRITE_ATTEMPTS_MAX};
-use holdfast_types::{Ballot, BucketStamp, VersionId};
+use holdfast_register::{
+    Blind, Destination, Failure, Machine, Reach, Refusal, Target, WRITE_ATTEMPTS_MAX,
+};
+use holdfast_types::{Ballot, BucketStamp, OperationId, VersionId};
 use tokio::time::Instant;
 
 use crate::{
@@ -227,6 +229,11 @@ impl<'a> Writing<'a> {
             Failure::Unknown { .. } if again => {
                 let error = coordinator.explain(failure);
                 tracing::debug!(set = %self.set.index(), %error, "retrying");
+                if coordinator.reasons.upload_not_open
+                    && let Err(error) = self.heal_upload(staged.draft.operation).await
+                {
+                    tracing::debug!(%error, "cannot heal the register of an upload");
+                }
                 self.unknown = Some(Box::new(UnknownAttempt {
                     machine: coordinator.machine.clone(),
                     staged: staged.clone(),
@@ -247,6 +254,19 @@ impl<'a> Writing<'a> {
                 error => Err(error),
             },
         }
+    }
+
+    /// Drives that missed the start of an upload refuse its parts, and the healer may take longer
+    /// than a write can wait. If the upload is still open, this writes it to all online drives.
+    async fn heal_upload(&self, operation: OperationId) -> Result<(), StoreError> {
+        let Some(guard) = self.route.guard_of(operation) else { return Ok(()) };
+        let upload = self.set.read(self.scope, &guard.key, Some(VersionId::NULL)).await?;
+        if upload.is_some_and(|upload| upload.entry.metadata.starts_with(&guard.prefix)) {
+            let route = self.drives().route(&guard.key)?;
+            let reach = Reach::Rewrite(OperationId::draw(self.drives().random.as_ref()));
+            self.set.resolve(self.scope, &route, Target::Version(VersionId::NULL), reach).await?;
+        }
+        Ok(())
     }
 
     fn machine(&self, staged: &Staged, unknown: Option<&UnknownAttempt>) -> Blind {
