@@ -30,7 +30,7 @@ use super::{
     parts::{UploadAt, UploadParts},
     record::UploadState,
     schedule::{self, DueSweep, SweepSchedule},
-    staging::{is_recently_staged, is_staged, seal_staged},
+    staging::{is_staged, may_be_in_use, seal_staged},
 };
 
 /// Parts asked after or freed at once.
@@ -98,7 +98,7 @@ impl UploadParts<'_> {
     /// [`StoreError`] when the set cannot answer.
     pub(crate) async fn clean_up(self) -> Result<bool, StoreError> {
         match is_staged(self) {
-            true if is_recently_staged(self) => Ok(false),
+            true if may_be_in_use(self).await? => Ok(false),
             true => self.free_staged().await,
             false => self.free_unused(VersionId::NULL).await,
         }

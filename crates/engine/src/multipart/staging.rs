@@ -43,20 +43,31 @@ pub(super) const fn is_staged(upload: UploadParts<'_>) -> bool {
     upload.at.upload.0 >> 80 == MARK
 }
 
-/// Whether the node that staged the parts may still be working on them.
-pub(super) fn is_recently_staged(upload: UploadParts<'_>) -> bool {
-    let staged = (upload.at.upload.0 >> 48) as u32;
-    staged.abs_diff(seconds_of(upload.set.drives.clock.wall_micros())) < KEPT_SECONDS
+/// Whether the node that staged the parts may still be working on them: they are recent, and their
+/// version still needs a new encoding.
+pub(super) async fn may_be_in_use(upload: UploadParts<'_>) -> Result<bool, StoreError> {
+    let UploadParts { set, at } = upload;
+    let staged = (at.upload.0 >> 48) as u32;
+    if staged.abs_diff(seconds_of(set.drives.clock.wall_micros())) >= KEPT_SECONDS {
+        return Ok(false);
+    }
+    let Some(version) = staged_version(upload).await? else { return Ok(true) };
+    let current = set.read(at.stamp, &at.object(), Some(version)).await?;
+    Ok(current.is_some_and(|it| it.entry.parts.iter().any(|part| part.geometry.is_narrow())))
 }
 
 /// Seals the version that the parts were staged for, and returns it; `None` without parts.
 pub(super) async fn seal_staged(upload: UploadParts<'_>) -> Result<Option<VersionId>, StoreError> {
+    let Some(version) = staged_version(upload).await? else { return Ok(None) };
+    upload.set.seal(upload.at.stamp, &upload.at.object(), version).await?;
+    Ok(Some(version))
+}
+
+async fn staged_version(upload: UploadParts<'_>) -> Result<Option<VersionId>, StoreError> {
     let parts = upload.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
     let live = parts.iter().find(|(_, part)| part.entry.kind == EntryKind::Put);
     let Some((key, part)) = live else { return Ok(None) };
     let id = part.entry.metadata.last_chunk();
     let id = id.ok_or_else(|| damaged(key, &CodecError::Truncated))?;
-    let version = VersionId(u128::from_be_bytes(*id));
-    upload.set.seal(upload.at.stamp, &upload.at.object(), version).await?;
-    Ok(Some(version))
+    Ok(Some(VersionId(u128::from_be_bytes(*id))))
 }
