@@ -27,7 +27,7 @@ impl Reasons {
         match error {
             DriveError::Refused { refusal: Refusal::UploadLost, .. } => self.upload_lost = true,
             DriveError::Refused { refusal: Refusal::UploadNotOpen, .. } => {
-                self.upload_not_open = true
+                self.upload_not_open = true;
             }
             DriveError::Refused { refusal, .. } => self.outbid |= refusal.winner().is_some(),
             DriveError::Failed { class: ErrorClass::Full, .. } => self.full = true,
