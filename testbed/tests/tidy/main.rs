@@ -39,6 +39,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/notify", &["types", "iam", "tls"]),
     ("crates/preflight", &[]),
     ("crates/diagnosis", &["types"]),
+    ("crates/minio-drives", &["types"]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
     ("crates/fabric", &["types", "register", "trace", "proto", "drive-api"]),

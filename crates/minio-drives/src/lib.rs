@@ -1,0 +1,1 @@
+//! Reads the drives of a stopped MinIO.
