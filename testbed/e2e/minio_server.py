@@ -6,7 +6,7 @@ import shutil
 import ssl
 import subprocess
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -28,13 +28,20 @@ MC = find_program("mc", "ci-minio")
 
 
 class Minio:
-    """One server with one drive."""
+    """One server. Its volumes are relative to `directory`."""
 
-    def __init__(self, directory: Path, tls: bool, settings: dict[str, str]) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        tls: bool,
+        settings: dict[str, str],
+        volumes: Sequence[str] = ("data",),
+        program: str | None = MINIO,
+    ) -> None:
         self.dir = directory
         self.address = f"127.0.0.1:{free_port()}"
         self.url = f"{'https' if tls else 'http'}://{self.address}"
-        (directory / "data").mkdir(parents=True)
+        directory.mkdir(parents=True, exist_ok=True)
         certs = directory / "certs"
         self.ca = run(BIN / "testbed", "certs", "--dir", certs).stdout.strip() if tls else None
         # MinIO is not under test, and refuses some requests shortly after its start.
@@ -50,10 +57,12 @@ class Minio:
             # Allows a drive on the root file system, and allocates less memory.
             "MINIO_CI_CD": "on",
         }
+        # An empty setting removes a default.
+        env = {name: value for name, value in (env | settings).items() if value}
         options = ["--quiet", "--address", self.address, "--certs-dir", str(certs)]
-        command = [str(MINIO), "server", *options, str(directory / "data")]
+        command = [str(program), "server", *options, *(str(directory / volume) for volume in volumes)]
         with (directory / "log").open("w") as log:
-            self.process = subprocess.Popen(command, env=env | settings, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, env=env, stdout=log, stderr=log)
 
     def is_ready(self) -> bool:
         assert self.process.poll() is None, (self.dir / "log").read_text()
@@ -82,8 +91,10 @@ class Minio:
 
 
 @contextmanager
-def running_minio(directory: Path, tls: bool = False, **settings: str) -> Iterator[Minio]:
-    server = Minio(directory, tls, settings)
+def running_minio(
+    directory: Path, tls: bool = False, volumes: Sequence[str] = ("data",), program: str | None = MINIO, **settings: str
+) -> Iterator[Minio]:
+    server = Minio(directory, tls, settings, volumes, program)
     try:
         until("MinIO should be ready", server.is_ready)
         yield server
