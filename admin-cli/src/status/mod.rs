@@ -5,7 +5,6 @@ mod request;
 use clap::Subcommand;
 use holdfast_diagnosis::{self as problems, Problem, fullest};
 use holdfast_types::{
-    ClusterLevel,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
@@ -88,7 +87,7 @@ pub(crate) async fn run(
     if let Some(StatusQuestion::Request { id }) = &asked.question {
         return request::explain(client, id.as_deref(), json).await.map(|text| (text, true));
     }
-    let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let cluster: ClusterView = client.view("/_admin/v1/cluster").await.map_err(explain)?;
     match &asked.question {
         Some(StatusQuestion::Capacity) => {
             let capacity = capacity(&cluster);
@@ -112,9 +111,21 @@ pub(crate) async fn run(
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
             });
-            print(json, &all, || overview(&capacity, &problems, &stop, level))
+            print(json, &all, || overview(&capacity, &problems, &stop, &cluster))
                 .map(|text| (text, true))
         }
+    }
+}
+
+/// Without a read quorum, a node cannot read the users, so it authorizes only root.
+fn explain(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Refused { code, message } if problems::is_quorum_error(&message) => {
+            let message = "reads and writes have stopped because too few drives are online; \
+                           until they are back, only root can see the cluster's state";
+            ClientError::Refused { code, message: message.to_owned() }
+        }
+        other => other,
     }
 }
 
@@ -122,7 +133,7 @@ fn overview(
     capacity: &CapacityReport,
     problems: &[Problem],
     stop: &StopCheck,
-    level: ClusterLevel,
+    cluster: &ClusterView,
 ) -> String {
     let worst = match problems {
         [] => "none".to_owned(),
@@ -132,12 +143,17 @@ fn overview(
             format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.what)
         }
     };
-    format!(
-        "capacity  {}\nproblems  {worst}\nstop      {}\nlevel     {}",
-        capacity.text(),
-        stop.text(),
-        level::summary(level)
-    )
+    let has_outage = cluster.sets.iter().any(|set| set.write_failures_left.is_none());
+    let stop = match has_outage && !stop.may_stop {
+        true => format!("{} must not stop until writes work again", stop.node),
+        false => stop.text(),
+    };
+    // A node that could not read the stored level reports the first one.
+    let level = match has_outage {
+        true => format!("{} (last known)", cluster.level),
+        false => level::summary(cluster.level),
+    };
+    format!("capacity  {}\nproblems  {worst}\nstop      {stop}\nlevel     {level}", capacity.text())
 }
 
 /// How each node fares.
@@ -292,9 +308,12 @@ mod tests {
         cluster.sets[0].write_failures_left = Some(0);
         let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
         let stop = StopCheck::new("n2".to_owned(), stopped_sets, Vec::new());
-        let text = overview(&full, &[], &stop, ClusterLevel::FIRST);
+        let text = overview(&full, &[], &stop, &cluster);
         assert_eq!(text.lines().count(), 4);
         assert!(text.ends_with("then run `adminctl level raise`"), "{text}");
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");
+        cluster.sets[0].write_failures_left = None;
+        let text = overview(&full, &[], &stop, &cluster);
+        assert!(!text.contains("upgrade") && !text.contains("would stop"), "{text}");
     }
 }

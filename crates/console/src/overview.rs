@@ -30,6 +30,13 @@ pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> C
     })))
 }
 
+/// `api/health`: the outage or the unreachable nodes that every page shows, or `null`.
+pub(crate) async fn headline(client: &UserClient) -> ConsoleResult {
+    let request = StoreRequest::new(Method::GET, "/_admin/v1/cluster", &[]);
+    let cluster: ClusterView = parse(&client.fetch(request, Bytes::new()).await?)?;
+    Ok(json_response(&json!(holdfast_diagnosis::headline(&cluster))))
+}
+
 fn parse<T: DeserializeOwned>(document: &str) -> ConsoleResult<T> {
     serde_json::from_str(document)
         .map_err(|error| ConsoleError::unavailable(format!("read the cluster's state: {error}")))

@@ -7,7 +7,7 @@
 //! | `POST sign-out` | session, CSRF token | ends it |
 //! | any method, `request` | session, CSRF token | passes an S3 or admin request on |
 //! | `POST permissions`, `policy-check`, `share` | session, CSRF token | see their modules |
-//! | `GET overview` | session, CSRF token | returns the cluster's state and traffic |
+//! | `GET overview`, `health` | session, CSRF token | returns the cluster's state and traffic |
 //! | `GET object` | session | downloads an object |
 //! | `POST zip` | session, CSRF token in the form | downloads many |
 //!
@@ -95,7 +95,10 @@ impl Console {
                 let session = self.sessions.find(&parts.headers).await?;
                 let mut response = self.route_session(route, &session, parts, body).await?;
                 let signed_out = self.sessions.signed_out(&session);
-                self.sessions.renew(session, response.headers_mut());
+                // Every page polls this route, which must not keep an idle session alive.
+                if route != "health" {
+                    self.sessions.renew(session, response.headers_mut());
+                }
                 Ok(response.map(|body| interrupt::at(signed_out, body)))
             }
         }
@@ -158,6 +161,7 @@ impl Console {
                 let form = read_json(body, BODY_BYTES_MAX).await?;
                 objects::share(&client, &form, session.expires_at).await
             }
+            ("GET", "health") => overview::headline(&client).await,
             ("GET", "overview") => overview::describe(&client, &self.history).await,
             _ => Err(not_found()),
         }

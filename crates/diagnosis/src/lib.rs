@@ -2,12 +2,16 @@
 //!
 //! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
+mod outage;
+
 use holdfast_types::{
     DriveState,
     amount::show_bytes,
     view::{ClusterView, DriveView, HealView, NodeConditionView},
 };
 use serde::Serialize;
+
+pub use crate::outage::{headline, is_quorum_error};
 
 /// Above it an operator should make room: a set that is full takes no writes.
 const FULL_PERCENT: u64 = 85;
@@ -73,7 +77,9 @@ pub fn text(problems: &[Problem]) -> String {
 /// Everything that is wrong, the worst first.
 #[must_use]
 pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
-    let mut found = stopped(cluster);
+    let mut found = Vec::from_iter(outage::find(cluster));
+    let has_outage = !found.is_empty();
+    found.extend(outage::nodes(cluster));
     found.extend(nodes.iter().filter_map(beyond_repair));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
@@ -85,6 +91,10 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(nodes.iter().find_map(abandoned_uploads));
     let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
     found.extend(cluster.warnings.iter().map(risk));
+    if has_outage {
+        // Every background job fails for the same reason, which the first problem gives.
+        found.retain(|it| !is_quorum_error(&it.what) && !is_quorum_error(&it.cure));
+    }
     found
 }
 
@@ -93,22 +103,6 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
 pub fn fullest(cluster: &ClusterView, set: u32) -> u64 {
     let drives = cluster.drives.iter().filter(|drive| drive.set == set);
     drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
-}
-
-fn stopped(cluster: &ClusterView) -> Vec<Problem> {
-    let sets = cluster.sets.iter().filter(|set| set.write_failures_left.is_none());
-    let sets = sets.map(|set| {
-        critical(Area::Drives, format!("set {} cannot accept writes", set.set), &set.cure)
-    });
-    let away = cluster.nodes.iter().filter(|node| !node.answers && node.drives > 0);
-    let away = away.map(|node| {
-        let cure = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
-                    move its drives to other nodes";
-        let why = Some(&node.detail).filter(|detail| !detail.is_empty());
-        let why = why.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        problem(Area::Drives, format!("{} is unreachable{why}", node.node), cure)
-    });
-    sets.chain(away).collect()
 }
 
 /// Whether a node is known not to answer, which is a problem of its own.
@@ -257,7 +251,7 @@ mod tests {
 
     use super::*;
 
-    fn drive(node: &str, state: DriveState, detail: &str) -> DriveView {
+    pub(crate) fn drive(node: &str, state: DriveState, detail: &str) -> DriveView {
         let drive = serde_json::json!({ "node": node, "drive": "d", "path": "/d", "state": state, "detail": detail });
         serde_json::from_value(drive).expect("a drive")
     }
@@ -302,7 +296,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "set 1 cannot accept writes",
+                "set 1 cannot accept writes or serve reads",
                 "http://b is unreachable (it speaks TLS)",
                 "http://a reports 1 versions that cannot be restored",
                 "drive http://a/d is faulty",

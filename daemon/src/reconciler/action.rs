@@ -28,7 +28,11 @@ use holdfast_types::{ClusterId, DriveId, DriveState, NodeIndex, SetIndex};
 
 use crate::{
     drives::{folder_contents::FolderContents, incarnations::Incarnations},
-    reconciler::{desired_state::DesiredState, drive_inventory::DriveInventory, late_disks},
+    reconciler::{
+        desired_state::{DesiredState, TAKEN_OFFLINE},
+        drive_inventory::DriveInventory,
+        late_disks,
+    },
 };
 
 /// What is said of a drive that the cluster gave up.
@@ -102,8 +106,8 @@ impl ObservedState<'_> {
         }
         match (seat.serves, seat.drive, desired) {
             (true, Some(drive), Some(DesiredState::Offline)) => {
-                let reason = "an operator took it out; put it back with `adminctl drive online`";
-                SeatAction::Fail { drive, state: DriveState::Offline, reason: reason.to_owned() }
+                let reason = TAKEN_OFFLINE.to_owned();
+                SeatAction::Fail { drive, state: DriveState::Offline, reason }
             }
             (true, Some(drive), Some(DesiredState::Renew)) => {
                 let reason = "its data is older than the other drives expect, so it is being \

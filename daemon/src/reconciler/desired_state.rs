@@ -7,6 +7,11 @@ use std::{
 
 use holdfast_types::DriveId;
 
+/// The detail of a drive after `adminctl drive offline`. Other nodes and `adminctl status`
+/// recognize this text.
+pub(crate) const TAKEN_OFFLINE: &str =
+    "an operator took it out; put it back with `adminctl drive online`";
+
 /// What an operator wants of a drive, until it is done or the node restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DesiredState {

@@ -1,0 +1,168 @@
+//! What has stopped and why, in one sentence.
+
+use holdfast_types::view::{ClusterView, DriveView, NodeView, SetView};
+
+use crate::{Area, Problem, critical, is_away, problem};
+
+/// A sentence names this many nodes or sets, and counts the others.
+const NAMES_MAX: usize = 4;
+
+/// How nodes of every release describe a drive after `adminctl drive offline`.
+const TAKEN_OFFLINE: &str = "an operator took it out";
+
+/// What the error of every request without a quorum contains.
+const NO_QUORUM: &str = " lacks drives: need ";
+
+/// Whether a message reports that a request found no quorum.
+#[must_use]
+pub fn is_quorum_error(message: &str) -> bool {
+    message.contains(NO_QUORUM)
+}
+
+/// The one problem that every page of the console shows: an outage, or else unreachable nodes.
+#[must_use]
+pub fn headline(cluster: &ClusterView) -> Option<Problem> {
+    find(cluster).or_else(|| {
+        let cause = unreachable(down_nodes(cluster))?;
+        Some(problem(Area::Drives, format!("{cause}; reads and writes continue"), ""))
+    })
+}
+
+/// One problem for all sets that cannot accept writes.
+pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
+    let sets: Vec<&SetView> =
+        cluster.sets.iter().filter(|set| set.write_failures_left.is_none()).collect();
+    if sets.is_empty() {
+        return None;
+    }
+    let missing = cluster.drives.iter().filter(|drive| !drive.state.serves());
+    let missing = missing.filter(|drive| sets.iter().any(|set| set.set == drive.set));
+    let (on_down_nodes, others): (Vec<&DriveView>, Vec<&DriveView>) =
+        missing.partition(|drive| is_away(cluster, &drive.node));
+    let offline = others.iter().filter(|drive| drive.detail.starts_with(TAKEN_OFFLINE)).count();
+    let nodes = down_nodes(cluster).filter(|it| on_down_nodes.iter().any(|on| on.node == it.node));
+    let causes = [
+        unreachable(nodes),
+        count_drives(offline, "was taken offline", "were taken offline"),
+        count_drives(others.len() - offline, "is out of service", "are out of service"),
+    ];
+    let causes: Vec<String> = causes.into_iter().flatten().collect();
+    let because = if causes.is_empty() { "" } else { " because " };
+    let fix = if offline > 0 {
+        "run `adminctl drive online ID` for the drives that `adminctl drive list` shows as offline"
+            .to_owned()
+    } else if !on_down_nodes.is_empty() {
+        "bring the nodes back (`journalctl -u holdfast` there shows why they stopped); if their \
+         drives are permanently lost, see `adminctl set list`"
+            .to_owned()
+    } else if let [only] = sets[..] {
+        only.cure.clone()
+    } else {
+        format!("set {}: {}; `adminctl set list` shows the other sets", sets[0].set, sets[0].cure)
+    };
+    Some(critical(Area::Drives, format!("{}{because}{}", effect(&sets), join(causes)), &fix))
+}
+
+/// A problem for each unreachable node.
+pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
+    down_nodes(cluster).map(|node| {
+        let fix = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
+                   move its drives to other nodes";
+        let cause = node.detail.replace(": transport error", "");
+        let cause = match cause.split(" (os error").next().unwrap_or_default() {
+            "" => String::new(),
+            cause => format!(" ({cause})"),
+        };
+        problem(Area::Drives, format!("{} is unreachable{cause}", node.node), fix)
+    })
+}
+
+fn down_nodes(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
+    cluster.nodes.iter().filter(|node| !node.answers && node.drives > 0)
+}
+
+fn effect(stopped: &[&SetView]) -> String {
+    let name = |sets: &[&SetView]| {
+        let noun = if sets.len() == 1 { "set" } else { "sets" };
+        format!("{noun} {}", join(sets.iter().map(|set| set.set.to_string()).collect()))
+    };
+    let unreadable: Vec<&SetView> =
+        stopped.iter().copied().filter(|set| set.read_failures_left.is_none()).collect();
+    let reads = match unreadable.len() {
+        0 => String::new(),
+        count if count == stopped.len() => " or serve reads".to_owned(),
+        _ => format!(" and {} cannot serve reads", name(&unreadable)),
+    };
+    format!("{} cannot accept writes{reads}", name(stopped))
+}
+
+fn unreachable<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<String> {
+    let urls: Vec<String> = nodes.map(|node| node.node.clone()).collect();
+    match urls.len() {
+        0 => None,
+        1 => Some(format!("node {} is unreachable", join(urls))),
+        _ => Some(format!("nodes {} are unreachable", join(urls))),
+    }
+}
+
+fn count_drives(count: usize, singular: &str, plural: &str) -> Option<String> {
+    match count {
+        0 => None,
+        1 => Some(format!("1 drive {singular}")),
+        _ => Some(format!("{count} drives {plural}")),
+    }
+}
+
+/// `a, b and c`.
+fn join(mut names: Vec<String>) -> String {
+    if names.len() > NAMES_MAX {
+        let others = names.split_off(NAMES_MAX - 1).len();
+        names.push(format!("{others} more"));
+    }
+    let last = names.pop().unwrap_or_default();
+    if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{DriveState, view::NodeConditionView};
+
+    use super::*;
+    use crate::tests::drive;
+
+    #[test]
+    fn an_outage_of_many_sets_is_one_sentence_without_its_consequences() {
+        let set = |set| SetView {
+            set,
+            read_failures_left: (set > 0).then_some(0),
+            cure: "run set recover".to_owned(),
+            ..SetView::default()
+        };
+        let down = NodeView {
+            node: "http://b".to_owned(),
+            drives: 1,
+            detail: "Connection refused (os error 111): transport error".to_owned(),
+            ..NodeView::default()
+        };
+        let cluster = ClusterView {
+            nodes: vec![down],
+            sets: (0..8).map(set).collect(),
+            drives: vec![
+                drive("http://a", DriveState::Offline, TAKEN_OFFLINE),
+                drive("http://a", DriveState::Faulty, "fsync failed"),
+                drive("http://b", DriveState::Offline, "transport error"),
+            ],
+            ..ClusterView::default()
+        };
+        let key_warnings = vec!["set 0 lacks drives: need 2, have 1: transport error".to_owned()];
+        let node = NodeConditionView { key_warnings, ..NodeConditionView::default() };
+        let found = crate::find(&cluster, &[node]);
+        assert_eq!(
+            found[0].what,
+            "sets 0, 1, 2 and 5 more cannot accept writes and set 0 cannot serve reads because \
+             node http://b is unreachable, 1 drive was taken offline and 1 drive is out of service"
+        );
+        let text = crate::text(&found);
+        assert!(!text.contains("transport") && !text.contains("recover"), "{text}");
+    }
+}
