@@ -100,6 +100,8 @@ const OWN: &[&str] = &[
     "v1/policies",
     "v1/accesskeys",
     "v1/decision",
+    "v1/own-buckets",
+    "v1/own-prefixes",
     "revoke-tokens/builtin",
     "accountinfo",
     "add-user",

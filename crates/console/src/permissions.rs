@@ -20,7 +20,8 @@ const QUESTIONS_MAX: usize = 32;
 /// A page waits this long for the answers.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks the gateway's authorizer whether the user may do something.
+/// Asks the gateway's authorizer whether the user may do something. A resource that ends with `*`
+/// is allowed if some name in its place is.
 pub(crate) async fn is_allowed(
     client: &UserClient,
     question: &DecisionQuestion,
@@ -29,7 +30,8 @@ pub(crate) async fn is_allowed(
     if client.is_root() && question.action.starts_with("admin:") {
         return Ok(true);
     }
-    let request = StoreRequest::new(Method::POST, "/minio/admin/holdfast/v1/decision", &[]);
+    let path = "/minio/admin/holdfast/v1/decision";
+    let request = StoreRequest::new(Method::POST, path, &[("any", "true")]);
     let body = serde_json::to_vec(question).expect("a question is JSON");
     let decision = client.fetch(request, body.into()).await?;
     Ok(serde_json::from_str::<DecisionView>(&decision).is_ok_and(|it| it.is_allowed))

@@ -15,6 +15,9 @@ const PART_STEPS: usize = 6;
 /// Bytes that one step compares at a known position. A search takes a step for each byte.
 const BYTES_PER_STEP: usize = 16;
 
+/// `arn:aws:s3:::`, a bucket's name and a key, rounded up.
+const ARN_BYTES_MAX: usize = 1_200;
+
 /// What signs mean in a text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Signs {
@@ -132,6 +135,21 @@ impl Pattern {
             },
             _ => None,
         }
+    }
+
+    /// The pattern with its wildcards as `*` and `?`, and with the values of its variables. `None`
+    /// if a variable has no value, or if the text is longer than any ARN of an object.
+    pub fn to_text(&self, context: PolicyContext<'_>) -> Option<String> {
+        let spell = |run: &PatternRun| -> String {
+            let parts = run.iter().map(|part| match part {
+                PatternPart::Text(text) => text.as_str(),
+                PatternPart::One | PatternPart::Variable { .. } => "?",
+            });
+            parts.collect()
+        };
+        let filled = self.filled(context, ARN_BYTES_MAX)?;
+        let text = filled.runs.iter().map(spell).collect::<Vec<_>>().join("*");
+        (text.len() <= ARN_BYTES_MAX).then_some(text)
     }
 
     /// Keys of the variables.

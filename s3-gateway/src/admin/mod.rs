@@ -5,11 +5,13 @@
 //! |---|---|
 //! | [`error`] | the errors of admin requests |
 //! | `permissions` | [`Permissions`], what the sender of a request may do |
+//! | `reach` | [`UserReach`], the buckets and prefixes in which the sender can work |
 //! | [`bucket_documents`] | bucket settings as the documents of their S3 operations |
 
 pub mod bucket_documents;
 pub mod error;
 mod permissions;
+mod reach;
 
 use std::borrow::Cow;
 
@@ -22,6 +24,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 
 pub use self::permissions::{AdminDecision, Permissions};
+pub use self::reach::UserReach;
 use self::{bucket_documents::BucketDocuments, error::AdminResult};
 use crate::{
     body::{memory_budget::HeldBytes, request_body::RequestBody},

@@ -10,7 +10,7 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     error::{invalid, s3_error},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
 
 /// S3's limits for a bucket.
@@ -64,7 +64,7 @@ pub(crate) async fn get(
             }
         }
     }
-    Ok(S3Response::new(output))
+    Ok(setting_version::response(output, settings.get(NOTIFICATION)))
 }
 
 async fn check_targets(

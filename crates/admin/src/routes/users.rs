@@ -6,6 +6,7 @@
 //! | `groups` | [`GroupView`](holdfast_types::view::GroupView)s |
 //! | `policies` | [`PolicyView`](holdfast_types::view::PolicyView)s |
 //! | `accesskeys?user=` | [`AccessKeyView`](holdfast_types::view::AccessKeyView)s: of one user, or all that may be seen |
+//! | `own-buckets`, `own-prefixes?bucket=` | the buckets and prefixes that the caller may use |
 //!
 //! | `POST` | |
 //! |---|---|
@@ -13,6 +14,7 @@
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
 //! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
+//! | `decision?any=true` | the same, but a final `*` in the resource means "at least one name" |
 //!
 //! Orders take `ticket=`, as others do.
 
@@ -36,7 +38,7 @@ use crate::{
         decision::decide,
         import::ImportOptions,
         order::{DirectoryOrder, OrderPrecondition},
-        parsed,
+        parsed, reach,
         rights::{self, Touch},
         views,
     },
@@ -55,6 +57,13 @@ pub(crate) async fn answer(
     let users = &admin.users;
     match (request.method, path) {
         (&Method::GET, "accesskeys") => access_keys(users, request).await,
+        (&Method::GET, "own-buckets") => {
+            Ok(json(&reach::buckets(users, &request.permissions).await?))
+        }
+        (&Method::GET, "own-prefixes") => {
+            let bucket = request.required("bucket")?;
+            Ok(json(&reach::prefixes(users, &request.permissions, bucket).await?))
+        }
         (&Method::GET, _) => list(users, request, path).await,
         (&Method::POST, "users") => order(users, request, parsed(&body, "InvalidArgument")?).await,
         (&Method::POST, "users/import") => {

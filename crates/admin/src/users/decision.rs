@@ -6,7 +6,7 @@ use holdfast_iam::{
 };
 use holdfast_s3_gateway::{
     admin::{
-        AdminRequest, Permissions,
+        AdminRequest, Permissions, UserReach,
         error::{AdminResult, invalid},
     },
     identity::{Caller, users::UsersError},
@@ -49,6 +49,13 @@ pub(crate) async fn decide(
     let reveals_missing = decision.is_object_missing
         && (rights::sees_all(asker, "admin:GetPolicy").await
             || asker.may_list((bucket, key), &settings).await?);
+    let allows_some_name = || {
+        let reach = UserReach::new(&simulated, &directory);
+        match key.strip_suffix('*') {
+            Some(prefix) => reach.may_below(action, (bucket, prefix), &settings),
+            None => question.resource == "*" && reach.may_in_some_bucket(action),
+        }
+    };
     let note = match bucket {
         "*" => "",
         _ if !has_bucket => "there is no such bucket",
@@ -58,7 +65,7 @@ pub(crate) async fn decide(
     Ok(DecisionView {
         user: admin.name_of(&simulated, &directory).to_owned(),
         action: action.to_owned(),
-        is_allowed: decision.is_allowed(),
+        is_allowed: decision.is_allowed() || (request.is_true("any") && allows_some_name()),
         resource: decision.resource,
         why: decision.why,
         note: note.to_owned(),

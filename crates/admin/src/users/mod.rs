@@ -8,11 +8,13 @@
 //! | [`order`] | changes that belong together |
 //! | [`import`] | users that a cluster has exported |
 //! | [`views`] | the directory as adminctl shows it |
+//! | [`reach`] | the buckets and prefixes that the caller may use |
 //! | [`decision`] | why somebody may do something, or not |
 
 pub(crate) mod decision;
 pub(crate) mod import;
 pub(crate) mod order;
+pub(crate) mod reach;
 pub(crate) mod rights;
 pub(crate) mod views;
 

@@ -9,10 +9,12 @@
 //! | `action_rules` | requests that another action than their own can decide |
 //! | `stored` | how the dialect is stored with the document |
 //! | `principals` | whom a bucket's policy names |
+//! | `names` | the buckets, prefixes and keys that a policy mentions |
 //! | `public` | what S3 calls public |
 
 mod action_rules;
 mod check;
+mod names;
 mod principals;
 mod public;
 mod reading;

@@ -26,7 +26,7 @@ pub(crate) struct Statement {
     pub name: String,
     pub denies: bool,
     pub(super) principals: Option<Principals>,
-    targets: Targets,
+    pub(super) targets: Targets,
     pub(super) conditions: Vec<Condition>,
     /// The first part of it that this release does not understand.
     pub(super) doubt: Option<Arc<str>>,
@@ -123,7 +123,7 @@ impl Statement {
             && self.conditions.iter().all(is_met)
     }
 
-    fn covers_principal(&self, context: PolicyContext<'_>) -> bool {
+    pub(super) fn covers_principal(&self, context: PolicyContext<'_>) -> bool {
         let is_anonymous = context.ask.principal == Principal::Anonymous;
         match &self.principals {
             // MinIO consults a bucket's policy for anonymous requests only.

@@ -113,6 +113,11 @@ impl Targets {
         }
     }
 
+    /// The patterns of the `Resource` element.
+    pub fn resources(&self) -> impl Iterator<Item = &Pattern> {
+        self.resources.iter().filter(|all| !all.is_negated).flat_map(|all| &all.patterns)
+    }
+
     /// Whether the statement covers the request's action and resource.
     pub fn cover(
         &self,

@@ -1,0 +1,60 @@
+//! The buckets and prefixes that the caller may use, for the console. ListBuckets leaves out a
+//! bucket in which they may use only some prefixes.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use holdfast_engine::StoreError;
+use holdfast_s3_gateway::admin::{Permissions, UserReach, error::AdminResult};
+use holdfast_types::limits::PAGE_KEYS_MAX;
+use serde::Serialize;
+
+use super::{UserAdmin, settings_of};
+
+/// A bucket in which the caller may list, read or write something.
+#[derive(Serialize)]
+pub(crate) struct UsableBucket {
+    name: String,
+    /// Seconds since 1970.
+    created: u64,
+    is_public: bool,
+}
+
+pub(crate) async fn buckets(
+    admin: &UserAdmin,
+    permissions: &Permissions,
+) -> AdminResult<Vec<UsableBucket>> {
+    let directory = admin.directory().await?;
+    let reach = UserReach::new(permissions, &directory);
+    let mut usable = Vec::new();
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let page = admin.store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
+        let settings = page.buckets.iter().map(|bucket| admin.store.known_settings(&bucket.name));
+        let settings = join_all(settings).await;
+        for (bucket, settings) in page.buckets.into_iter().zip(settings) {
+            let settings = match settings {
+                Err(StoreError::NoSuchBucket { .. }) => continue,
+                settings => settings?,
+            };
+            tokio::task::yield_now().await;
+            if reach.prefixes(&bucket.name, &settings).next().is_some() {
+                let created = bucket.created_micros / 1_000_000;
+                let is_public = reach.is_public(&settings);
+                usable.push(UsableBucket { name: bucket.name, created, is_public });
+            }
+        }
+        next = page.next;
+    }
+    Ok(usable)
+}
+
+pub(crate) async fn prefixes(
+    admin: &UserAdmin,
+    permissions: &Permissions,
+    bucket: &str,
+) -> AdminResult<BTreeSet<String>> {
+    let directory = admin.directory().await?;
+    let (settings, _) = settings_of(&*admin.store, bucket).await?;
+    Ok(UserReach::new(permissions, &directory).prefixes(bucket, &settings).collect())
+}

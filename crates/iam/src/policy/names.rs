@@ -1,0 +1,45 @@
+//! The names that a policy's Allow statements mention. They tell a user interface where to look,
+//! and grant nothing: each must still be authorized.
+
+use super::{Policy, Statement};
+use crate::{ask::Ask, budget::Budget, condition::ConditionValues, context::PolicyContext};
+
+/// The most patterns from one policy. Resources times prefixes could be millions.
+const PATTERNS_MAX: usize = 1_000;
+
+impl Policy {
+    /// Patterns such as `team-*` or `photos/ann/*.jpg`, from resources and `s3:prefix` conditions.
+    /// The principal and facts of `ask` select the statements and fill in the variables.
+    #[must_use]
+    pub fn allowed_patterns(&self, ask: &Ask<'_>, budget: &Budget) -> Vec<String> {
+        let meter = budget.meter();
+        let context = PolicyContext { ask, dialect: self.dialect(), meter: &meter };
+        let allows = self.statements.iter().filter(|it| !it.denies && it.covers_principal(context));
+        let patterns = allows.flat_map(|it| patterns_of(it, context)).take(PATTERNS_MAX).collect();
+        budget.charge(&meter);
+        patterns
+    }
+}
+
+fn patterns_of(statement: &Statement, context: PolicyContext<'_>) -> Vec<String> {
+    let conditions = statement.conditions.iter();
+    let prefixes: Vec<String> = conditions
+        .filter(|condition| condition.key == "s3:prefix" && !condition.operator.is_negated)
+        .flat_map(|condition| match &condition.values {
+            ConditionValues::Texts(all) | ConditionValues::TextsOfAnyCase(all) => all.as_slice(),
+            _ => &[],
+        })
+        .filter_map(|pattern| pattern.to_text(context))
+        .collect();
+    let mut patterns = Vec::new();
+    for arn in statement.targets.resources().filter_map(|pattern| pattern.to_text(context)) {
+        if patterns.len() >= PATTERNS_MAX {
+            break;
+        }
+        let name = arn.splitn(6, ':').last().unwrap_or_default();
+        let bucket = name.split('/').next().unwrap_or_default();
+        patterns.extend(prefixes.iter().map(|prefix| format!("{bucket}/{prefix}")));
+        patterns.push(name.to_owned());
+    }
+    patterns
+}

@@ -1,0 +1,139 @@
+//! Where a restricted user can work. The names in their policies are the candidates, and the
+//! authorizer decides about each one.
+
+use std::cell::Cell;
+
+use holdfast_engine::settings::BucketSettings;
+use holdfast_iam::{Ask, Policy, directory::Directory};
+use http::Uri;
+
+use super::Permissions;
+use crate::identity::{
+    Authority,
+    asks::AskedAction,
+    facts::{InBucket, Sender},
+    rules::Acl,
+};
+
+/// The most patterns that are tried in one bucket.
+const CANDIDATES_MAX: usize = 200;
+
+const WILDCARDS: [char; 2] = ['*', '?'];
+
+/// Finds the buckets, prefixes and names that the sender of a request may use.
+pub struct UserReach<'a> {
+    authority: &'a Authority,
+    /// The permissions of a request that lists one directory.
+    listing: Permissions,
+    directory: &'a Directory,
+    /// From the sender's own policies.
+    patterns: Vec<String>,
+}
+
+impl<'a> UserReach<'a> {
+    /// Reads the sender's policies.
+    #[must_use]
+    pub fn new(permissions: &'a Permissions, directory: &'a Directory) -> Self {
+        let caller = permissions.caller();
+        let uri = Uri::from_static("/?delimiter=%2F");
+        let listing = permissions.simulated(caller.clone(), uri, None, Some("ListObjects"));
+        let authority = &permissions.0;
+        let mut patterns = Vec::new();
+        if let Some(known) = caller.known_in(directory, permissions.now_micros()) {
+            for named in known.policies.iter().chain(known.named_limit()) {
+                patterns.extend(patterns_in(authority, directory, named.policy));
+            }
+        }
+        Self { authority, listing, directory, patterns }
+    }
+
+    /// The prefixes in a bucket that the sender may list, and the directories in which they may
+    /// read or write. The same one can occur twice.
+    pub fn prefixes(
+        &self,
+        bucket: &str,
+        settings: &BucketSettings,
+    ) -> impl Iterator<Item = String> {
+        self.key_patterns(bucket, "", settings).into_iter().filter_map(move |pattern| {
+            let start = literal_start(&pattern);
+            if self.listing.0.may_by(self.directory, &AskedAction::list(bucket, start), settings) {
+                return Some(start.to_owned());
+            }
+            let may = |action| self.may(action, bucket, &pattern, settings);
+            let parent = &start[..start.rfind('/').map_or(0, |at| at + 1)];
+            (may("s3:GetObject") || may("s3:PutObject")).then(|| parent.to_owned())
+        })
+    }
+
+    /// Whether the sender may perform an action on a bucket of some name.
+    #[must_use]
+    pub fn may_in_some_bucket(&self, action: &'static str) -> bool {
+        let buckets = self.patterns.iter().filter_map(|pattern| pattern.split('/').next());
+        let settings = BucketSettings::default();
+        buckets.take(CANDIDATES_MAX).any(|bucket| self.may(action, bucket, "", &settings))
+    }
+
+    /// Whether the sender may perform an action on some key below a prefix. An upload goes to the
+    /// directory itself, so subdirectories do not count for it.
+    #[must_use]
+    pub fn may_below(
+        &self,
+        action: &'static str,
+        (bucket, prefix): (&str, &str),
+        settings: &BucketSettings,
+    ) -> bool {
+        self.key_patterns(bucket, prefix, settings).iter().any(|pattern| {
+            // Read as a name, a pattern matches itself.
+            let name = pattern.rsplit('/').next().unwrap_or_default();
+            let is_below = action != "s3:PutObject" && pattern.starts_with(prefix);
+            (!name.is_empty() && self.may(action, bucket, &format!("{prefix}{name}"), settings))
+                || (is_below && self.may(action, bucket, pattern, settings))
+        })
+    }
+
+    /// Whether a bucket has a public policy or ACL that no public access block overrides.
+    #[must_use]
+    pub fn is_public(&self, settings: &BucketSettings) -> bool {
+        let rules = self.authority.authorizer.rules.of(settings);
+        let block = self.authority.block(&rules);
+        let has_public_acl = matches!(rules.acl, Acl::PublicRead | Acl::PublicReadWrite);
+        (rules.is_policy_public && !block.restrict_buckets)
+            || (has_public_acl && !block.ignore_acls && !rules.is_owner_enforced)
+    }
+
+    fn may(&self, action: &'static str, bucket: &str, key: &str, rules: &BucketSettings) -> bool {
+        self.authority.may_by(self.directory, &AskedAction::new(action, bucket, key), rules)
+    }
+
+    /// The key parts of the patterns that could match below a prefix.
+    fn key_patterns(&self, bucket: &str, prefix: &str, settings: &BucketSettings) -> Vec<String> {
+        let rules = self.authority.authorizer.rules.of(settings);
+        let granted = rules.policy.iter();
+        let granted: Vec<String> =
+            granted.flat_map(|it| patterns_in(self.authority, self.directory, it)).collect();
+        let path = format!("{bucket}/{prefix}");
+        let related = self.patterns.iter().chain(&granted).filter(|pattern| {
+            let start = literal_start(pattern);
+            start.starts_with(&path) || path.starts_with(start)
+        });
+        let keys = related.filter_map(|pattern| match pattern.split_once('/') {
+            Some((_, key)) => Some(key),
+            None => pattern.find('*').map(|star| &pattern[star..]),
+        });
+        std::iter::once("*").chain(keys).take(CANDIDATES_MAX).map(str::to_owned).collect()
+    }
+}
+
+fn literal_start(pattern: &str) -> &str {
+    pattern.split(WILDCARDS).next().unwrap_or_default()
+}
+
+fn patterns_in(authority: &Authority, directory: &Directory, policy: &Policy) -> Vec<String> {
+    let Authority { caller, facts: request, .. } = authority;
+    let Some(known) = caller.known_in(directory, request.now_micros()) else { return Vec::new() };
+    let sender = Sender::of(caller, &known, directory);
+    let wants_tags = &Cell::new(false);
+    let facts = InBucket { request, asked: None, owner: "", sender, object_tags: None, wants_tags };
+    let ask = Ask { principal: sender.principal, action: "", resource: "", facts: &facts };
+    policy.allowed_patterns(&ask, &request.budget)
+}
