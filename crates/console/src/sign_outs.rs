@@ -13,8 +13,11 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine::{StoreError, api::Document};
-use holdfast_types::OperationId;
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -42,9 +45,6 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sign-outs kept for one user. With more, all of that user's older sessions end.
 const PER_USER_MAX: usize = 32;
-
-/// Attempts to write the document while other nodes write it too.
-const ATTEMPTS_MAX: usize = 16;
 
 /// Ended sessions by user. A session is known by the microsecond at which it began.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -85,55 +85,51 @@ pub(crate) enum SessionState {
     Unknown,
 }
 
-/// This node's copy of the document.
-struct SignOutCopy {
+/// What this node knows besides the document.
+#[derive(Default)]
+struct LocalSignOuts {
+    /// Sign-outs at this node, which count here even if they could not be stored.
     ended: EndedSessions,
-    version: OperationId,
     /// The last attempt to read the document, by boot time.
     tried_micros: Option<u64>,
     /// Sessions that began before this wall time may have sign-outs that the copy lacks.
     complete_from_micros: u64,
 }
 
-impl SignOutCopy {
-    fn empty() -> Self {
-        let ended = EndedSessions::default();
-        Self { ended, version: OperationId::NIL, tried_micros: None, complete_from_micros: 0 }
-    }
-
+impl LocalSignOuts {
     fn was_tried_within(&self, period: Duration, now: u64) -> bool {
         self.tried_micros.is_some_and(|tried| now < tried + period.as_micros() as u64)
-    }
-
-    fn state(&self, user: &str, began: u64) -> SessionState {
-        if self.ended.contains(user, began) {
-            SessionState::SignedOut
-        } else if began < self.complete_from_micros {
-            SessionState::Unknown
-        } else {
-            SessionState::Active
-        }
     }
 }
 
 pub(crate) struct SignOuts {
     config: Arc<ConsoleConfig>,
-    copy: Mutex<SignOutCopy>,
+    document: CachedDocument<Arc<EndedSessions>>,
+    local: Mutex<LocalSignOuts>,
 }
 
 impl SignOuts {
     pub(crate) fn new(config: Arc<ConsoleConfig>) -> Self {
-        Self { config, copy: Mutex::new(SignOutCopy::empty()) }
+        let document = CachedDocument::new(DOCUMENT, config.clock.clone());
+        Self { config, document, local: Mutex::default() }
     }
 
     /// The start time for a new session, which this node accepts even without a quorum.
     pub(crate) async fn begin_session(&self) -> u64 {
-        let complete_from = self.fresh_copy().await.complete_from_micros;
+        let complete_from = self.refresh().await.complete_from_micros;
         self.config.clock.wall_micros().max(complete_from)
     }
 
     pub(crate) async fn state(&self, user: &str, began: u64) -> SessionState {
-        self.fresh_copy().await.state(user, began)
+        let local = self.refresh().await;
+        let stored = self.document.last_read().map(|copy| copy.content).unwrap_or_default();
+        if stored.contains(user, began) || local.ended.contains(user, began) {
+            SessionState::SignedOut
+        } else if began < local.complete_from_micros {
+            SessionState::Unknown
+        } else {
+            SessionState::Active
+        }
     }
 
     /// Returns when a session has been signed out.
@@ -146,33 +142,38 @@ impl SignOuts {
         }
     }
 
-    async fn fresh_copy(&self) -> MutexGuard<'_, SignOutCopy> {
+    /// Reads the document, unless that was tried within [`FRESH`].
+    async fn refresh(&self) -> MutexGuard<'_, LocalSignOuts> {
         let clock = &self.config.clock;
-        let mut copy = self.copy.lock().await;
+        let mut local = self.local.lock().await;
         let now = clock.boottime_micros();
-        if copy.was_tried_within(FRESH, now) {
-            return copy;
+        if local.was_tried_within(FRESH, now) {
+            return local;
         }
-        let is_recent = copy.was_tried_within(RECENT, now);
+        let is_recent = local.was_tried_within(RECENT, now);
         let timeout = if is_recent { READ_TIMEOUT } else { FIRST_READ_TIMEOUT };
-        if let Ok(Ok(())) = tokio::time::timeout(timeout, self.refresh(&mut copy)).await {
-            copy.complete_from_micros = 0;
-            copy.tried_micros = Some(now);
-            return copy;
+        if let Ok(Ok(_)) = tokio::time::timeout(timeout, self.document.read(self)).await {
+            local.complete_from_micros = 0;
+            local.tried_micros = Some(now);
+            return local;
         }
         if !is_recent {
-            copy.complete_from_micros = clock.wall_micros();
+            local.complete_from_micros = clock.wall_micros();
         }
         // The requests that waited for the lock must not each try again.
-        copy.tried_micros = Some(clock.boottime_micros());
-        copy
+        local.tried_micros = Some(clock.boottime_micros());
+        local
     }
 
     /// Ends a session. When this returns `Ok`, no node accepts it.
     pub(crate) async fn add(&self, user: &str, began: u64) -> ConsoleResult<()> {
-        let written = self.write(user, began).await;
         let now = self.config.clock.wall_micros();
-        self.copy.lock().await.ended.add(user, began, now);
+        self.local.lock().await.ended.add(user, began, now);
+        let add = |ended: &mut Arc<EndedSessions>| {
+            Arc::make_mut(ended).add(user, began, now);
+            Ok(())
+        };
+        let written: Result<(), StoreError> = self.document.change(self, add).await;
         written.map_err(|error| {
             ConsoleError::unavailable(format!(
                 "this browser is signed out, but other nodes could not be notified: {error}"
@@ -181,29 +182,22 @@ impl SignOuts {
         tokio::time::sleep(FRESH).await;
         Ok(())
     }
+}
 
-    async fn write(&self, user: &str, began: u64) -> Result<(), StoreError> {
-        let mut latest = SignOutCopy::empty();
-        for _ in 0..ATTEMPTS_MAX {
-            self.refresh(&mut latest).await?;
-            latest.ended.add(user, began, self.config.clock.wall_micros());
-            let bytes = serde_json::to_vec(&latest.ended).expect("strings and numbers are JSON");
-            if self.config.store.replace_document(DOCUMENT, latest.version, bytes.into()).await? {
-                return Ok(());
-            }
-        }
-        Err(StoreError::Overloaded { message: "too many users sign out at once".to_owned() })
+impl DocumentOwner<Arc<EndedSessions>> for SignOuts {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.config.store.clone())
     }
 
-    async fn refresh(&self, copy: &mut SignOutCopy) -> Result<(), StoreError> {
-        let document = self.config.store.document(DOCUMENT, copy.version).await?;
-        if let Document::Changed(version, bytes) = document {
-            copy.ended = serde_json::from_slice(&bytes).map_err(|error| StoreError::Internal {
-                message: format!("read the console's sign-outs: {error}"),
-            })?;
-            copy.version = version;
-        }
-        Ok(())
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<EndedSessions>, StoreError> {
+        let Some(bytes) = bytes else { return Ok(Arc::default()) };
+        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
+            message: format!("read the console's sign-outs: {error}"),
+        })
+    }
+
+    async fn encode(&self, ended: &Arc<EndedSessions>) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::to_vec(&**ended).expect("strings and numbers are JSON"))
     }
 }
 

@@ -14,6 +14,7 @@
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `latest` | values that are rarely replaced |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | [`cached_document`] | a node's copy of a cluster document |
 //! | [`keys`] | the key ring and its root keys |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
@@ -38,6 +39,7 @@ pub mod attributes;
 mod body;
 mod bucket;
 pub mod bucket_lock;
+pub mod cached_document;
 pub mod checksum;
 mod conditions;
 mod drives;

@@ -10,7 +10,11 @@ use std::{
     },
 };
 
-use holdfast_engine::{ObjectStore, StoreError, api::Document};
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_notify::{
     settings::{TargetName, TargetSettings},
@@ -32,10 +36,7 @@ const TARGETS_MAX: usize = 100;
 /// The size of one target's settings, which keeps the document small.
 const SETTINGS_BYTES_MAX: usize = 8 << 10;
 
-/// How often a change is retried when another one came first.
-const ROUNDS_MAX: u32 = 16;
-
-type SealedTargets = BTreeMap<String, String>;
+type SealedTargets = Arc<BTreeMap<String, String>>;
 
 /// The targets as this node knows them.
 pub struct TargetRegistry {
@@ -45,6 +46,7 @@ pub struct TargetRegistry {
     random: Arc<dyn Random>,
     targets: RwLock<BTreeMap<String, Arc<EventTarget>>>,
     has_any: AtomicBool,
+    document: CachedDocument<SealedTargets>,
     /// The version of the document that `targets` follows.
     known: tokio::sync::Mutex<OperationId>,
 }
@@ -68,8 +70,10 @@ impl TargetRegistry {
         });
         let targets = RwLock::new(targets.collect());
         let has_any = AtomicBool::new(!config.event_targets.is_empty());
+        let document = CachedDocument::new(DOCUMENT, config.clock.clone());
+        let random = config.random.clone();
         let known = OperationId::NIL.into();
-        Self { context, store, users, random: config.random.clone(), targets, has_any, known }
+        Self { context, store, users, random, targets, has_any, document, known }
     }
 
     pub(crate) fn has_any(&self) -> bool {
@@ -95,18 +99,18 @@ impl TargetRegistry {
     /// When the store does not respond.
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut known = self.known.lock().await;
-        let Document::Changed(version, bytes) = self.store.document(DOCUMENT, *known).await? else {
+        let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
+        if version == *known {
             return Ok(());
-        };
-        let stored = parse(&bytes)?;
+        }
         let keys = self.users.keys().await?;
         let mut resealed = stored.clone();
         let mut targets = self.targets.read().clone();
         targets.retain(|name, target| target.is_from_environment || stored.contains_key(name));
-        for (text, sealed) in &stored {
+        for (text, sealed) in &*stored {
             let opened = open(keys, text, sealed);
             if let Ok((settings, false)) = &opened {
-                resealed.insert(text.clone(), self.seal(keys, text, settings));
+                Arc::make_mut(&mut resealed).insert(text.clone(), self.seal(keys, text, settings));
             }
             let settings = opened.map(|(settings, _)| settings);
             let is_kept = targets.get(text).is_some_and(|target| {
@@ -120,7 +124,7 @@ impl TargetRegistry {
         self.has_any.store(!targets.is_empty(), Relaxed);
         *self.targets.write() = targets;
         if resealed != stored {
-            self.write(version, &resealed).await?;
+            self.document.replace(self, version, &resealed).await?;
         }
         *known = version;
         Ok(())
@@ -143,12 +147,8 @@ impl TargetRegistry {
             return Err(invalid("MINIO_NOTIFY_* variables define it; change it there".to_owned()));
         }
         let keys = self.users.keys().await?;
-        for _ in 0..ROUNDS_MAX {
-            let (version, mut stored) =
-                match self.store.document(DOCUMENT, OperationId::NIL).await? {
-                    Document::Changed(version, bytes) => (version, parse(&bytes)?),
-                    _ => (OperationId::NIL, SealedTargets::new()),
-                };
+        let edit = |stored: &mut SealedTargets| {
+            let stored = Arc::make_mut(stored);
             let old = stored.remove(&text);
             if let Some(changes) = changes {
                 let old = old.and_then(|sealed| open(keys, &text, &sealed).ok());
@@ -164,17 +164,10 @@ impl TargetRegistry {
             } else if old.is_none() {
                 return Err(invalid("it does not exist".to_owned()));
             }
-            if self.write(version, &stored).await? {
-                return self.refresh().await;
-            }
-        }
-        let message = "too many concurrent changes to targets; retry".to_owned();
-        Err(StoreError::Overloaded { message })
-    }
-
-    async fn write(&self, from: OperationId, stored: &SealedTargets) -> Result<bool, StoreError> {
-        let json = serde_json::to_vec(stored).expect("texts are JSON");
-        self.store.replace_document(DOCUMENT, from, json.into()).await
+            Ok(())
+        };
+        self.document.change(self, edit).await?;
+        self.refresh().await
     }
 
     fn seal(&self, keys: &SealingKeys, name: &str, settings: &TargetSettings) -> String {
@@ -184,10 +177,21 @@ impl TargetRegistry {
     }
 }
 
-fn parse(bytes: &[u8]) -> Result<SealedTargets, StoreError> {
-    serde_json::from_slice(bytes).map_err(|error| StoreError::Internal {
-        message: format!("cannot read the notification targets: {error}"),
-    })
+impl DocumentOwner<SealedTargets> for TargetRegistry {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<SealedTargets, StoreError> {
+        let Some(bytes) = bytes else { return Ok(Arc::default()) };
+        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
+            message: format!("cannot read the notification targets: {error}"),
+        })
+    }
+
+    async fn encode(&self, stored: &SealedTargets) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::to_vec(&**stored).expect("texts are JSON"))
+    }
 }
 
 /// A target's settings, and whether the current key encrypted them.

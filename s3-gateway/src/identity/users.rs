@@ -8,7 +8,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine::{ObjectStore, StoreError, api::Document};
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    api::Document,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use holdfast_iam::directory::{
     ChangeError, Directory, DirectoryError, SealingKey, SealingKeys,
     sessions::{self, Session, SessionError},
@@ -18,7 +22,6 @@ use holdfast_types::{
     OperationId,
     seam::{Clock, Random},
 };
-use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
 use crate::{
@@ -47,9 +50,6 @@ const SLACK: Duration = Duration::from_millis(100);
 /// Strangers who try keys have the directory read at most this often.
 const RETRY_MICROS: u64 = 50_000;
 
-/// Times a change begins again because another came first.
-const ROUNDS_MAX: u32 = 16;
-
 /// Why the directory was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum UsersError {
@@ -69,17 +69,7 @@ pub struct Users {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    known: RwLock<KnownDirectory>,
-    /// One looks at a time; the others wait for what it finds.
-    looking: tokio::sync::Mutex<()>,
-}
-
-#[derive(Clone)]
-struct KnownDirectory {
-    directory: Arc<Directory>,
-    document: OperationId,
-    /// When the look began that confirmed it.
-    confirmed_micros: Option<u64>,
+    document: CachedDocument<Arc<Directory>>,
 }
 
 impl Users {
@@ -93,12 +83,9 @@ impl Users {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Arc<Self> {
-        let directory = Arc::new(Directory::new(&[root.access_key()]));
-        let known =
-            KnownDirectory { directory, document: OperationId::NIL, confirmed_micros: None };
-        let (known, looking) = (RwLock::new(known), tokio::sync::Mutex::default());
+        let document = CachedDocument::new(DOCUMENT, clock.clone());
         let keys = OnceCell::new();
-        Arc::new(Self { root, secrets, keys, store, clock, random, known, looking })
+        Arc::new(Self { root, secrets, keys, store, clock, random, document })
     }
 
     /// Looks at the directory every second, until nobody needs it any more. Must be called within a tokio runtime.
@@ -132,7 +119,7 @@ impl Users {
     /// When the store does not answer.
     pub async fn newest(&self) -> Result<Arc<Directory>, StoreError> {
         let began = self.clock.boottime_micros();
-        let last = self.known.read().confirmed_micros.unwrap_or_default();
+        let last = self.document.last_read().map_or(0, |copy| copy.read_micros);
         if let Some(early) = (last + RETRY_MICROS).checked_sub(began) {
             tokio::time::sleep(Duration::from_micros(early)).await;
         }
@@ -141,53 +128,7 @@ impl Users {
 
     /// The directory by a look that began at `since` or later.
     async fn confirmed_since(&self, since: u64) -> Result<Arc<Directory>, StoreError> {
-        let fresh = || {
-            let known = self.known.read();
-            let is_fresh = known.confirmed_micros.is_some_and(|confirmed| confirmed >= since);
-            is_fresh.then(|| known.directory.clone())
-        };
-        if let Some(directory) = fresh() {
-            return Ok(directory);
-        }
-        let _looking = self.looking.lock().await;
-        if let Some(directory) = fresh() {
-            return Ok(directory);
-        }
-        let known = Box::pin(self.look()).await?;
-        let directory = known.directory.clone();
-        *self.known.write() = known;
-        Ok(directory)
-    }
-
-    async fn look(&self) -> Result<KnownDirectory, StoreError> {
-        let confirmed_micros = Some(self.clock.boottime_micros());
-        let known = self.known.read().clone();
-        let roots = [self.root.access_key()];
-        let (document, directory) = match self.store.document(DOCUMENT, known.document).await? {
-            Document::Unchanged => return Ok(KnownDirectory { confirmed_micros, ..known }),
-            Document::Absent => (OperationId::NIL, Directory::new(&roots)),
-            Document::Changed(document, bytes) => {
-                let read = Directory::read(&bytes, self.keys().await?, &roots);
-                let unreadable = |error: DirectoryError| match error {
-                    DirectoryError::OtherSecret => {
-                        StoreError::KeyUnavailable { message: error.to_string() }
-                    }
-                    _ => StoreError::Internal {
-                        message: format!("cannot read the user directory: {error}"),
-                    },
-                };
-                let directory = read.map_err(unreadable)?;
-                if directory.user(self.root()).is_some() {
-                    tracing::warn!(
-                        name = self.root(),
-                        "a user has the same name as root, so that user's secret key no longer \
-                         works; rename root or remove the user"
-                    );
-                }
-                (document, directory)
-            }
-        };
-        Ok(KnownDirectory { directory: Arc::new(directory), document, confirmed_micros })
+        Ok(self.document.read_since(self, since).await?.content)
     }
 
     /// Changes the directory. When somebody may do less afterwards, this answers once no gateway goes by the old one.
@@ -198,23 +139,15 @@ impl Users {
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
-        for _ in 0..ROUNDS_MAX {
-            self.confirmed_since(self.clock.boottime_micros()).await?;
-            let known = self.known.read().clone();
-            let mut directory = Directory::clone(&known.directory);
-            let (outcome, takes_rights) = change(&mut directory, self.clock.wall_micros())?;
-            let keys = self.keys().await?;
-            let bytes = directory.to_bytes(keys, &mut |room| fill(&*self.random, room));
-            if self.store.replace_document(DOCUMENT, known.document, Bytes::from(bytes)).await? {
-                if takes_rights {
-                    tokio::time::sleep(Duration::from_micros(FRESH_MICROS) + SLACK).await;
-                }
-                self.confirmed_since(self.clock.boottime_micros()).await?;
-                return Ok(outcome);
-            }
+        let edit = move |directory: &mut Arc<Directory>| {
+            change(Arc::make_mut(directory), self.clock.wall_micros()).map_err(UsersError::from)
+        };
+        let (outcome, takes_rights) = self.document.change(self, edit).await?;
+        if takes_rights {
+            tokio::time::sleep(Duration::from_micros(FRESH_MICROS) + SLACK).await;
         }
-        let message = "too many concurrent changes to users; retry".to_owned();
-        Err(StoreError::Overloaded { message }.into())
+        self.document.read(self).await?;
+        Ok(outcome)
     }
 
     /// Who signs with an access key, and his secret key. `token` is of a temporary key.
@@ -302,6 +235,39 @@ impl Users {
             let key = Bytes::copy_from_slice(&key);
             self.store.replace_document(SEALING_KEY, OperationId::NIL, key).await?;
         }
+    }
+}
+
+impl DocumentOwner<Arc<Directory>> for Users {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<Directory>, StoreError> {
+        let roots = [self.root()];
+        let Some(bytes) = bytes else { return Ok(Arc::new(Directory::new(&roots))) };
+        let unreadable = |error: DirectoryError| match error {
+            DirectoryError::OtherSecret => {
+                StoreError::KeyUnavailable { message: error.to_string() }
+            }
+            _ => {
+                StoreError::Internal { message: format!("cannot read the user directory: {error}") }
+            }
+        };
+        let directory = Directory::read(&bytes, self.keys().await?, &roots).map_err(unreadable)?;
+        if directory.user(self.root()).is_some() {
+            tracing::warn!(
+                name = self.root(),
+                "a user has the same name as root, so that user's secret key no longer works; \
+                 rename root or remove the user"
+            );
+        }
+        Ok(Arc::new(directory))
+    }
+
+    async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {
+        let keys = self.keys().await?;
+        Ok(directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer)))
     }
 }
 

@@ -12,16 +12,16 @@ use holdfast_crypt::{
 };
 use holdfast_types::ClusterLevel;
 
-use crate::error::StoreError;
+use crate::{
+    cached_document::{ATTEMPTS_MAX, DocumentOwner as _},
+    error::StoreError,
+};
 
 use super::{
     rewrap::{Rewrapped, merge, wrapped_by},
-    ring::{DEFAULT_KEY, DOCUMENT, KeyRing, KnownRing},
+    ring::{DEFAULT_KEY, KeyRing, KnownRing, StoredRing},
     root::{LocalRootKey, RootKey, RootKeyError},
 };
-
-/// Times a change starts again because another node changed the ring first.
-const ROUNDS_MAX: u32 = 32;
 
 impl KeyRing {
     /// The name of the key for SSE-S3.
@@ -129,9 +129,9 @@ impl KeyRing {
     /// As [`Self::rewrap`], for a caller that holds `changing`.
     async fn rewrap_ring(&self) -> Result<Rewrapped, StoreError> {
         let target = self.first_root()?;
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let known = self.read().await?;
-            let Some(old) = &known.ring else { return Ok(Rewrapped::default()) };
+            let Some(old) = &known.content else { return Ok(Rewrapped::default()) };
             self.root(&old.root).map_err(unavailable)?;
             let (mut new, outcome) = wrapped_by(self, old, &*target).await?;
             let mut old_roots = std::iter::once(&*old.root).chain(old.other_roots());
@@ -151,7 +151,7 @@ impl KeyRing {
                 return Ok(outcome);
             }
         }
-        Err(contended())
+        Err(self.document.contended())
     }
 
     /// The ring as JSON, still wrapped by its root key. `None` if the cluster has no ring.
@@ -159,7 +159,7 @@ impl KeyRing {
     /// # Errors
     /// When the ring cannot be read.
     pub async fn export(&self) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read().await?.ring.map(|ring| ring.to_bytes().map_err(invalid)).transpose()
+        self.read().await?.content.map(|ring| ring.to_bytes().map_err(invalid)).transpose()
     }
 
     /// Adds the versions of an exported ring that this ring lacks, cannot unwrap, or has only under
@@ -171,7 +171,7 @@ impl KeyRing {
         let exported = RingDocument::from_bytes(exported).map_err(invalid)?;
         self.root(&exported.root).map_err(invalid)?;
         let _changing = self.changing.lock().await;
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let (known, mut ring, root) = self.open_for_adding().await?;
             let (imported, outcome) = wrapped_by(self, &exported, &*root).await?;
             let mut versions = 0;
@@ -203,12 +203,14 @@ impl KeyRing {
                 return Ok(Rewrapped { versions, ..outcome });
             }
         }
-        Err(contended())
+        Err(self.document.contended())
     }
 
     /// Whether a version was stored unprotected, and this node has a root key to do better.
     fn must_replace(&self, name: &str, id: KeyVersionId) -> bool {
-        let Some(ring) = self.last_read().and_then(|known| known.ring) else { return false };
+        let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
+            return false;
+        };
         let is_exposed = ring.version(name, id).is_some_and(|version| {
             version.exposed || ring.root_of(version) == LocalRootKey::UNPROTECTED
         });
@@ -217,7 +219,9 @@ impl KeyRing {
 
     /// Calls [`Self::protect_key`] for each key that needed it when the ring was last read.
     pub(super) async fn protect(&self) -> Result<(), StoreError> {
-        let Some(ring) = self.last_read().and_then(|known| known.ring) else { return Ok(()) };
+        let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
+            return Ok(());
+        };
         for (name, key) in &ring.keys {
             if key.current.is_some_and(|id| self.must_replace(name, id)) {
                 self.protect_key(name).await?;
@@ -233,7 +237,7 @@ impl KeyRing {
     /// version, which finishes the work after a crash.
     async fn protect_key(&self, name: &str) -> Result<(), StoreError> {
         let _changing = self.changing.lock().await;
-        let Some(ring) = self.read().await?.ring else { return Ok(()) };
+        let Some(ring) = self.read().await?.content else { return Ok(()) };
         if ring.root == LocalRootKey::UNPROTECTED {
             self.rewrap_ring().await.map_err(|error| {
                 unavailable(format!(
@@ -250,11 +254,11 @@ impl KeyRing {
     }
 
     async fn exists(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.read().await?.ring.is_some_and(|ring| ring.current(name).is_some()))
+        Ok(self.read().await?.content.is_some_and(|ring| ring.current(name).is_some()))
     }
 
     async fn add_version(&self, name: &str) -> Result<KeyVersionId, StoreError> {
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let (known, mut ring, root) = self.open_for_adding().await?;
             let wrapped = root.generate(name).await.map_err(|error| error.for_key(name))?;
             // A key that the KMS creates but does not unwrap must not become the current one.
@@ -265,7 +269,7 @@ impl KeyRing {
                 return Ok(id);
             }
         }
-        Err(contended())
+        Err(self.document.contended())
     }
 
     /// The ring and the root key that wraps additions to it. That is the ring's own, because other
@@ -276,7 +280,7 @@ impl KeyRing {
     ) -> Result<(KnownRing, RingDocument, Arc<dyn RootKey>), StoreError> {
         self.require_level().await?;
         let known = self.read().await?;
-        let Some(ring) = known.ring.as_deref().cloned() else {
+        let Some(ring) = known.content.as_deref().cloned() else {
             let root = self.first_root()?;
             return Ok((known, RingDocument::new(root.id()), root));
         };
@@ -309,17 +313,13 @@ impl KeyRing {
         &self,
         edit: impl Fn(&mut RingDocument) -> T,
     ) -> Result<T, StoreError> {
-        for _ in 0..ROUNDS_MAX {
-            let known = self.read().await?;
-            let ring = known.ring.as_deref().cloned();
-            let mut ring = ring.ok_or_else(|| unavailable("the key ring has disappeared"))?;
-            let outcome = edit(&mut ring);
-            if self.write(&known, &ring).await? {
-                self.read().await?;
-                return Ok(outcome);
-            }
-        }
-        Err(contended())
+        let edit = |ring: &mut StoredRing| {
+            let ring = ring.as_mut().map(Arc::make_mut);
+            ring.map(&edit).ok_or_else(|| unavailable("the key ring has disappeared"))
+        };
+        let outcome = self.document.change(self, edit).await?;
+        self.read().await?;
+        Ok(outcome)
     }
 
     /// Replaces the document if it is still `known`.
@@ -328,11 +328,7 @@ impl KeyRing {
         known: &KnownRing,
         ring: &RingDocument,
     ) -> Result<bool, StoreError> {
-        if ring.needs_recovery_format() {
-            self.require_recovery_level().await?;
-        }
-        let bytes = ring.to_bytes().map_err(invalid)?;
-        self.store()?.replace_document(DOCUMENT, known.operation, bytes.into()).await
+        self.document.replace(self, known.version, &Some(Arc::new(ring.clone()))).await
     }
 
     pub(super) fn first_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {
@@ -341,14 +337,10 @@ impl KeyRing {
     }
 }
 
-fn invalid(cause: impl ToString) -> StoreError {
+pub(super) fn invalid(cause: impl ToString) -> StoreError {
     StoreError::InvalidArgument { message: cause.to_string() }
 }
 
 pub(super) fn unavailable(cause: impl ToString) -> StoreError {
     StoreError::KeyUnavailable { message: cause.to_string() }
-}
-
-pub(super) fn contended() -> StoreError {
-    StoreError::Overloaded { message: "the key ring was changed concurrently".to_owned() }
 }

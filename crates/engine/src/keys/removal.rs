@@ -6,7 +6,7 @@ use holdfast_crypt::key_ring::{RingDocument, VersionState};
 use crate::error::StoreError;
 
 use super::{
-    changes::{contended, unavailable},
+    changes::unavailable,
     ring::{KeyRing, KnownRing},
     root::RootKeyError,
 };
@@ -17,7 +17,7 @@ use super::{
 /// When the ring has no such key, this node lacks the ring's root key, or the level is too low.
 pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     keys.require_recovery_level().await?;
-    let ring = keys.read().await?.ring.filter(|ring| ring.keys.contains_key(name));
+    let ring = keys.read().await?.content.filter(|ring| ring.keys.contains_key(name));
     let ring = ring.ok_or_else(|| StoreError::NoSuchKmsKey { name: name.to_owned() })?;
     keys.root(&ring.root).map(drop).map_err(unavailable)
 }
@@ -45,7 +45,7 @@ pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
 pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), StoreError> {
     let _changing = keys.changing.lock().await;
     let not_removed = || refused(format!("key {name} has no removed versions"));
-    let ring = keys.read().await?.ring.ok_or_else(not_removed)?;
+    let ring = keys.read().await?.content.ok_or_else(not_removed)?;
     let key = ring.keys.get(name).ok_or_else(not_removed)?;
     let mut usable = Vec::new();
     let mut failures = Vec::new();
@@ -89,7 +89,7 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     let (known, mut ring) = read_lost(keys).await?;
     ring.reset(keys.first_root()?.id());
     // It is not retried, because a node that changed the ring can open it.
-    keys.write(&known, &ring).await?.then_some(()).ok_or_else(contended)?;
+    keys.write(&known, &ring).await?.then_some(()).ok_or_else(|| keys.document.contended())?;
     keys.read().await.map(drop)
 }
 
@@ -97,7 +97,7 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
 async fn read_lost(keys: &KeyRing) -> Result<(KnownRing, RingDocument), StoreError> {
     keys.require_recovery_level().await?;
     let known = keys.read().await?;
-    let ring = known.ring.as_deref().cloned();
+    let ring = known.content.as_deref().cloned();
     let ring = ring.ok_or_else(|| refused("the cluster has no keys yet".to_owned()))?;
     match keys.opens_any(&ring).await {
         Ok(()) if keys.root(&ring.root).is_ok() => Err(refused(format!(

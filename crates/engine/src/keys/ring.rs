@@ -9,20 +9,29 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use holdfast_crypt::{
     Key,
     key_ring::{KeyVersionId, RingDocument, VersionState, WrappedVersion},
 };
-use holdfast_types::{OperationId, seam::Clock};
+use holdfast_types::seam::Clock;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
-use crate::{api::Document, error::StoreError, object_store::ObjectStore, task};
+use crate::{
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+    error::StoreError,
+    object_store::ObjectStore,
+    task,
+};
 
-use super::root::{RootKey, RootKeyError};
+use super::{
+    changes::{invalid, unavailable},
+    root::{RootKey, RootKeyError},
+};
 
 /// The name of the cluster document.
-pub(super) const DOCUMENT: &str = "key-ring";
+const DOCUMENT: &str = "key-ring";
 
 /// The name of the key for SSE-S3 unless the operator names another.
 pub(super) const DEFAULT_KEY: &str = "default";
@@ -65,25 +74,21 @@ pub struct KeyRing {
     store: OnceLock<Weak<dyn ObjectStore>>,
     pub(super) clock: Arc<dyn Clock>,
     settings: RwLock<Arc<KeySettings>>,
-    known: RwLock<KnownRing>,
+    pub(super) document: CachedDocument<StoredRing>,
+    /// When a write last tried to read the document, by boot time.
+    tried_micros: AtomicU64,
     unwrapped: RwLock<HashMap<KeyVersionId, Unwrapped>>,
-    reads_begun: AtomicU64,
-    /// One request reads the document, or unwraps a key, and the others wait for its result.
-    reading: Mutex<()>,
+    /// One request unwraps a key, and the others wait for its result.
     unwrapping: Mutex<()>,
     /// Serializes this node's changes, so that concurrent first writes create one default key.
     pub(super) changing: Mutex<()>,
 }
 
-/// The document as it was last read.
-#[derive(Clone, Default)]
-pub(super) struct KnownRing {
-    pub(super) operation: OperationId,
-    /// `None` if the cluster has no ring.
-    pub(super) ring: Option<Arc<RingDocument>>,
-    read_number: u64,
-    tried_micros: u64,
-}
+/// `None` if the cluster has no ring.
+pub(super) type StoredRing = Option<Arc<RingDocument>>;
+
+/// The ring as one read found it.
+pub(super) type KnownRing = DocumentCopy<StoredRing>;
 
 /// What this node has of one key version. Times are boot time.
 #[derive(Default)]
@@ -96,12 +101,11 @@ impl KeyRing {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             store: OnceLock::new(),
+            document: CachedDocument::new(DOCUMENT, clock.clone()),
             clock,
             settings: RwLock::default(),
-            known: RwLock::default(),
+            tried_micros: AtomicU64::new(0),
             unwrapped: RwLock::default(),
-            reads_begun: AtomicU64::new(0),
-            reading: Mutex::default(),
             unwrapping: Mutex::default(),
             changing: Mutex::default(),
         }
@@ -149,7 +153,7 @@ impl KeyRing {
     /// # Errors
     /// When the ring cannot be read.
     pub async fn refresh(&self) -> Result<(), StoreError> {
-        let Some(ring) = self.read().await?.ring else { return Ok(()) };
+        let Some(ring) = self.read().await?.content else { return Ok(()) };
         // A request may have cached a key while it was being removed.
         self.forget_removed(&ring);
         let mut first_failure = None;
@@ -176,50 +180,26 @@ impl KeyRing {
 
     /// The version of a key that new objects use, if the key exists.
     pub(super) async fn current(&self, name: &str) -> Result<Option<KeyVersionId>, StoreError> {
-        let current = |known: &KnownRing| known.ring.as_ref()?.current(name);
-        let (cached, tried_micros) = {
-            let known = self.known.read();
-            (current(&known), known.tried_micros)
-        };
+        let current = |known: &KnownRing| known.content.as_ref()?.current(name);
+        let known = self.document.last_read();
+        let cached = known.as_ref().and_then(current);
+        let read_micros = known.map_or(0, |known| known.read_micros);
+        let tried_micros = self.tried_micros.load(Ordering::Relaxed).max(read_micros);
         if cached.is_some() && self.is_within(tried_micros, RING_FRESH) {
             return Ok(cached);
         }
         // Other requests use the cached version meanwhile, and if the read fails. No version is
         // ever erased, so an outdated one loses no data.
-        self.known.write().tried_micros = self.clock.boottime_micros();
+        self.tried_micros.store(self.clock.boottime_micros(), Ordering::Relaxed);
         match Box::pin(self.read()).await {
             Ok(known) => Ok(current(&known)),
             Err(error) => cached.map(Some).ok_or(error),
         }
     }
 
-    /// The document as it was last read, if it ever was.
-    pub(super) fn last_read(&self) -> Option<KnownRing> {
-        Some(self.known.read().clone()).filter(|known| known.read_number > 0)
-    }
-
     /// The document, by a read that begins after this call.
     pub(super) async fn read(&self) -> Result<KnownRing, StoreError> {
-        let begun = self.reads_begun.load(Ordering::SeqCst);
-        let _reading = self.reading.lock().await;
-        let mut known = self.known.read().clone();
-        if known.read_number > begun {
-            return Ok(known);
-        }
-        known.read_number = self.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
-        known.tried_micros = self.clock.boottime_micros();
-        match self.store()?.document(DOCUMENT, known.operation).await? {
-            Document::Unchanged => {}
-            Document::Absent => (known.operation, known.ring) = (OperationId::NIL, None),
-            Document::Changed(operation, bytes) => {
-                let ring = RingDocument::from_bytes(&bytes)
-                    .map_err(|error| StoreError::KeyUnavailable { message: error.to_string() })?;
-                self.forget_removed(&ring);
-                (known.operation, known.ring) = (operation, Some(Arc::new(ring)));
-            }
-        }
-        *self.known.write() = known.clone();
-        Ok(known)
+        self.document.read(self).await
     }
 
     fn forget_removed(&self, ring: &RingDocument) {
@@ -227,11 +207,6 @@ impl KeyRing {
         for (_, version) in ring.versions().filter(|(_, it)| it.state == VersionState::Removed) {
             unwrapped.remove(&version.id);
         }
-    }
-
-    pub(super) fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        let stopped = || StoreError::KeyUnavailable { message: "the node is stopping".to_owned() };
-        self.store.get().and_then(Weak::upgrade).ok_or_else(stopped)
     }
 
     /// The configured root key with this ID.
@@ -286,7 +261,7 @@ impl KeyRing {
         if let Some(outcome) = self.cached(id) {
             return outcome;
         }
-        let ring = self.read().await?.ring;
+        let ring = self.read().await?.content;
         let found = ring.as_ref().and_then(|ring| Some((ring, ring.version(name, id)?)));
         let (ring, version) = found.ok_or_else(|| StoreError::KeyUnavailable {
             message: format!(
@@ -333,5 +308,26 @@ impl KeyRing {
 
     fn is_within(&self, since_micros: u64, time: Duration) -> bool {
         u128::from(self.clock.boottime_micros().saturating_sub(since_micros)) < time.as_micros()
+    }
+}
+
+impl DocumentOwner<StoredRing> for KeyRing {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        self.store.get().and_then(Weak::upgrade).ok_or_else(|| unavailable("the node is stopping"))
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<StoredRing, StoreError> {
+        let Some(bytes) = bytes else { return Ok(None) };
+        let ring = RingDocument::from_bytes(&bytes).map_err(unavailable)?;
+        self.forget_removed(&ring);
+        Ok(Some(Arc::new(ring)))
+    }
+
+    async fn encode(&self, ring: &StoredRing) -> Result<Vec<u8>, StoreError> {
+        let ring = ring.as_ref().expect("no change deletes the ring");
+        if ring.needs_recovery_format() {
+            self.require_recovery_level().await?;
+        }
+        ring.to_bytes().map_err(invalid)
     }
 }

@@ -63,11 +63,11 @@ impl KeyRing {
     /// As [`Self::status`], of the ring as this node last read it. `None` before the first read.
     #[must_use]
     pub fn cached_status(&self) -> Option<RingStatus> {
-        self.last_read().map(|known| self.status_of(&known))
+        self.document.last_read().map(|known| self.status_of(&known))
     }
 
     fn status_of(&self, known: &KnownRing) -> RingStatus {
-        let ring = known.ring.as_deref();
+        let ring = known.content.as_deref();
         let keys = |ring: &RingDocument| {
             ring.keys.keys().filter_map(|name| self.key_status(ring, name)).collect()
         };

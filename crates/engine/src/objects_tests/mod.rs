@@ -4,6 +4,7 @@ mod annotate;
 mod beyond_repair;
 mod buckets;
 mod bulk;
+mod cached_documents;
 mod copy;
 mod cut_short;
 mod documents;
