@@ -70,6 +70,9 @@ pub struct Encryption {
     /// The checksums of the parts, encrypted.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) part_checksums: Bytes,
+    /// Whether the completion key encrypts those two, instead of the object key.
+    #[prost(bool, tag = "5")]
+    pub(crate) uses_completion_key: bool,
 }
 
 /// What marks a version as a replica. No copy inherits it.

@@ -16,15 +16,34 @@ async fn with_bucket(level: ClusterLevel, change: impl FnOnce(&mut GatewayConfig
     harness
 }
 
+fn with_customer_key(call: Call) -> Call {
+    call.header("x-amz-server-side-encryption-customer-algorithm", "AES256")
+        .header("x-amz-server-side-encryption-customer-key", &format!("{}=", "A".repeat(43)))
+        .header("x-amz-server-side-encryption-customer-key-md5", "cLyPS3KoaSFGi/joRB3OUQ==")
+}
+
+/// A node of level 3 could not read the object. The refusal leaves the upload open.
+#[tokio::test]
+async fn completion_needs_the_customer_key_below_level_4() {
+    let harness = with_bucket(ClusterLevel::POOLS, |config| config.tls = true).await;
+    let created = with_customer_key(Call::new("POST", "/bkt/k?uploads")).send(&harness).await;
+    let upload = format!("/bkt/k?uploadId={}", created.ok().tag("UploadId"));
+    let part = Call::new("PUT", &format!("{upload}&partNumber=1")).body("x");
+    let part = with_customer_key(part).send(&harness).await;
+    let xml = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>\
+         </CompleteMultipartUpload>",
+        part.ok().header("etag")
+    );
+    let complete = || Call::new("POST", &upload).body(xml.clone());
+    complete().send(&harness).await.refused(501, "NotImplemented");
+    with_customer_key(complete()).send(&harness).await.ok();
+}
+
 /// A node of the previous release would serve the ciphertext.
 #[tokio::test]
 async fn nothing_is_encrypted_below_level_2() {
     let harness = with_bucket(ClusterLevel::FIRST, |config| config.tls = true).await;
-    let with_customer_key = |call: Call| {
-        call.header("x-amz-server-side-encryption-customer-algorithm", "AES256")
-            .header("x-amz-server-side-encryption-customer-key", &format!("{}=", "A".repeat(43)))
-            .header("x-amz-server-side-encryption-customer-key-md5", "cLyPS3KoaSFGi/joRB3OUQ==")
-    };
     for call in [
         Call::new("PUT", "/bkt/k").header("x-amz-server-side-encryption", "AES256"),
         with_customer_key(Call::new("PUT", "/bkt/k")),

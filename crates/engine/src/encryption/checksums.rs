@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use holdfast_crypt::{CryptError, stream};
+use holdfast_crypt::{CryptError, Envelope, Key, stream};
 use holdfast_types::PartList;
 use prost::Message;
 
@@ -18,6 +18,14 @@ use crate::{
 };
 
 use super::object_key::{ObjectKey, undecryptable};
+
+/// The key that protects the record of a completed upload.
+#[derive(Clone, Copy)]
+pub(crate) enum RecordKey<'a> {
+    Object(&'a ObjectKey),
+    /// See [`ObjectKey::completion_key`]. The record must have no checksums.
+    Completion(&'a Key, &'a Envelope),
+}
 
 /// The checksums of an object's parts, compact enough for 10,000 SHA-512 values.
 #[derive(Message)]
@@ -40,13 +48,17 @@ struct ChecksumRun {
 }
 
 /// Encrypts the checksum of a part, or of an object (part 0).
-pub(super) fn encrypt(key: &ObjectKey, part: u32, size: u64, checksum: Option<&Checksum>) -> Bytes {
+pub(super) fn encrypt(key: &Key, part: u32, size: u64, checksum: Option<&Checksum>) -> Bytes {
     let value = checksum.map_or("", |checksum| &checksum.value);
-    stream::encrypt(&key.key, &checksum_binding(part, size), value.as_bytes()).into()
+    stream::encrypt(key, &checksum_binding(part, size), value.as_bytes()).into()
 }
 
 /// Completes the record of an object that was assembled from parts with these stream headers.
-pub(crate) fn encrypt_assembled(key: &ObjectKey, meta: &mut ObjectMeta, headers: Bytes) {
+pub(crate) fn encrypt_assembled(key: RecordKey<'_>, meta: &mut ObjectMeta, headers: Bytes) {
+    let (key, envelope, uses_completion_key) = match key {
+        RecordKey::Object(object) => (&object.key, &object.envelope, false),
+        RecordKey::Completion(key, envelope) => (key, envelope, true),
+    };
     let mut runs: Vec<ChecksumRun> = Vec::new();
     for part in &meta.parts {
         let Checksum { algorithm, value, .. } = part.checksum.clone().unwrap_or_default();
@@ -59,10 +71,11 @@ pub(crate) fn encrypt_assembled(key: &ObjectKey, meta: &mut ObjectMeta, headers:
     }
     let packed = PartChecksums { runs }.encode_to_vec();
     meta.encryption = Some(Box::new(Encryption {
-        envelope: Some(key.envelope.clone()),
+        envelope: Some(envelope.clone()),
         headers,
         checksum: encrypt(key, 0, meta.size, meta.checksum.as_ref()),
-        part_checksums: stream::encrypt(&key.key, &parts_binding(&meta.parts), &packed).into(),
+        part_checksums: stream::encrypt(key, &parts_binding(&meta.parts), &packed).into(),
+        uses_completion_key,
     }));
 }
 
@@ -78,6 +91,8 @@ pub(super) fn reveal_cached(
     cache: Option<&OnceLock<PartList<PartMeta>>>,
 ) -> Result<(), StoreError> {
     let Some(encryption) = &meta.encryption else { return Ok(()) };
+    let completion_key = encryption.uses_completion_key.then(|| key.completion_key());
+    let key = completion_key.as_ref().unwrap_or(&key.key);
     decrypt(key, &checksum_binding(0, meta.size), encryption, &mut meta.checksum)?;
     if meta.parts.is_empty() {
         return Ok(());
@@ -86,7 +101,7 @@ pub(super) fn reveal_cached(
         meta.parts = revealed.clone();
         return Ok(());
     }
-    let packed = stream::decrypt(&key.key, &parts_binding(&meta.parts), &encryption.part_checksums);
+    let packed = stream::decrypt(key, &parts_binding(&meta.parts), &encryption.part_checksums);
     let packed = PartChecksums::decode(packed.map_err(undecryptable)?.as_slice());
     let mut revealed = meta.parts.to_vec();
     let mut parts = revealed.iter_mut();
@@ -115,16 +130,16 @@ pub(crate) fn reveal_part(
     encryption: Option<&Encryption>,
 ) -> Result<(), StoreError> {
     let encryption = encryption.ok_or_else(|| undecryptable(CryptError::Header))?;
-    decrypt(key, &checksum_binding(part.number, part.size), encryption, &mut part.checksum)
+    decrypt(&key.key, &checksum_binding(part.number, part.size), encryption, &mut part.checksum)
 }
 
 fn decrypt(
-    key: &ObjectKey,
+    key: &Key,
     binding: &[u8],
     encryption: &Encryption,
     checksum: &mut Option<Checksum>,
 ) -> Result<(), StoreError> {
-    let value = stream::decrypt(&key.key, binding, &encryption.checksum).map_err(undecryptable)?;
+    let value = stream::decrypt(key, binding, &encryption.checksum).map_err(undecryptable)?;
     if let Some(checksum) = checksum {
         checksum.value = String::from_utf8_lossy(&value).into_owned();
     }

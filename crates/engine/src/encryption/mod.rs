@@ -16,7 +16,7 @@ mod read;
 mod write;
 
 pub(crate) use self::{
-    checksums::{encrypt_assembled, reveal, reveal_part},
+    checksums::{RecordKey, encrypt_assembled, reveal, reveal_part},
     object_key::{ObjectKey, WHOLE_OBJECT, rewrap},
     read::{read, unlock},
     write::{BodyTarget, receive},

@@ -32,6 +32,12 @@ impl ObjectKey {
         Ok(Some(Box::new(Self { key: object_key, envelope })))
     }
 
+    /// The key that authenticates the list of parts when an SSE-C upload is completed without the
+    /// customer's key. The upload stores it in the clear, so it must never encrypt a secret.
+    pub(crate) fn completion_key(&self) -> Key {
+        Key::derive(self.key.expose(), "holdfast completion key 1")
+    }
+
     /// The key in an envelope, if there is one. Unwrapping is what verifies a customer's key.
     pub(crate) async fn open(
         keys: &KeyRing,

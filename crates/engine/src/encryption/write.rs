@@ -63,8 +63,8 @@ pub(crate) async fn receive(
         Box::new(Encryption {
             envelope: (part == WHOLE_OBJECT).then(|| key.envelope.clone()),
             headers,
-            checksum: checksums::encrypt(key, part, received.size, checksum.as_ref()),
-            part_checksums: Bytes::new(),
+            checksum: checksums::encrypt(&key.key, part, received.size, checksum.as_ref()),
+            ..Encryption::default()
         })
     });
     if received.size > PART_BYTES_MAX {

@@ -380,6 +380,7 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::EntityTooLarge
             | StoreError::QuotaExceeded { .. }
             | StoreError::KeyUnavailable { .. }
+            | StoreError::LevelTooLow { .. }
             | StoreError::PreconditionFailed { .. }
             | StoreError::NoSuchKey { .. }
     )

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
-use holdfast_crypt::{Key, Mode};
+use bytes::{Bytes, BytesMut};
+use holdfast_crypt::{Envelope, Key, Mode};
+use holdfast_types::ClusterLevel;
 
 use crate::{
     api::{CompleteUpload, PartInfo},
-    encryption::{self, ObjectKey},
+    cached_document::DocumentOwner as _,
+    encryption::{self, ObjectKey, RecordKey},
     error::StoreError,
     keys::KeyRing,
     meta::ObjectMeta,
@@ -29,6 +31,14 @@ pub(super) async fn key_of(
     ObjectKey::open(keys, upload.envelope.as_ref(), customer_key, (at.stamp.id, &at.key)).await
 }
 
+/// The [`UploadRecord::completion_key`] of a new upload. In S3, CompleteMultipartUpload needs the
+/// customer's key only if the upload was created with a checksum algorithm.
+pub(super) fn completion_key(upload: &UploadRecord, key: Option<&ObjectKey>) -> Bytes {
+    key.filter(|key| is_sse_c(&key.envelope) && upload.checksum_algorithm.is_none())
+        .map(|key| Bytes::copy_from_slice(key.completion_key().expose()))
+        .unwrap_or_default()
+}
+
 /// As [`judge::assemble`], for an upload that may be encrypted.
 pub(super) async fn assemble(
     keys: &KeyRing,
@@ -37,21 +47,51 @@ pub(super) async fn assemble(
     mut parts: BTreeMap<u16, FrozenPart>,
     complete: &CompleteUpload,
 ) -> Result<Assembled, StoreError> {
+    if complete.customer_key.is_none()
+        && let Some(envelope) = &upload.envelope
+        && let Some(key) = Key::from_slice(&upload.completion_key)
+    {
+        check_without_key(keys, complete).await?;
+        parts.values_mut().for_each(|part| part.record.part.checksum = None);
+        return assemble_with(RecordKey::Completion(&key, envelope), upload, &parts, complete);
+    }
     let Some(key) = key_of(keys, at, upload, complete.customer_key.as_ref()).await? else {
         return judge::assemble(upload, &parts, &complete.parts, &complete.announced);
     };
     parts.values_mut().try_for_each(|part| reveal(&key, &mut part.record))?;
-    let mut made = judge::assemble(upload, &parts, &complete.parts, &complete.announced)?;
+    assemble_with(RecordKey::Object(&key), upload, &parts, complete)
+}
+
+/// Fails unless this request can complete an SSE-C upload without the customer's key.
+async fn check_without_key(keys: &KeyRing, complete: &CompleteUpload) -> Result<(), StoreError> {
+    let has_part_checksums = complete.parts.iter().any(|part| part.checksum.is_some());
+    if has_part_checksums || complete.announced.checksum.is_some() {
+        let message = "the checksums of an SSE-C upload are encrypted; send its customer key";
+        return Err(StoreError::InvalidRequest { message: message.to_owned() });
+    }
+    let feature = "completing an SSE-C upload without its customer key";
+    keys.store()?.require_level(ClusterLevel::RECOVERY, feature).await
+}
+
+fn assemble_with(
+    key: RecordKey<'_>,
+    upload: &UploadRecord,
+    parts: &BTreeMap<u16, FrozenPart>,
+    complete: &CompleteUpload,
+) -> Result<Assembled, StoreError> {
+    let mut made = judge::assemble(upload, parts, &complete.parts, &complete.announced)?;
     let mut headers = BytesMut::new();
     for part in &made.meta.parts {
-        let encryption = parts[&(part.number as u16)].record.encryption.as_ref();
-        headers.extend_from_slice(&encryption.expect("it was revealed above").headers);
+        let number = part.number as u16;
+        let encryption = parts[&number].record.encryption.as_ref();
+        headers.extend_from_slice(&encryption.ok_or(StoreError::InvalidPart { number })?.headers);
     }
-    encryption::encrypt_assembled(&key, &mut made.meta, headers.freeze());
+    encryption::encrypt_assembled(key, &mut made.meta, headers.freeze());
     Ok(made)
 }
 
 /// Decrypts the checksum in the result of a completion, which may be a stored one.
+/// Without the customer's key, the result of an SSE-C upload has no checksum.
 pub(super) async fn reveal_answer(
     keys: &KeyRing,
     at: &UploadAt,
@@ -59,6 +99,10 @@ pub(super) async fn reveal_answer(
     meta: &mut ObjectMeta,
 ) -> Result<(), StoreError> {
     let customer_key = complete.customer_key.as_ref();
+    if customer_key.is_none() && meta.envelope().is_some_and(is_sse_c) {
+        meta.checksum = None;
+        return Ok(());
+    }
     let key = ObjectKey::open(keys, meta.envelope(), customer_key, (at.stamp.id, &at.key)).await?;
     key.map_or(Ok(()), |key| encryption::reveal(&key, meta))
 }
@@ -71,7 +115,7 @@ pub(super) async fn listed(
     parts: Vec<FoundPart>,
     customer_key: Option<&Key>,
 ) -> Result<Vec<PartInfo>, StoreError> {
-    let is_customers = upload.envelope.as_ref().is_some_and(|it| it.mode() == Mode::Customer);
+    let is_customers = upload.envelope.as_ref().is_some_and(is_sse_c);
     let key = match key_of(keys, at, upload, customer_key).await {
         Err(StoreError::KeyUnavailable { .. } | StoreError::AccessDenied { .. }) => None,
         Err(_) if is_customers && customer_key.is_none() => None,
@@ -86,6 +130,10 @@ pub(super) async fn listed(
         Ok(record.info())
     };
     parts.into_iter().map(show).collect()
+}
+
+fn is_sse_c(envelope: &Envelope) -> bool {
+    envelope.mode() == Mode::Customer
 }
 
 fn reveal(key: &ObjectKey, record: &mut PartRecord) -> Result<(), StoreError> {

@@ -58,6 +58,9 @@ pub(crate) struct UploadRecord {
     /// The wrapped key of an encrypted upload.
     #[prost(message, optional, tag = "20")]
     pub(crate) envelope: Option<Envelope>,
+    /// The completion key of an unfinished SSE-C upload without a checksum algorithm.
+    #[prost(bytes = "bytes", tag = "21")]
+    pub(crate) completion_key: Bytes,
 }
 
 impl UploadRecord {
@@ -159,7 +162,10 @@ impl UploadState {
             _ => Bytes::new(),
         };
         let object_operation = Bytes::new();
-        let record = self.record;
+        let mut record = self.record;
+        if status.phase() == UploadPhase::Completed {
+            record.completion_key.clear();
+        }
         let record =
             UploadRecord { request, answer, deadline_micros, version, object_operation, ..record };
         Self { status, record }

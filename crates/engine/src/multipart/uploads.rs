@@ -56,8 +56,9 @@ impl Uploads {
         let object_key =
             ObjectKey::create(&self.keys, create.encryption.as_ref(), (id, key)).await?;
         let is_encrypted = object_key.is_some();
+        let completion_key = encrypted::completion_key(&record, object_key.as_deref());
         let envelope = object_key.map(|object_key| object_key.envelope);
-        let state = UploadState::open(UploadRecord { envelope, ..record });
+        let state = UploadState::open(UploadRecord { envelope, completion_key, ..record });
         let draft = Draft::record(operation, state.to_bytes()).of_client(client);
         let work = |live: LiveBucket| {
             let draft = draft.clone();

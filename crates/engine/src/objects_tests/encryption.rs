@@ -20,7 +20,7 @@ use crate::{
     },
     body::data::Data,
     checksum::{Algorithm, BodyDigest, Digester},
-    encryption::{self, ObjectKey},
+    encryption::{self, ObjectKey, RecordKey},
     keys::Key,
     meta::PartMeta,
     set::draft::Draft,
@@ -409,7 +409,11 @@ async fn the_record_of_ten_thousand_parts_fits_with_every_checksum() {
             parts: (1..=PARTS_MAX as u32).map(part).collect(),
             ..ObjectMeta::default()
         };
-        encryption::encrypt_assembled(&key, &mut meta, vec![40; 40 * PARTS_MAX].into());
+        encryption::encrypt_assembled(
+            RecordKey::Object(&key),
+            &mut meta,
+            vec![40; 40 * PARTS_MAX].into(),
+        );
         let stored = meta.to_bytes();
         assert!(stored.len() <= METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
         let mut read = ObjectMeta::from_bytes(&stored).unwrap();
@@ -421,4 +425,28 @@ async fn the_record_of_ten_thousand_parts_fits_with_every_checksum() {
         read.parts = swapped.into();
         assert!(encryption::reveal(&key, &mut read).is_err(), "the order of parts is protected");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_completed_without_the_customer_key_still_authenticates_its_parts() {
+    let (engine, _nodes) = with_keys().await;
+    let upload = create(&engine, &customer_key(7).map(Sse::Customer)).await;
+    let bodies = [pattern(1, PART), pattern(2, 10)];
+    let mut parts = Vec::new();
+    for numbered in (1..).zip(&bodies) {
+        let mut sent = send(&engine, &upload, numbered, customer_key(7)).await.unwrap();
+        sent.part.checksum = None;
+        parts.push(sent);
+    }
+    engine.store.complete_upload(completion(&upload, &parts, None)).await.unwrap();
+    let get = asking("parts", customer_key(7));
+    assert!(read(&engine, get.clone()).await.unwrap() == bodies.concat());
+
+    let mut cut = ObjectMeta::from_bytes(&entry(&engine, "parts").await.metadata).unwrap();
+    forge(&engine, "parts", &cut, vec![0]).await;
+    assert!(engine.store.head_object(get.clone()).await.is_ok());
+    cut.parts = cut.parts[..1].to_vec().into();
+    cut.size = PART as u64;
+    forge(&engine, "parts", &cut, vec![0]).await;
+    assert!(engine.store.head_object(get).await.is_err());
 }
