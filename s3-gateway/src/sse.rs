@@ -113,18 +113,12 @@ impl SseHeaders<'_> {
             (None, DefaultEncryption::S3) => Some(Sse::S3),
             (None, DefaultEncryption::Kms) => Some(kms(None)),
         };
-        match self.requested()? {
-            None => Ok(default),
-            Some(Sse::Kms { key_id: None, context }) => {
-                let is_named = || cluster.keys.iter().any(|it| it.settings().default_key.is_some());
-                match default {
-                    Some(Sse::Kms { key_id, .. }) => Ok(Some(Sse::Kms { key_id, context })),
-                    _ if is_named() => Ok(Some(Sse::Kms { key_id: None, context })),
-                    _ => Err(invalid(format!("{AWS_KMS} needs {KEY_ID}: no default key is set"))),
-                }
+        Ok(match (self.requested()?, default) {
+            (Some(Sse::Kms { key_id: None, context }), Some(Sse::Kms { key_id, .. })) => {
+                Some(Sse::Kms { key_id, context })
             }
-            requested => Ok(requested),
-        }
+            (requested, default) => requested.or(default),
+        })
     }
 
     /// What a read may decrypt.

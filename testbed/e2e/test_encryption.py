@@ -224,7 +224,11 @@ def test_no_node_stores_plaintext_after_a_default_is_set(folder):
         at = {"Bucket": "docs", "Key": "k"}
         assert mode_of(other.put_object(**at, Body=b"x")) == "plain"
         assert refusal(other.put_object, **at, **SSE_C) == (400, "InvalidRequest"), "SSE-C needs TLS"
-        assert refusal(other.put_object, **at, ServerSideEncryption="aws:kms") == (400, "InvalidArgument")
+        assert other.put_object(**at, ServerSideEncryption="aws:kms")["SSEKMSKeyId"] == "default"
+        cluster.adminctl("kms", "create", "named")
+        named = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "named"}}
+        one.put_bucket_encryption(Bucket="docs", ServerSideEncryptionConfiguration={"Rules": [named]})
+        assert other.put_object(**at, ServerSideEncryption="aws:kms")["SSEKMSKeyId"] == "named"
         rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}, "BucketKeyEnabled": True}
         for size in (0, 10, 64 << 10, 1 << 20):
             body = random.randbytes(size)

@@ -56,9 +56,8 @@ fn check_rule(rule: &WrittenRule) -> S3Result<()> {
     }
     let narrowed = match (&rule.filter, &rule.prefix) {
         (Some(filter), None) => check_filter(filter)?,
-        (None, Some(_)) => None,
-        // A rule for the whole bucket must say so.
-        _ => return malformed("a rule must have either a Filter, which may be empty, or a Prefix"),
+        (None, _) => None,
+        (Some(_), Some(_)) => return malformed("a rule cannot have both a Filter and a Prefix"),
     };
     if !rule.transitions.is_empty() {
         let mut dates = rule.transitions.iter().filter_map(|action| action.date.as_ref());
@@ -178,10 +177,10 @@ mod tests {
         assert!(checked(good).is_ok());
         let days = "<Days>1</Days>";
         let filter = "<Filter><Prefix>tmp/</Prefix></Filter>";
+        assert!(checked(&good.replace(filter, "")).is_ok());
         let long = "i".repeat(256);
         let rows = [
             ("Enabled", "enabled", "MalformedXML"),
-            (filter, "", "MalformedXML"),
             (filter, "<Filter/><Prefix>tmp/</Prefix>", "MalformedXML"),
             (
                 "<Prefix>tmp/</Prefix>",

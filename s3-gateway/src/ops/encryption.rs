@@ -5,7 +5,6 @@ use holdfast_engine::{
     api::{KeyAccess, Sse},
     keys::{Key, key_name},
     meta::Envelope,
-    settings::BucketSettings,
 };
 use holdfast_types::{ClusterLevel, limits::INLINE_SHARD_BYTES_MAX};
 use http::StatusCode;
@@ -107,9 +106,6 @@ impl<'a> Encrypting<'a> {
             }
         }
         let headers = self.headers();
-        let decide = |settings: &BucketSettings| {
-            headers.for_new_object(BucketDefault::of(settings)?, &names.encryption, store.level())
-        };
         // Drives refuse a small body together with its outdated stamp. They store a large one
         // first, which would leave plaintext on them after another node has set a default.
         let is_inline = length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX);
@@ -117,13 +113,9 @@ impl<'a> Encrypting<'a> {
             true => store.known_settings(bucket),
             false => store.recent_settings(bucket),
         };
-        let mut settings = settings.await.map_err(s3_error)?;
-        let mut sse = decide(&settings);
-        if sse.is_err() {
-            // The key ID may be missing because another node has just set a default.
-            settings = store.newest_settings(bucket).await.map_err(s3_error)?;
-            sse = decide(&settings);
-        }
+        let settings = settings.await.map_err(s3_error)?;
+        let sse = BucketDefault::of(&settings)
+            .and_then(|default| headers.for_new_object(default, &names.encryption, store.level()));
         if headers.depends_on_default() {
             *authority.default_encryption.lock() = Some(settings.get(SETTING).map(str::to_owned));
         }
