@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 
 const MICROS: i64 = 1_000_000;
 
-/// HTTP's Last-Modified has whole seconds. Lists show the same time.
+/// HTTP's Last-Modified has whole seconds.
 pub(crate) fn timestamp(micros: u64) -> Timestamp {
     let seconds = i64::try_from(micros).unwrap_or(i64::MAX) / MICROS;
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH).into()

@@ -8,8 +8,9 @@ import { all, element, text, toXml } from "./xml.js";
 export const COPY_BYTES_MAX = 5 * 2 ** 30;
 
 /**
- * One page of a listing, directories first.
+ * One page of a listing, directories first. It is empty only at the end of the listing.
  * @param {string} bucket @param {Query} query @param {AbortSignal} [signal]
+ * @returns {Promise<{entries: Entry[], token: string | undefined}>}
  */
 export async function list(bucket, query, signal) {
   const xml = await requestXml("GET", `/${bucket}`, {
@@ -25,7 +26,11 @@ export async function list(bucket, query, signal) {
       modified: text(item, "LastModified"),
     });
   }
-  return { entries, token: text(xml, "NextContinuationToken") || undefined };
+  const token = text(xml, "NextContinuationToken") || undefined;
+  if (!token || entries.some((entry) => entry.key !== query.prefix)) return { entries, token };
+  // Delete markers ended the page before it had anything but the directory's own object.
+  const next = await list(bucket, { ...query, "continuation-token": token }, signal);
+  return { entries: [...entries, ...next.entries], token: next.token };
 }
 
 /**

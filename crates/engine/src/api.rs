@@ -356,6 +356,12 @@ pub struct ListObjects {
     pub limit: usize,
     /// Whether headers and metadata of the objects are wanted, too.
     pub with_attributes: bool,
+    /// Whether many delete markers may end the page before it is full, or even has a key. The
+    /// caller must then follow [`ObjectPage::resume_at`].
+    pub may_end_early: bool,
+    /// Only keys from this one on. Unlike `after`, it may be inside a prefix that is yet to be
+    /// rolled up.
+    pub resume_at: Bytes,
 }
 
 /// One key of a list.
@@ -373,15 +379,17 @@ pub struct ListedObject {
     pub envelope: Option<Box<Envelope>>,
 }
 
-/// A page of a list. A truncated page is never empty.
+/// A page of a list. It is the last one if it has neither `next` nor `resume_at`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ObjectPage {
     /// Keys in byte order.
     pub objects: Vec<ListedObject>,
     /// Rolled-up prefixes in byte order.
     pub prefixes: Vec<Bytes>,
-    /// The last key or prefix emitted, when more follow: the next page's `after`.
+    /// The last key or prefix emitted, when more may follow: the next page's `after`.
     pub next: Option<Bytes>,
+    /// Set instead of `next` if the page ended early: the next page's [`ListObjects::resume_at`].
+    pub resume_at: Option<Bytes>,
 }
 
 /// ListObjectVersions.

@@ -215,6 +215,12 @@ impl Users {
         self.keys.get_or_try_init(|| self.find_keys()).await
     }
 
+    /// Encrypts a value that any node can decrypt with [`SealingKeys::open_value`].
+    pub(crate) async fn encrypt(&self, context: &str, plain: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let keys = self.keys().await?;
+        Ok(keys.seal_value(context, plain, &mut |buffer| fill(&*self.random, buffer)))
+    }
+
     /// The first key there is seals. What the others sealed still opens: that of a cluster which began as a single node, and
     /// that of the secret before this one.
     async fn find_keys(&self) -> Result<SealingKeys, StoreError> {

@@ -1,14 +1,13 @@
 //! ListObjects, ListObjectsV2, ListObjectVersions.
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::try_join_all;
 use holdfast_engine::{
     StoreError,
     api::{self, ListedObject, ObjectPage},
     meta::ObjectMeta,
 };
-use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
+use holdfast_types::{ClusterLevel, VersionId, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -17,9 +16,13 @@ use crate::{
     error::{invalid, s3_error},
     headers::minio_extensions,
     identity::{Authority, asks},
-    ops::Gateway,
+    ops::{Gateway, list_token},
     xml::list_xml::ListXml,
 };
+
+/// File systems such as Hadoop's S3A list up to this many keys to learn whether a directory exists,
+/// and take an empty page for "no" even if it is truncated.
+const PROBE_KEYS_MAX: usize = 2;
 
 /// What the three operations have in common.
 struct ListParameters {
@@ -29,7 +32,7 @@ struct ListParameters {
     limit: usize,
     encoding: Option<EncodingType>,
     keys: KeyText,
-    /// Whether headers and metadata are listed, too: an extension of MinIO.
+    /// Whether headers, metadata and tags are listed, too: an extension of MinIO.
     with_attributes: bool,
 }
 
@@ -53,7 +56,6 @@ macro_rules! answer {
         let mut answer = S3Response::new($output {
             common_prefixes: $asked.prefixes(&$page.prefixes),
             delimiter: $asked.shown(&$asked.delimiter),
-            is_truncated: Some($page.next.is_some()),
             max_keys: i32::try_from($asked.limit).ok(),
             request_charged: None,
             $($field: $value,)*
@@ -101,14 +103,16 @@ impl ListParameters {
             after,
             limit: self.limit,
             with_attributes: self.with_attributes,
+            ..api::ListObjects::default()
         }
     }
 
-    async fn page(&self, gateway: &Gateway, after: Bytes) -> S3Result<ObjectPage> {
-        let mut page = gateway.store.list_objects(self.request(after)).await.map_err(s3_error)?;
+    async fn page(&self, gateway: &Gateway, list: api::ListObjects) -> S3Result<ObjectPage> {
+        let mut page = gateway.store.list_objects(list).await.map_err(s3_error)?;
         if self.with_attributes {
-            let objects = page.objects.iter_mut().map(|object| (object, None));
-            hide(gateway, &self.bucket, objects.collect()).await?;
+            let objects =
+                page.objects.iter_mut().map(|object| hide(gateway, &self.bucket, object, None));
+            try_join_all(objects).await?;
         }
         Ok(page)
     }
@@ -143,33 +147,47 @@ impl ListParameters {
     }
 }
 
-/// Takes headers and metadata off those objects that the request may list and not read. Each
-/// comes with the version ID that a GET would have to name.
+/// Removes the metadata and tags of a listed object unless the caller may read them. `version` is
+/// the ID that a GET would have to name.
 async fn hide(
     gateway: &Gateway,
     bucket: &str,
-    objects: Vec<(&mut ListedObject, Option<VersionId>)>,
+    object: &mut ListedObject,
+    version: Option<VersionId>,
 ) -> S3Result<()> {
-    let may_read = objects.iter().map(|(object, version)| {
-        let meta = ObjectMeta::from(object.attributes.clone().unwrap_or_default());
-        let key = String::from_utf8_lossy(&object.key);
-        let version = version.map(|version| version.to_string()).unwrap_or_default();
-        let asked = vec![asks::AskedAction::on_version("s3:GetObject", bucket, &key, &version)];
-        let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
-        let (authorizer, caller, facts) = (authorizer.clone(), caller.clone(), facts.clone());
-        // Who may not read one sees less, and is not refused.
-        let authority = Authority::new(authorizer, caller, asked, facts, Witness::default());
-        async move { authority.check_read(&meta).await }
-    });
-    let may_read = join_all(may_read).await;
-    for ((object, _), may) in objects.into_iter().zip(may_read) {
-        match may {
-            Ok(()) => {}
-            Err(StoreError::AccessDenied { .. }) => object.attributes = None,
-            Err(error) => return Err(s3_error(error)),
-        }
+    let mut meta = ObjectMeta::from(object.attributes.take().unwrap_or_default());
+    let key = String::from_utf8_lossy(&object.key);
+    let version = version.map(|version| version.to_string()).unwrap_or_default();
+    let action = |name| asks::AskedAction::on_version(name, bucket, &key, &version);
+    if !is_allowed(gateway, action("s3:GetObject"), &meta).await? {
+        return Ok(());
     }
+    if !meta.tags.is_empty() && !is_allowed(gateway, action("s3:GetObjectTagging"), &meta).await? {
+        meta.tags.clear();
+    }
+    object.attributes = Some(meta.into());
     Ok(())
+}
+
+/// Evaluates an action on an object without recording a denial for the request.
+async fn is_allowed(
+    gateway: &Gateway,
+    action: asks::AskedAction,
+    meta: &ObjectMeta,
+) -> S3Result<bool> {
+    let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
+    let authority = Authority::new(
+        authorizer.clone(),
+        caller.clone(),
+        vec![action],
+        facts.clone(),
+        Witness::default(),
+    );
+    match authority.check_read(meta).await {
+        Ok(()) => Ok(true),
+        Err(StoreError::AccessDenied { .. }) => Ok(false),
+        Err(error) => Err(s3_error(error)),
+    }
 }
 
 pub(crate) async fn version_1(
@@ -179,11 +197,13 @@ pub(crate) async fn version_1(
     let input = request.input;
     let asked = asked!(request, input);
     let marker = input.marker.unwrap_or_default();
-    let page = asked.page(gateway, Bytes::from(marker.clone())).await?;
+    // These pages never end early, because clients such as s3cmd stop at an empty one.
+    let page = asked.page(gateway, asked.request(Bytes::from(marker.clone()))).await?;
     let owner = gateway.owner_of(&asked.bucket).await?;
     let output = answer!(
         ListObjectsOutput {
             contents: None,
+            is_truncated: Some(page.next.is_some()),
             marker: Some(asked.keys.text(&marker)),
             // S3 names the next marker only under a delimiter, and clients take the last key otherwise. All clients
             // understand a marker that is always there.
@@ -203,13 +223,17 @@ pub(crate) async fn version_2(
 ) -> S3Result<S3Response<ListObjectsV2Output>> {
     let input = request.input;
     let asked = asked!(request, input);
-    let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
-        Some(token) => BASE64.decode(token).map(Bytes::from).map_err(|_| {
-            invalid("InvalidArgument", "The continuation token provided is incorrect")
-        })?,
-        None => Bytes::from(input.start_after.clone().unwrap_or_default()),
-    };
-    let page = asked.page(gateway, after).await?;
+    let users = &gateway.authority.authorizer.users;
+    let mut list = asked.request(Bytes::new());
+    match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
+        Some(token) => list_token::apply(users, token, &mut list).await?,
+        None => list.after = input.start_after.clone().unwrap_or_default().into(),
+    }
+    // Older nodes reject the token of a page that ended early.
+    list.may_end_early =
+        asked.limit > PROBE_KEYS_MAX && gateway.store.level() >= ClusterLevel::RECOVERY;
+    let page = asked.page(gateway, list).await?;
+    let next_token = list_token::encode(users, &asked.bucket, &page).await?;
     let owner = match input.fetch_owner {
         Some(true) => Some(gateway.owner_of(&asked.bucket).await?),
         _ => None,
@@ -219,8 +243,9 @@ pub(crate) async fn version_2(
         ListObjectsV2Output {
             contents: None,
             continuation_token: input.continuation_token,
+            is_truncated: Some(next_token.is_some()),
             key_count: i32::try_from(count).ok(),
-            next_continuation_token: page.next.as_ref().map(|next| BASE64.encode(next)),
+            next_continuation_token: next_token,
             prefix: asked.shown_prefix(),
             start_after: asked.shown(&input.start_after),
         },
@@ -250,15 +275,16 @@ pub(crate) async fn versions(
     if asked.with_attributes {
         let rows = page.versions.iter_mut().filter(|row| !row.is_delete_marker).map(|row| {
             let named = (!row.is_latest).then_some(row.object.version);
-            (&mut row.object, named)
+            hide(gateway, &asked.bucket, &mut row.object, named)
         });
-        hide(gateway, &asked.bucket, rows.collect()).await?;
+        try_join_all(rows).await?;
     }
     let owner = gateway.owner_of(&asked.bucket).await?;
     let next_version = page.next.as_ref().and_then(|(_, version)| *version);
     let output = answer!(
         ListObjectVersionsOutput {
             delete_markers: None,
+            is_truncated: Some(page.next.is_some()),
             key_marker: Some(asked.keys.text(&key_marker)),
             next_key_marker: page.next.as_ref().map(|(key, _)| asked.keys.bytes(key)),
             next_version_id_marker: next_version.map(|version| version.to_string()),

@@ -11,6 +11,7 @@ mod events;
 mod grants;
 mod lifecycle;
 mod list;
+mod list_token;
 mod multipart;
 mod notification;
 mod object_attributes;

@@ -5,7 +5,10 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use holdfast_engine::api::{ListedObject, ListedVersion, ObjectAttributes};
+use holdfast_engine::{
+    api::{ListedObject, ListedVersion, ObjectAttributes},
+    attributes::encode_tags,
+};
 use http::Response;
 use s3s::dto::Owner;
 
@@ -30,8 +33,11 @@ impl ListXml {
         let mut rows = String::with_capacity(names + objects.len() * (ROW_BYTES + owner.len()));
         for object in objects {
             rows.push_str("<Contents>");
+            // Whole seconds, as on AWS. `aws s3 sync` gives files such times, and would download
+            // them again if the listing had a fraction (aws/aws-cli#5369).
+            let modified = Duration::from_secs(object.meta.modified_micros / 1_000_000);
             // Writing to a string does not fail.
-            let _ = write_object(&mut rows, object, keys, &owner);
+            let _ = write_object(&mut rows, object, modified, keys, &owner);
             rows.push_str("</Contents>");
         }
         Self(rows)
@@ -70,9 +76,11 @@ fn write_version(
 ) -> std::fmt::Result {
     let name = if *is_delete_marker { "DeleteMarker" } else { "Version" };
     out.extend(["<", name, ">"]);
+    // With milliseconds, as in MinIO, because rclone and mc tell versions apart by their time.
+    let modified = Duration::from_micros(object.meta.modified_micros);
     match is_delete_marker {
-        true => write_entry(out, object, keys, owner)?,
-        false => write_object(out, object, keys, owner)?,
+        true => write_entry(out, object, modified, keys, owner)?,
+        false => write_object(out, object, modified, keys, owner)?,
     }
     write!(
         out,
@@ -84,6 +92,7 @@ fn write_version(
 fn write_object(
     out: &mut String,
     object: &ListedObject,
+    modified: Duration,
     keys: KeyText,
     owner: &str,
 ) -> std::fmt::Result {
@@ -96,7 +105,7 @@ fn write_object(
         out.extend(["<ChecksumType>", kind.as_str(), "</ChecksumType>"]);
     }
     out.extend(["<ETag>\"", &escape_xml(&meta.etag), "\"</ETag>"]);
-    write_entry(out, object, keys, owner)?;
+    write_entry(out, object, modified, keys, owner)?;
     write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)?;
     if let Some(attributes) = &object.attributes {
         write_attributes(out, attributes);
@@ -108,19 +117,17 @@ fn write_object(
 fn write_entry(
     out: &mut String,
     object: &ListedObject,
+    modified: Duration,
     keys: KeyText,
     owner: &str,
 ) -> std::fmt::Result {
     out.push_str("<Key>");
     keys.write_xml(&object.key, out);
-    // Whole seconds, as in the headers of an object.
-    let seconds = object.meta.modified_micros / 1_000_000;
-    let modified =
-        humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_secs(seconds));
+    let modified = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + modified);
     write!(out, "</Key><LastModified>{modified}</LastModified>{owner}")
 }
 
-/// An extension of MinIO: headers and metadata as elements, which its clients search.
+/// An extension of MinIO: headers, metadata and tags as elements, which its clients search.
 fn write_attributes(out: &mut String, attributes: &ObjectAttributes) {
     let headers = attributes.headers.iter().map(|(name, value)| (name.clone(), value));
     let user = attributes.user.iter().map(|(name, value)| (user_header(name), value));
@@ -135,6 +142,9 @@ fn write_attributes(out: &mut String, attributes: &ObjectAttributes) {
         out.extend(["<", &name, ">", &escape_xml(value), "</", &name, ">"]);
     }
     out.push_str("</UserMetadata>");
+    if !attributes.tags.is_empty() {
+        out.extend(["<UserTags>", &escape_xml(&encode_tags(&attributes.tags)), "</UserTags>"]);
+    }
 }
 
 /// The header of user metadata as Go writes it: each word begins with a capital.

@@ -39,6 +39,8 @@ pub(super) struct Lists {
 struct FetchedNames<T> {
     items: Vec<(Bytes, T)>,
     next: Option<Bytes>,
+    /// How many keys were left out because their latest version is a delete marker.
+    markers: usize,
 }
 
 /// A version, and the version marker of the page that follows it.
@@ -55,7 +57,7 @@ impl Lists {
         let page = self.merged(&list.bucket, query_of(list, NameMapping::Objects), fetch).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
-        Ok(ObjectPage { objects, prefixes: page.prefixes, next })
+        Ok(ObjectPage { objects, prefixes: page.prefixes, next, resume_at: page.resume_at })
     }
 
     /// S3: `ListObjectVersions`.
@@ -110,6 +112,7 @@ impl Lists {
             after: list.after_key.clone(),
             after_name: list.after_upload.filter(|_| !list.after_key.is_empty()).map(marker),
             limit: list.limit.min(limits::PAGE_KEYS_MAX),
+            ..Query::default()
         };
         let look = |key: &RegisterKey, candidate: &Candidate| {
             let (name, upload, _) = key.upload_parts().map_err(|e| malformed(key, &e))?;
@@ -150,7 +153,7 @@ impl Lists {
                     if next.as_ref() == Some(&asked.start) {
                         return Either::Left(fetch(set.clone(), stamp, asked.clone()));
                     }
-                    Either::Right(ready(Ok(FetchedNames { items: Vec::new(), next })))
+                    Either::Right(ready(Ok(FetchedNames { items: Vec::new(), next, markers: 0 })))
                 };
                 let pages: Option<Vec<_>> =
                     live.is_placed_like(&listed).then(|| fetches.iter().map(one).collect());
@@ -181,6 +184,7 @@ impl Lists {
                     let owns = |key: Cow<'_, [u8]>| self.buckets.owner(&live, &key).index() == set;
                     page.items.retain(|(name, _)| query.names.key(name).is_some_and(owns));
                 }
+                merger.count_markers(page.markers);
                 merger.feed(asked.source, page.items, page.next);
             }
         }
@@ -216,6 +220,8 @@ fn query_of(list: &ListObjects, names: NameMapping) -> Query {
         delimiter: list.delimiter.clone(),
         after: list.after.clone(),
         after_name: None,
+        resume_at: list.resume_at.clone(),
+        may_end_early: list.may_end_early,
         limit: list.limit.min(limits::PAGE_KEYS_MAX),
     }
 }
@@ -231,11 +237,13 @@ async fn fetch_keys<T>(
 ) -> Result<FetchedNames<T>, StoreError> {
     let page = set.scan(stamp, space, fetch.start, fetch.end, fetch.limit).await?;
     let mut items = Vec::with_capacity(page.entries.len());
+    let mut markers = 0;
     for (key, candidate) in page.entries {
+        markers += usize::from(candidate.entry.kind == EntryKind::DeleteMarker);
         let found = look(&key, &candidate)?;
         items.extend(found.map(|found| (key.name, found)));
     }
-    Ok(FetchedNames { items, next: page.next })
+    Ok(FetchedNames { items, next: page.next, markers })
 }
 
 /// Scans the versions of one set.
@@ -258,7 +266,8 @@ async fn fetch_versions(
         let version = ListedVersion { object, is_latest, is_delete_marker };
         items.push((version_name(&key.name, rank), (version, marker)));
     }
-    Ok(FetchedNames { items, next: page.next.map(|next| version_name(&next.name, next.version)) })
+    let next = page.next.map(|next| version_name(&next.name, next.version));
+    Ok(FetchedNames { items, next, markers: 0 })
 }
 
 /// Whether a page is an answer to its request: it comes from drives, which may be wrong.

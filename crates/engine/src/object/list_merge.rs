@@ -9,7 +9,7 @@
 //!
 //! INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
 //! smallest page end is ever emitted. INV-LIST-2: a page is truncated only when one more key or
-//! prefix was seen, so a truncated page is never followed by nothing, and is never empty itself.
+//! prefix was seen, or after [`MARKERS_MAX`] delete markers. It is full unless it may end early.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -28,10 +28,15 @@ const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
 /// Most names to ask a set for while rolling up: a fetch that is seeked past was wasted.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
+/// After this many delete markers, a page ends as soon as it may. Each costs about as much as a
+/// listed key, so this is the work of a few full pages.
+const MARKERS_MAX: usize = 4_000;
+
 /// How scanned names relate to the object keys that prefix, delimiter and markers are about.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum NameMapping {
     /// A name is the key.
+    #[default]
     Objects,
     /// A name is [`RegisterKey::upload_name`].
     Uploads,
@@ -96,7 +101,7 @@ pub(super) fn roll_up<'k>(key: &'k [u8], prefix: &[u8], delimiter: &[u8]) -> Opt
 }
 
 /// What to list.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Query {
     /// How names and keys relate.
     pub(super) names: NameMapping,
@@ -108,6 +113,10 @@ pub(super) struct Query {
     pub(super) after: Bytes,
     /// Names of the key `after` itself behind this one are listed, too (uploads' second marker).
     pub(super) after_name: Option<Bytes>,
+    /// Only keys from this one on, even inside a prefix that is rolled up.
+    pub(super) resume_at: Bytes,
+    /// Whether delete markers may end a page that is not full.
+    pub(super) may_end_early: bool,
     /// Most keys and prefixes together.
     pub(super) limit: usize,
 }
@@ -115,13 +124,13 @@ pub(super) struct Query {
 impl Query {
     /// A range with all keys that a page may show.
     pub(super) fn keys(&self) -> KeyRange {
-        let start = self.prefix.clone().max(self.after.clone());
+        let start = self.prefix.clone().max(self.after.clone()).max(self.resume_at.clone());
         KeyRange { start, end: prefix_end(&self.prefix).map(Bytes::from) }
     }
 
     /// The first name to look at; `None` when nothing can follow.
     fn first_position(&self) -> Option<Bytes> {
-        let begin = self.names.position(&self.prefix);
+        let begin = self.names.position(Ord::max(&self.prefix[..], &self.resume_at[..]));
         if self.after.is_empty() && self.after_name.is_none() {
             return Some(begin);
         }
@@ -175,10 +184,12 @@ pub(super) struct MergedPage<T> {
     pub(super) items: Vec<(Bytes, T)>,
     /// Rolled-up prefixes, in order.
     pub(super) prefixes: Vec<Bytes>,
-    /// Whether at least one more key or prefix follows.
+    /// Whether the page is full, and more may follow.
     pub(super) truncated: bool,
     /// The name or prefix emitted last.
     pub(super) last: Option<Bytes>,
+    /// The first name that was not examined, if the page ended early.
+    pub(super) resume_at: Option<Bytes>,
 }
 
 /// One set's scan.
@@ -196,6 +207,8 @@ pub(super) struct Merger<T> {
     end: Option<Bytes>,
     sources: Vec<SetScan<T>>,
     page: MergedPage<T>,
+    /// The delete markers that the scans have passed.
+    markers: usize,
 }
 
 impl<T> Merger<T> {
@@ -208,9 +221,14 @@ impl<T> Merger<T> {
         let sources = (0..sources)
             .map(|_| SetScan { ready: VecDeque::new(), next: first.clone(), empty_fetches: 0 })
             .collect();
-        let page =
-            MergedPage { items: Vec::new(), prefixes: Vec::new(), truncated: false, last: None };
-        Self { query, end, sources, page }
+        let page = MergedPage {
+            items: Vec::new(),
+            prefixes: Vec::new(),
+            truncated: false,
+            last: None,
+            resume_at: None,
+        };
+        Self { query, end, sources, page, markers: 0 }
     }
 
     /// Emits what can be emitted, then says what is missing.
@@ -221,7 +239,7 @@ impl<T> Merger<T> {
             if self.sources.iter().any(|scan| scan.ready.is_empty()) {
                 let fetches = self.fetches(smallest.map(|(name, _)| name));
                 if !fetches.is_empty() {
-                    return MergeStep::Fetch(fetches);
+                    return self.fetch_or_end(fetches);
                 }
             }
             let Some((_, source)) = smallest else { return MergeStep::Done };
@@ -252,6 +270,11 @@ impl<T> Merger<T> {
         slot.next = next.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
 
+    /// Notes that a scan has left out `count` delete markers.
+    pub(super) const fn count_markers(&mut self, count: usize) {
+        self.markers += count;
+    }
+
     /// Replaces the scans with `sources` new ones, which begin where the slowest one was.
     pub(super) fn rewind(&mut self, sources: usize) {
         let position = |source: &SetScan<T>| {
@@ -267,6 +290,22 @@ impl<T> Merger<T> {
         let MergedPage { last, items, .. } = &self.page;
         let last = last.as_ref().or(items.last().map(|(name, _)| name)).cloned();
         MergedPage { last, ..self.page }
+    }
+
+    /// Asks for `fetches`, unless the page has cost enough and may end here.
+    fn fetch_or_end(&mut self, fetches: Vec<ScanFetch>) -> MergeStep {
+        if self.markers < MARKERS_MAX {
+            return MergeStep::Fetch(fetches);
+        }
+        if self.query.may_end_early {
+            // No other scan has a name before these fetches.
+            self.page.resume_at = fetches.into_iter().map(|fetch| fetch.start).min();
+        } else if self.emitted() == self.query.limit {
+            self.page.truncated = true;
+        } else {
+            return MergeStep::Fetch(fetches);
+        }
+        MergeStep::Done
     }
 
     fn emitted(&self) -> usize {
@@ -351,13 +390,14 @@ mod tests {
     }
 
     /// Runs a merger over keys spread on `sets`, with scan pages of `page` raw names of which those
-    /// in `dead` are judged away.
+    /// in `dead` are left out. Each of those counts as `markers` delete markers.
     fn merged_page(
         keys: &BTreeSet<Bytes>,
         dead: &BTreeSet<Bytes>,
         query: &Query,
         sets: usize,
         page: usize,
+        markers: usize,
     ) -> MergedPage<()> {
         let set_of = |key: &Bytes| key.iter().map(|b| usize::from(*b)).sum::<usize>() % sets;
         let raw: BTreeSet<Bytes> = keys.union(dead).cloned().collect();
@@ -372,6 +412,8 @@ mod tests {
                 let found: Vec<&Bytes> = raw.iter().filter(within).collect();
                 let cut = page.min(fetch.limit);
                 let next = found.get(cut).map(|_| successor(found[cut - 1]));
+                let passed = found.iter().take(cut).filter(|key| !keys.contains(**key));
+                merger.count_markers(passed.count() * markers);
                 let live = found.into_iter().take(cut).filter(|key| keys.contains(*key));
                 merger.feed(fetch.source, live.map(|key| (key.clone(), ())).collect(), next);
             }
@@ -410,13 +452,12 @@ mod tests {
         ) {
             let dead: BTreeSet<Bytes> = dead.difference(&keys).cloned().collect();
             let after = after.unwrap_or_default();
-            let names = NameMapping::Objects;
-            let mut query = Query { names, prefix, delimiter, after, after_name: None, limit };
+            let mut query = Query { prefix, delimiter, after, limit, ..Query::default() };
             let whole = naive_page(&keys, &Query { limit: usize::MAX, ..query.clone() });
             let (mut all_keys, mut all_prefixes) = (Vec::new(), Vec::new());
             loop {
                 let (want_keys, want_prefixes, truncated) = naive_page(&keys, &query);
-                let got = merged_page(&keys, &dead, &query, sets, page);
+                let got = merged_page(&keys, &dead, &query, sets, page, 0);
                 let got_keys: Vec<Bytes> = got.items.into_iter().map(|item| item.0).collect();
                 prop_assert_eq!(&got_keys, &want_keys);
                 prop_assert_eq!(&got.prefixes, &want_prefixes);
@@ -431,6 +472,35 @@ mod tests {
             if limit > 0 {
                 prop_assert_eq!((all_keys, all_prefixes), (whole.0, whole.1));
             }
+        }
+
+        /// INV-LIST-2, with so many delete markers that pages end early wherever they can.
+        #[test]
+        fn pages_that_end_early_neither_hide_nor_repeat_a_name(
+            keys in prop::collection::btree_set(key(), 0..30),
+            dead in prop::collection::btree_set(key(), 0..80),
+            (prefix, delimiter, may_end_early) in (short(), delimiter(), any::<bool>()),
+            (limit, sets, page) in (1_usize..8, 1_usize..5, 1_usize..6),
+        ) {
+            let first = Query { prefix, delimiter, limit, may_end_early, ..Query::default() };
+            let whole = naive_page(&keys, &Query { limit: usize::MAX, ..first.clone() });
+            let mut listed = (Vec::new(), Vec::new(), false);
+            let mut query = first.clone();
+            loop {
+                let got = merged_page(&keys, &dead, &query, sets, page, MARKERS_MAX / 2);
+                prop_assert!(!got.truncated || got.items.len() + got.prefixes.len() == limit);
+                listed.0.extend(got.items.into_iter().map(|item| item.0));
+                listed.1.extend(got.prefixes);
+                query = match (got.resume_at, got.last) {
+                    (Some(resume_at), _) => {
+                        prop_assert!(may_end_early && resume_at > query.resume_at);
+                        Query { resume_at, ..first.clone() }
+                    }
+                    (None, Some(after)) if got.truncated => Query { after, ..first.clone() },
+                    _ => break,
+                };
+            }
+            prop_assert_eq!(listed, whole);
         }
 
         /// Goal: positions of uploads keep the order of their keys, so that seeking by key works on
@@ -448,14 +518,7 @@ mod tests {
     #[test]
     fn a_rewound_merger_finds_keys_that_moved_to_the_faster_scan() {
         let names = |names: &[&'static str]| names.iter().map(|n| (Bytes::from(*n), ())).collect();
-        let query = Query {
-            names: NameMapping::Objects,
-            prefix: Bytes::new(),
-            delimiter: Bytes::new(),
-            after: Bytes::new(),
-            after_name: None,
-            limit: 10,
-        };
+        let query = Query { limit: 10, ..Query::default() };
         let mut merger = Merger::new(query, 2);
         merger.feed(0, names(&["a"]), Some("b".into()));
         merger.feed(1, names(&["d"]), None);
@@ -470,14 +533,7 @@ mod tests {
 
     #[test]
     fn a_full_page_of_one_set_takes_one_fetch() {
-        let query = Query {
-            names: NameMapping::Objects,
-            prefix: Bytes::new(),
-            delimiter: Bytes::new(),
-            after: Bytes::new(),
-            after_name: None,
-            limit: limits::PAGE_KEYS_MAX,
-        };
+        let query = Query { limit: limits::PAGE_KEYS_MAX, ..Query::default() };
         let mut merger = Merger::new(query, 1);
         let MergeStep::Fetch(fetches) = merger.step() else { panic!("nothing was fetched yet") };
         let names = (0..fetches[0].limit).map(|n| (Bytes::from(format!("{n:05}")), ())).collect();
@@ -488,14 +544,7 @@ mod tests {
 
     #[test]
     fn deleted_keys_behind_the_page_are_not_scanned() {
-        let query = Query {
-            names: NameMapping::Objects,
-            prefix: Bytes::new(),
-            delimiter: Bytes::new(),
-            after: Bytes::new(),
-            after_name: None,
-            limit: 1,
-        };
+        let query = Query { limit: 1, ..Query::default() };
         let mut merger = Merger::new(query, 2);
         merger.feed(0, Vec::new(), Some("c".into()));
         merger.feed(1, vec![("a".into(), ()), ("b".into(), ())], None);
@@ -510,14 +559,7 @@ mod tests {
         let mut keys: BTreeSet<Bytes> =
             (0..5_000).map(|i| Bytes::from(format!("dir/{i:05}"))).collect();
         keys.insert(Bytes::from_static(b"zz"));
-        let query = Query {
-            names: NameMapping::Objects,
-            prefix: Bytes::new(),
-            delimiter: Bytes::from_static(b"/"),
-            after: Bytes::new(),
-            after_name: None,
-            limit: 10,
-        };
+        let query = Query { delimiter: Bytes::from_static(b"/"), limit: 10, ..Query::default() };
         let mut merger = Merger::new(query, 1);
         let mut fetches = 0;
         while let MergeStep::Fetch(wanted) = merger.step() {
@@ -545,6 +587,7 @@ mod tests {
             after: Bytes::from_static(b"a"),
             after_name,
             limit: 10,
+            ..Query::default()
         };
         for (after_name, expected) in [(None, 1), (Some(name(b"a", 1)), 2)] {
             let mut merger = Merger::new(query(after_name), 1);
