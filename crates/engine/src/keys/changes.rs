@@ -19,7 +19,7 @@ use crate::{
 
 use super::{
     rewrap::{Rewrapped, merge, wrapped_by},
-    ring::{DEFAULT_KEY, KeyRing, KnownRing, StoredRing},
+    ring::{DEFAULT_KEY, KeyRing, KnownRing, StoredRing, invalid, unavailable},
     root::{LocalRootKey, RootKey, RootKeyError},
 };
 
@@ -335,12 +335,4 @@ impl KeyRing {
         let first = self.settings().roots.first().cloned();
         first.ok_or_else(|| unavailable("this node has no root key"))
     }
-}
-
-pub(super) fn invalid(cause: impl ToString) -> StoreError {
-    StoreError::InvalidArgument { message: cause.to_string() }
-}
-
-pub(super) fn unavailable(cause: impl ToString) -> StoreError {
-    StoreError::KeyUnavailable { message: cause.to_string() }
 }

@@ -6,8 +6,7 @@ use holdfast_crypt::key_ring::{RingDocument, VersionState};
 use crate::error::StoreError;
 
 use super::{
-    changes::unavailable,
-    ring::{KeyRing, KnownRing},
+    ring::{KeyRing, KnownRing, unavailable},
     root::RootKeyError,
 };
 

@@ -25,10 +25,7 @@ use crate::{
     task,
 };
 
-use super::{
-    changes::{invalid, unavailable},
-    root::{RootKey, RootKeyError},
-};
+use super::root::{RootKey, RootKeyError};
 
 /// The name of the cluster document.
 const DOCUMENT: &str = "key-ring";
@@ -330,4 +327,12 @@ impl DocumentOwner<StoredRing> for KeyRing {
         }
         ring.to_bytes().map_err(invalid)
     }
+}
+
+pub(super) fn invalid(cause: impl ToString) -> StoreError {
+    StoreError::InvalidArgument { message: cause.to_string() }
+}
+
+pub(super) fn unavailable(cause: impl ToString) -> StoreError {
+    StoreError::KeyUnavailable { message: cause.to_string() }
 }

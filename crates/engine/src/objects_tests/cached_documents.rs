@@ -23,7 +23,7 @@ struct Counter {
 
 impl Counter {
     fn new(engine: &Engine) -> Self {
-        let document = CachedDocument::new("counter", ManualClock::at(1));
+        let document = CachedDocument::new("counter", Arc::new(ManualClock::at(1)));
         Self { store: engine.store.clone(), document, decodes: AtomicUsize::new(0) }
     }
 
