@@ -178,6 +178,30 @@ def test_a_policy_that_demands_encryption_allows_the_parts_of_an_encrypted_uploa
     assert refusal(ann.upload_part, **at, UploadId=begun_before, PartNumber=1) == (403, "AccessDenied")
 
 
+def test_an_sse_c_upload_is_completed_without_the_key_unless_it_has_checksums(s3, bucket):
+    """s3fs 1.90 sends the key with every request of an upload but the last."""
+    at = {"Bucket": bucket, "Key": "k"}
+    bodies = [random.randbytes(PART), b"end"]
+
+    def send_parts(**options):
+        upload = at | {"UploadId": s3.create_multipart_upload(**at, **SSE_C, **options)["UploadId"]}
+        sent = [s3.upload_part(**upload, **SSE_C, PartNumber=n, Body=body) for n, body in enumerate(bodies, 1)]
+        parts = [{"PartNumber": n, "ETag": part["ETag"]} for n, part in enumerate(sent, 1)]
+        return upload | {"MultipartUpload": {"Parts": parts}}
+
+    complete = s3.complete_multipart_upload
+    assert refusal(complete, **send_parts(ChecksumAlgorithm="CRC32")) == (400, "InvalidRequest")
+    completion = send_parts()
+    assert refusal(complete, **completion, **customer(ROOT_KEY)) == (400, "InvalidArgument")
+    assert refusal(complete, **completion, ChecksumCRC64NVME="AAAAAAAAAAA=") == (400, "InvalidRequest")
+    assert len({complete(**completion, **key)["ETag"] for key in ({}, {}, SSE_C)}) == 1
+    assert refusal(s3.get_object, **at) == (400, "InvalidRequest")
+    assert s3.get_object(**at, **SSE_C, PartNumber=2)["Body"].read() == b"end"
+    old_key = {f"CopySource{name}": value for name, value in SSE_C.items()}
+    s3.copy_object(**at, CopySource=at, **old_key, **customer(ROOT_KEY))
+    assert s3.get_object(**at, **customer(ROOT_KEY))["Body"].read() == b"".join(bodies)
+
+
 def test_a_policy_that_denies_a_key_stops_an_upload_that_has_begun(cluster, s3, bucket):
     secret = cluster.ask("user", "add", "bob", "--policy", "readwrite")["secret_key"]
     bob = client(cluster.endpoints[0], "bob", secret, ca=cluster.facts["ca"])
