@@ -12,7 +12,10 @@ use holdfast_types::seam::{Clock, Random};
 
 use crate::{
     activity::Activity,
-    identity::credentials::{ClusterSecrets, RootCredentials},
+    identity::{
+        LdapDirectory,
+        credentials::{ClusterSecrets, RootCredentials},
+    },
     proxies::TrustedProxies,
     sts::WebIdentity,
 };
@@ -93,6 +96,8 @@ pub struct GatewayConfig {
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
     pub web_identity: Option<Arc<dyn WebIdentity>>,
+    /// The LDAP server whose users may sign in.
+    pub ldap: Option<Arc<dyn LdapDirectory>>,
     /// Who owns everything.
     pub owner: OwnerName,
     /// The clock.
@@ -139,6 +144,7 @@ impl GatewayConfig {
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,
+            ldap: None,
             root,
             owner: OwnerName::default(),
             activity: Activity::new(clock.clone(), String::new()),

@@ -44,7 +44,9 @@ use crate::{
     error::{self, refusal_log::RefusalLog},
     events::{Notifier, TargetRegistry},
     headers::original_headers,
-    identity::{Caller, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache},
+    identity::{
+        Caller, LdapDirectory, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache,
+    },
     idle_timeout::IdleTimeoutBody,
     ops::Operations,
     post_form,
@@ -130,6 +132,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         clock: config.clock.clone(),
         random: config.random.clone(),
         web: config.web_identity,
+        ldap: config.ldap.map(sts::LdapSignIn::new),
     };
     let inner = GatewayParts {
         tokens,
@@ -197,6 +200,12 @@ impl GatewayService {
     #[must_use]
     pub fn users(&self) -> &Arc<Users> {
         &self.inner.authorizer.users
+    }
+
+    /// The LDAP server, if one is configured.
+    #[must_use]
+    pub fn ldap(&self) -> Option<&Arc<dyn LdapDirectory>> {
+        self.inner.tokens.ldap.as_ref().map(|ldap| &ldap.server)
     }
 
     /// Whether a request's bucket stands in its host. Then its path is a key, whatever it looks like.

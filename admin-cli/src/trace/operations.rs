@@ -9,10 +9,11 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 91] = [
+const OPERATIONS: [&str; 92] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
+    "AssumeRoleWithLDAPIdentity",
     "AssumeRoleWithWebIdentity",
     "CompleteMultipartUpload",
     "CopyObject",

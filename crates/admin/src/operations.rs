@@ -122,6 +122,7 @@ impl Admin {
         ));
         let users = UserAdmin {
             users: gateway.users().clone(),
+            ldap: gateway.ldap().cloned(),
             store: config.store.clone(),
             replay_guard: replay_guard.clone(),
             clock: config.clock.clone(),

@@ -182,6 +182,19 @@ impl UserClient {
     pub(crate) async fn fetch(&self, request: StoreRequest, body: Bytes) -> ConsoleResult<String> {
         read_text(self.send(request, body).await?).await
     }
+
+    /// Sends a form to STS, and returns the temporary credentials that it issues.
+    pub(crate) async fn assume_role(&self, form: &[(&str, &str)]) -> ConsoleResult<UserKeys> {
+        let mut request = StoreRequest::new(Method::POST, "/", &[]);
+        let form_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        request.headers.insert(header::CONTENT_TYPE, form_type);
+        let xml = self.fetch(request, text::query(form).into()).await?;
+        Ok(UserKeys {
+            access_key: xml_text(&xml, "AccessKeyId"),
+            secret_key: xml_text(&xml, "SecretAccessKey"),
+            token: Some(xml_text(&xml, "SessionToken")),
+        })
+    }
 }
 
 async fn read_text(response: Response<GatewayBody>) -> ConsoleResult<String> {

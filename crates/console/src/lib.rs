@@ -17,7 +17,7 @@
 //! | `message` | request bodies, responses, errors and security headers |
 //! | `cookie` | encrypted cookies |
 //! | `session`, `sign_outs` | who is signed in, on every node |
-//! | `sign_in`, `throttle`, `openid` | sign-in with keys or by OpenID Connect |
+//! | `sign_in`, `openid` | sign-in with keys or by OpenID Connect |
 //! | `client` | requests to the gateway, signed with a session's key |
 //! | `bridge` | a page's S3 or admin request, passed on |
 //! | `permissions` | which controls to offer; policy validation |
@@ -43,7 +43,6 @@ mod service;
 mod session;
 mod sign_in;
 mod sign_outs;
-mod throttle;
 mod zip;
 
 pub use config::{CodeExchange, ConsoleConfig, LoginProvider, PeerGateways};

@@ -17,6 +17,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use holdfast_s3_gateway::identity::SignInThrottle;
 use holdfast_types::view::DecisionQuestion;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use hyper::body::Incoming;
@@ -37,7 +38,6 @@ use crate::{
     overview, permissions,
     session::{BrowserSession, BrowserSessions},
     sign_in,
-    throttle::SignInThrottle,
 };
 
 const CSRF_HEADER: &str = "x-csrf-token";
@@ -207,7 +207,11 @@ impl Console {
                 "version": env!("CARGO_PKG_VERSION"),
             })
         });
-        json_response(&json!({ "session": session, "has_openid": config.provider.is_some() }))
+        json_response(&json!({
+            "session": session,
+            "has_ldap": config.gateway.ldap().is_some(),
+            "has_openid": config.provider.is_some(),
+        }))
     }
 
     async fn sign_out(&self, parts: &Parts) -> ConsoleResult {

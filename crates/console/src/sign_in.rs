@@ -1,4 +1,4 @@
-//! Sign-in with an access key and a secret key.
+//! Sign-in with an access key and a secret key, or with an LDAP name and password.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -6,7 +6,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_s3_gateway::activity::ClientAddress;
+use holdfast_s3_gateway::{
+    CredentialSource as _, activity::ClientAddress, identity::SignInThrottle,
+};
 use http::{Method, StatusCode, request::Parts};
 use serde::Deserialize;
 
@@ -14,7 +16,7 @@ use crate::{
     client::{StoreRequest, UserClient, UserKeys},
     config::ConsoleConfig,
     message::{ConsoleError, ConsoleResult, xml_text},
-    throttle::SignInThrottle,
+    session::IDLE_SECONDS_MAX,
 };
 
 /// The sign-in form.
@@ -34,17 +36,51 @@ pub(crate) async fn with_keys(
     let SignInForm { access_key, secret_key } = form;
     let address = admit(config, throttle, request, &access_key)?;
     let client = UserClient::new(config, UserKeys { access_key, secret_key, token: None }, request);
-    match identify(&client).await {
-        Err(error) if error.status.is_client_error() => Err(ConsoleError::new(
-            StatusCode::FORBIDDEN,
-            "SignInFailed",
-            "the access key or secret key is wrong, or the key is disabled",
-        )),
-        outcome => {
-            throttle.refund(address, &client.keys.access_key);
-            Ok((client.keys, outcome?))
+    let name = &client.keys.access_key;
+    // Root's password never leaves the cluster, not even a mistyped one.
+    let tries_ldap = config.gateway.ldap().is_some() && !client.is_root();
+    let is_local = !tries_ldap || config.gateway.users().secret_key(name).await.is_some();
+    if is_local {
+        match identify(&client).await {
+            Err(error) if error.status.is_client_error() => {}
+            outcome => {
+                throttle.refund(address, name);
+                return Ok((client.keys, outcome?));
+            }
         }
     }
+    if !tries_ldap {
+        return Err(failed("the access key or secret key is wrong, or the key is disabled"));
+    }
+    match with_ldap(config, request, name, &client.keys.secret_key).await {
+        Err(error) if error.status == StatusCode::BAD_REQUEST => Err(failed(&error.message)),
+        // A wrong secret key counts as a failure even while the LDAP server is down.
+        Err(error) if is_local => Err(error),
+        outcome => {
+            throttle.refund(address, name);
+            Ok((outcome?, name.trim().to_lowercase()))
+        }
+    }
+}
+
+async fn with_ldap(
+    config: &Arc<ConsoleConfig>,
+    request: &Parts,
+    name: &str,
+    password: &str,
+) -> ConsoleResult<UserKeys> {
+    let seconds = IDLE_SECONDS_MAX.to_string();
+    let form = [
+        ("Action", "AssumeRoleWithLDAPIdentity"),
+        ("DurationSeconds", seconds.as_str()),
+        ("LDAPUsername", name),
+        ("LDAPPassword", password),
+    ];
+    UserClient::new(config, UserKeys::default(), request).assume_role(&form).await
+}
+
+fn failed(message: &str) -> ConsoleError {
+    ConsoleError::new(StatusCode::FORBIDDEN, "SignInFailed", message)
 }
 
 /// Counts a sign-in attempt against the rate limit, and returns the client's address.

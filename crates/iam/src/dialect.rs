@@ -31,13 +31,15 @@ pub(crate) fn writes_object(operation: &str) -> bool {
 /// `jwt:groups` and `ldap:groups` are the same there.
 pub(crate) fn minio_values(ask: &Ask<'_>, key: &str) -> Option<Vec<String>> {
     let either = |first, second| ask.values(first).or_else(|| ask.values(second));
+    let name = || either("aws:username", "aws:principalaccount").or_else(empty);
     let is_presigned =
         || ask.values("s3:authtype").is_some_and(|kind| kind == ["REST-QUERY-STRING"]);
     match key {
-        "aws:groups" | "jwt:groups" | "ldap:groups" => either("jwt:groups", "aws:groups"),
-        "aws:username" | "aws:userid" | "ldap:username" => {
-            either("aws:username", "aws:principalaccount").or_else(empty)
+        "aws:groups" | "jwt:groups" | "ldap:groups" => {
+            either("jwt:groups", "aws:groups").or_else(|| ask.values("ldap:groups"))
         }
+        "aws:username" | "ldap:username" => ask.values("ldap:username").or_else(name),
+        "aws:userid" => ask.values("ldap:user").or_else(name),
         "sts:durationseconds" | "svc:durationseconds" => {
             either("sts:durationseconds", "svc:durationseconds")
         }

@@ -33,6 +33,8 @@ const HERE: &str = "
     jwt:phone_number jwt:picture jwt:preferred_username jwt:profile jwt:scope jwt:sub jwt:upn
     jwt:website
 
+    ldap:groups ldap:user ldap:username
+
     sts:DurationSeconds svc:DurationSeconds";
 
 /// Keys that no request has here. A new policy that asks for one would hold a Deny that is void, or an Allow that is dead, and
@@ -51,13 +53,10 @@ const ELSEWHERE: &str = "
     s3:DataAccessPointAccount s3:DataAccessPointArn s3:destinationRegion s3:ExistingJobOperation
     s3:ExistingJobPriority s3:InventoryAccessibleOptionalFields s3:isReplicationPauseRequest
     s3:JobSuspendedCause s3:LocationConstraint
-    s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion
+    s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion";
 
-    ldap:groups ldap:user ldap:username";
-
-/// Keys among those above that MinIO accepts. `dialect` gives them the values that they have in
-/// MinIO for a user who does not come from LDAP.
-const OF_MINIO: [&str; 4] = ["ldap:groups", "ldap:user", "ldap:username", "s3:locationconstraint"];
+/// The key among those above that MinIO accepts.
+const OF_MINIO: &str = "s3:locationconstraint";
 
 /// All that are known, in lower case.
 static KNOWN: LazyLock<HashSet<String>> = LazyLock::new(|| {
@@ -85,7 +84,7 @@ pub(crate) fn check(key: &str) -> Result<(), PolicyError> {
 /// Refuses a key that no request has here, too.
 pub(crate) fn check_new(key: &str, dialect: Dialect) -> Result<(), PolicyError> {
     let name = name_of(key);
-    if dialect == Dialect::Minio && OF_MINIO.contains(&name.as_str()) {
+    if dialect == Dialect::Minio && name == OF_MINIO {
         return Ok(());
     }
     let mut elsewhere = ELSEWHERE.split_whitespace();

@@ -5,6 +5,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, OnceLock},
 };
@@ -34,7 +35,7 @@ pub(crate) struct RequestFacts {
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
-    client: Option<IpAddr>,
+    pub(crate) client: Option<IpAddr>,
     pub(crate) is_tls: bool,
     /// Seconds since 1970.
     now: i64,
@@ -286,6 +287,7 @@ pub(crate) struct Sender<'a> {
     /// Whether the request is signed with a service account or with temporary credentials.
     has_derived_key: bool,
     session: Option<&'a Session>,
+    claims: Option<&'a BTreeMap<String, String>>,
 }
 
 impl<'a> Sender<'a> {
@@ -296,6 +298,7 @@ impl<'a> Sender<'a> {
         groups: None,
         has_derived_key: false,
         session: None,
+        claims: None,
     };
 
     /// Root with the keys of the nodes.
@@ -317,6 +320,7 @@ impl<'a> Sender<'a> {
             groups: user.map(|user| (&user.groups, directory)),
             has_derived_key: known.kind != directory::CallerKind::User,
             session: caller.session(),
+            claims: known.claims,
         }
     }
 
@@ -343,8 +347,8 @@ impl<'a> Sender<'a> {
                 Some(vec![iso_8601(i64::try_from(issued).ok()?)])
             }
             // What an identity provider says of him, several values in lines.
-            _ if key.starts_with("jwt:") => {
-                let mut claims = self.session?.claims.iter();
+            _ if key.starts_with("jwt:") || key.starts_with("ldap:") => {
+                let mut claims = self.claims?.iter();
                 let (_, text) = claims.find(|(name, _)| name.eq_ignore_ascii_case(key))?;
                 Some(text.lines().map(str::to_owned).collect())
             }
@@ -437,7 +441,7 @@ mod tests {
         directory.change(change, NOW).expect("a member");
         let sealing =
             SealingKeys { current: SealingKey::of_secret(b"secret"), earlier: Vec::new() };
-        let claims = keys::all().filter(|key| key.starts_with("jwt:"));
+        let claims = keys::all().filter(|key| key.starts_with("jwt:") || key.starts_with("ldap:"));
         let request = SessionRequest {
             parent: Parent::user("alice"),
             policy: None,

@@ -11,6 +11,8 @@
 //! | module | holds |
 //! |---|---|
 //! | [`users`] | [`Users`], the cluster's directory of users, kept fresh |
+//! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
+//! | `throttle` | the rate limit for failed sign-ins |
 //! | [`caller`] | who signed a request |
 //! | [`credentials`] | root's keys and the cluster's secrets |
 //! | [`rules`] | [`BucketRules`], what a bucket's settings say, and the names of the settings |
@@ -28,12 +30,16 @@ pub(crate) mod caller;
 mod continued_upload;
 pub(crate) mod credentials;
 pub(crate) mod denial;
+mod external;
 pub(crate) mod facts;
 mod gate;
 pub(crate) mod rules;
+mod throttle;
 pub mod users;
 pub(crate) mod verdict;
 
 pub(crate) use authority::Authority;
 pub use caller::Caller;
+pub use external::LdapDirectory;
+pub use throttle::SignInThrottle;
 pub use users::Users;

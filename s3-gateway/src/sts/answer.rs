@@ -33,6 +33,10 @@ pub(super) enum StsResult {
         expires_micros: u64,
         role: AssumedRole,
     },
+    Ldap {
+        keys: SessionKeys,
+        expires_micros: u64,
+    },
     Federated {
         keys: SessionKeys,
         expires_micros: u64,
@@ -54,6 +58,9 @@ pub(super) fn answer(done: &StsResult, request_id: &str) -> Response<Body> {
         }
         StsResult::Role { keys, expires_micros, role } => {
             ("AssumeRole", assumed_role(role) + &credentials(keys, *expires_micros))
+        }
+        StsResult::Ldap { keys, expires_micros } => {
+            ("AssumeRoleWithLDAPIdentity", credentials(keys, *expires_micros))
         }
         StsResult::Federated { keys, expires_micros, role, subject, audience } => {
             let credentials = assumed_role(role) + &credentials(keys, *expires_micros);

@@ -5,12 +5,14 @@
 //! |---|---|
 //! | `AssumeRole` | users, unless a policy denies it, and root; no keys that are limited, and no temporary ones |
 //! | `AssumeRoleWithWebIdentity` | holders of the provider's tokens, unless a policy denies it |
+//! | `AssumeRoleWithLDAPIdentity` | LDAP users who have a policy, unless one denies it |
 //! | `GetCallerIdentity` | whoever signs |
 //!
 //! There are no roles: a session may do what its user may, and less if the request brings a policy. The answers are
 //! STS's XML.
 
 mod answer;
+mod ldap;
 mod role;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -27,7 +29,7 @@ use http_body_util::{BodyExt as _, Limited};
 use s3s::{Body, S3Result};
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::answer::refused;
+pub(crate) use self::{answer::refused, ldap::LdapSignIn};
 use self::{
     answer::{StsResult, answer},
     role::AssumedRole,
@@ -54,7 +56,8 @@ use crate::{
 const SESSION_SECONDS: &str = "DurationSeconds";
 
 /// What can be asked for, and why it is granted.
-const ACTIONS: [(&str, &str); 3] = [
+const ACTIONS: [(&str, &str); 4] = [
+    ("AssumeRoleWithLDAPIdentity", "the LDAP server authenticates the caller"),
     ("GetCallerIdentity", "any authenticated caller can query their own identity"),
     ("AssumeRole", "any user can request temporary credentials for themselves"),
     ("AssumeRoleWithWebIdentity", "the identity provider authenticates the caller"),
@@ -62,10 +65,12 @@ const ACTIONS: [(&str, &str); 3] = [
 
 /// Parameters that are taken, and those without an effect here: there are no roles, and tokens are verified by the provider's keys
 /// alone.
-const PARAMETERS: [&str; 10] = [
+const PARAMETERS: [&str; 12] = [
     "Action",
     SESSION_SECONDS,
     "ExternalId",
+    "LDAPPassword",
+    "LDAPUsername",
     "Policy",
     "RoleArn",
     "RoleSessionName",
@@ -159,6 +164,7 @@ pub(crate) struct TokenService {
     pub(crate) users: Arc<Users>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
+    pub(crate) ldap: Option<LdapSignIn>,
     pub(crate) web: Option<Arc<dyn WebIdentity>>,
 }
 
@@ -189,6 +195,7 @@ impl TokenService {
         activity.name(action);
         let done = match action {
             "GetCallerIdentity" => self.identity(caller, access_key).await,
+            "AssumeRoleWithLDAPIdentity" => self.assume_by_password(&field, facts, activity).await,
             "AssumeRole" => self.assume((caller, access_key), &field, facts, activity).await,
             _ => self.assume_by_token(&field, facts, activity).await,
         };

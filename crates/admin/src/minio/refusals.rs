@@ -4,7 +4,7 @@ use holdfast_s3_gateway::admin::error::{AdminError, coded};
 use http::{Method, StatusCode};
 
 const LDAP: &str =
-    "LDAP is not supported; create users with mc admin user add, or use an OpenID provider";
+    "LDAP is configured at startup; set the MINIO_IDENTITY_LDAP_ variables on all nodes";
 const REPLICATION: &str = "replication is not supported; use mc mirror to copy new objects";
 const BATCH: &str =
     "batch jobs are not supported; use mc mirror, mc cp or mc rm --recursive from a client";
@@ -24,7 +24,6 @@ pub(super) const SETTINGS: &str = "settings are flags and environment variables 
 /// Beginnings of calls, with what there is instead. The first that fits counts.
 #[rustfmt::skip]
 const INSTEAD: &[(&str, &str)] = &[
-    ("idp/ldap", LDAP),
     ("idp-config/ldap", LDAP),
     ("idp", SETTINGS),
     ("update", "install the new package and restart the service, one node at a time"),

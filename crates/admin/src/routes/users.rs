@@ -36,6 +36,7 @@ use crate::{
     users::{
         KeyRequest, UserAdmin,
         decision::decide,
+        external::{NameScope, resolve_holder},
         import::ImportOptions,
         order::{DirectoryOrder, OrderPrecondition},
         parsed, reach,
@@ -117,7 +118,12 @@ async fn access_keys(
     let permissions = &request.permissions;
     let directory = users.directory().await?;
     let action = "admin:ListServiceAccounts";
-    let named = request.parameter("user").map(|user| directory.parent(user));
+    let named = match request.parameter("user") {
+        Some(user) => {
+            Some(users.lookup(request, &directory, NameScope::Any, action).parent(user).await?)
+        }
+        None => None,
+    };
     let sees_all = rights::sees_all(permissions, action).await;
     let own = || rights::own(permissions, &directory).map(|(own, _)| own);
     let keys = match named.or_else(|| if sees_all { None } else { own() }) {
@@ -177,7 +183,9 @@ async fn order_of(
         UserOrder::EnableUser { user, is_enabled } => Change::EnableUser { user, is_enabled },
         UserOrder::RemoveUser { user } => Change::RemoveUser { user },
         UserOrder::EndSessions { user } => {
-            users.end_sessions(users.directory().await?.parent(&user))
+            let directory = users.directory().await?;
+            let lookup = users.lookup(request, &directory, NameScope::Any, "admin:EnableUser");
+            users.end_sessions(lookup.parent(&user).await?)
         }
         UserOrder::AddMembers { group, users } => Change::AddMembers { group, users },
         UserOrder::RemoveMembers { group, users } => Change::RemoveMembers { group, users },
@@ -192,10 +200,10 @@ async fn order_of(
         }
         UserOrder::RemovePolicy { policy } => Change::RemovePolicy { policy },
         UserOrder::Attach { policies, holder } => {
-            Change::Attach { holder: holder_of(holder), policies }
+            Change::Attach { holder: holder_of(users, request, holder).await?, policies }
         }
         UserOrder::Detach { policies, holder } => {
-            Change::Detach { holder: holder_of(holder), policies }
+            Change::Detach { holder: holder_of(users, request, holder).await?, policies }
         }
         UserOrder::EnableAccessKey { access_key, is_enabled } => {
             let update = KeyUpdate { is_enabled: Some(is_enabled), ..KeyUpdate::default() };
@@ -274,9 +282,14 @@ fn put_user(user: &str, secret: Secret) -> Change {
     Change::PutUser { user: user.to_owned(), secret: Some(secret), is_enabled: None }
 }
 
-fn holder_of(holder: PolicyHolder) -> Holder {
-    match holder {
+async fn holder_of(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    holder: PolicyHolder,
+) -> AdminResult<Holder> {
+    let holder = match holder {
         PolicyHolder::User(user) => Holder::User(user),
         PolicyHolder::Group(group) => Holder::Group(group),
-    }
+    };
+    resolve_holder(users, request, holder, NameScope::Any, "admin:UpdatePolicyAssociation").await
 }

@@ -6,12 +6,14 @@
 //! |---|---|
 //! | [`rights`] | who may change whom, and whose keys |
 //! | [`order`] | changes that belong together |
+//! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | users that a cluster has exported |
 //! | [`views`] | the directory as adminctl shows it |
 //! | [`reach`] | the buckets and prefixes that the caller may use |
 //! | [`decision`] | why somebody may do something, or not |
 
 pub(crate) mod decision;
+pub(crate) mod external;
 pub(crate) mod import;
 pub(crate) mod order;
 pub(crate) mod reach;
@@ -24,7 +26,10 @@ use futures::future::join_all;
 use holdfast_engine::{ObjectStore, StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Dialect,
-    directory::{Change, ChangeError, Changed, Directory, NewKey, Parent, Secret},
+    directory::{
+        Change, ChangeError, Changed, Directory, NewKey, Parent, Secret,
+        limits::OPENID_KEY_MICROS_MAX,
+    },
 };
 use holdfast_s3_gateway::{
     admin::{
@@ -32,7 +37,7 @@ use holdfast_s3_gateway::{
         error::{AdminError, AdminResult, coded, denied, invalid},
     },
     bucket_names,
-    identity::{Caller, Users, users::UsersError},
+    identity::{Caller, LdapDirectory, Users, users::UsersError},
 };
 use holdfast_types::{
     limits::PAGE_KEYS_MAX,
@@ -42,7 +47,10 @@ use holdfast_types::{
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
-use self::order::DirectoryOrder;
+use self::{
+    external::{NameScope, UserLookup},
+    order::DirectoryOrder,
+};
 use crate::replay_guard::ReplayGuard;
 
 /// The code for policies that are attached, or not attached, as they should be.
@@ -54,6 +62,7 @@ const AHEAD_MICROS: u64 = 900_000_000;
 /// Changes the directory of users on behalf of those who may.
 pub(crate) struct UserAdmin {
     pub(crate) users: Arc<Users>,
+    pub(crate) ldap: Option<Arc<dyn LdapDirectory>>,
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -65,6 +74,7 @@ pub(crate) struct UserAdmin {
 pub(crate) struct KeyRequest {
     /// The owner; the caller if it is empty.
     pub(crate) user: String,
+    pub(crate) scope: NameScope,
     pub(crate) access_key: String,
     pub(crate) secret_key: String,
     pub(crate) policy: Option<String>,
@@ -126,6 +136,17 @@ impl UserAdmin {
         own.map(|(parent, _)| parent).ok_or_else(|| denied("the access key is no longer valid"))
     }
 
+    /// Resolves user names for a request that needs `action` if it is about another user.
+    pub(crate) fn lookup<'a>(
+        &'a self,
+        request: &'a AdminRequest<'a>,
+        directory: &'a Directory,
+        scope: NameScope,
+        action: &'static str,
+    ) -> UserLookup<'a> {
+        UserLookup { admin: self, request, directory, scope, action }
+    }
+
     /// The order that creates an access key, and the credentials to return once it is carried out.
     pub(crate) async fn new_access_key(
         &self,
@@ -134,7 +155,12 @@ impl UserAdmin {
         dialect: Dialect,
     ) -> AdminResult<(DirectoryOrder, MadeKeyView)> {
         let directory = self.directory().await?;
-        let parent = Self::parent_named(request, &directory, &asked.user)?;
+        let lookup = self.lookup(request, &directory, asked.scope, "admin:CreateServiceAccount");
+        let (parent, record) = lookup.key_owner(&asked.user).await?;
+        let expires_micros = match asked.expires_micros {
+            0 if parent.is_openid() => request.permissions.now_micros() + OPENID_KEY_MICROS_MAX,
+            chosen => chosen,
+        };
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let (access_key, secret) = self.new_keys();
         let key = NewKey {
@@ -144,7 +170,7 @@ impl UserAdmin {
             policy: asked.policy,
             name: asked.name,
             description: asked.description,
-            expires_micros: asked.expires_micros,
+            expires_micros,
             is_enabled: true,
         };
         let made = MadeKeyView {
@@ -153,7 +179,9 @@ impl UserAdmin {
             secret_key: SecretText(key.secret.reveal().to_owned()),
             expires_at: key.expires_micros / 1_000_000,
         };
-        Ok((DirectoryOrder::in_dialect(Change::AddKey(key), dialect), made))
+        let mut order = DirectoryOrder::in_dialect(Change::AddKey(key), dialect);
+        order.external_owner = record.map(|record| (made.user.clone(), record));
+        Ok((order, made))
     }
 
     /// The buckets whose policies name a user.
@@ -229,9 +257,9 @@ fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
         | ChangeError::IsRoot { .. } => ("XMinioAdminInvalidAccessKey", S::BAD_REQUEST),
         ChangeError::InvalidSecretKey { .. } => ("XMinioAdminInvalidSecretKey", S::BAD_REQUEST),
         ChangeError::MalformedPolicy { .. } => ("XMinioMalformedIAMPolicy", S::BAD_REQUEST),
-        ChangeError::InvalidName { .. } | ChangeError::HasExpired { .. } => {
-            ("InvalidArgument", S::BAD_REQUEST)
-        }
+        ChangeError::InvalidName { .. }
+        | ChangeError::HasExpired { .. }
+        | ChangeError::ExpiresTooLate => ("InvalidArgument", S::BAD_REQUEST),
         ChangeError::PolicyInUse { .. }
         | ChangeError::PolicyBuiltIn { .. }
         | ChangeError::TooManyKeys { .. }

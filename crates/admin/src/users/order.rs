@@ -4,13 +4,15 @@ use std::fmt;
 
 use holdfast_iam::{
     Dialect,
-    directory::{Change, ChangeError, Changed, Directory, Holder, Parent},
+    directory::{Change, ChangeError, Changed, Directory, ExternalUser, Holder, Parent},
 };
 
 /// Changes, and what must be so when they are carried out.
 pub(crate) struct DirectoryOrder {
     pub(super) changes: Vec<Change>,
     pub(super) expected: Vec<OrderPrecondition>,
+    /// The name and the record of the external user for whom an access key is created.
+    pub(super) external_owner: Option<(String, ExternalUser)>,
     /// The dialect of the policy documents in the changes.
     dialect: Dialect,
 }
@@ -27,7 +29,7 @@ pub(crate) enum OrderPrecondition {
 
 impl DirectoryOrder {
     pub(crate) fn new(changes: Vec<Change>, expected: Vec<OrderPrecondition>) -> Self {
-        Self { changes, expected, dialect: Dialect::Aws }
+        Self { changes, expected, external_owner: None, dialect: Dialect::Aws }
     }
 
     /// A change whose policy document has MinIO's meaning.
@@ -46,6 +48,9 @@ impl DirectoryOrder {
         now: u64,
     ) -> Result<Changed, ChangeError> {
         self.expected.iter().try_for_each(|expected| expected.check(directory))?;
+        if self.external_owner.is_some() {
+            directory.put_external(self.external_owner.as_slice(), 0, now)?;
+        }
         let mut all = Changed::default();
         for change in &self.changes {
             let changed = directory.change_as(self.dialect, change.clone(), now)?;

@@ -212,8 +212,8 @@ pub(crate) fn own(permissions: &Permissions, directory: &Directory) -> Option<(P
         Caller::Anonymous => None,
         Caller::Key(access_key) => {
             let caller = directory.caller(access_key, now)?;
-            let parent =
-                if caller.is_root_child { Parent::Root } else { Parent::user(caller.user) };
+            let key = directory.key(access_key);
+            let parent = key.map_or_else(|| Parent::user(caller.user), |key| key.parent.clone());
             Some((parent, caller.may_change_keys()))
         }
         Caller::Session(session) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
-    AccessKey, Directory, Parent, SortedNames,
+    AccessKey, Directory, LdapPolicies, Parent, SortedNames,
     exchange::{EntryOutcome, Imported, ImportedKind},
 };
 use holdfast_types::view::{AccessKeyView, GroupView, ImportedView, PolicyView, UserView};
@@ -39,8 +39,10 @@ pub(crate) fn groups(directory: &Directory) -> Vec<GroupView> {
 
 pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
     let users = directory.users();
-    let users = by_policy(users.iter().map(|(name, user)| (*name, &user.policies)));
-    let groups = by_policy(directory.groups().map(|(name, group)| (name, &group.policies)));
+    let users = users.iter().map(|(name, user)| (*name, &user.policies));
+    let users = by_policy(users.chain(by_dn(&directory.external().user_policies)));
+    let groups = directory.groups().map(|(name, group)| (name, &group.policies));
+    let groups = by_policy(groups.chain(by_dn(&directory.external().group_policies)));
     let of = |holders: &BTreeMap<&str, Vec<String>>, policy| {
         holders.get(policy).cloned().unwrap_or_default()
     };
@@ -56,8 +58,15 @@ pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
     policies.collect()
 }
 
+/// The DNs of LDAP users or groups, with their policies.
+pub(crate) fn by_dn(
+    all: &BTreeMap<String, LdapPolicies>,
+) -> impl Iterator<Item = (&str, &SortedNames)> {
+    all.values().map(|attached| (attached.dn.as_str(), &attached.policies))
+}
+
 /// Who has each policy.
-fn by_policy<'a>(
+pub(crate) fn by_policy<'a>(
     holders: impl Iterator<Item = (&'a str, &'a SortedNames)>,
 ) -> BTreeMap<&'a str, Vec<String>> {
     let mut by_policy = BTreeMap::<&str, Vec<String>>::new();

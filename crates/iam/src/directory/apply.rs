@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use super::{
-    Account, Directory,
+    Account, Directory, ExternalUsers, LdapPolicies,
     change::{Change, ChangeError, Changed, KeyUpdate, NewKey},
     limits,
     records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Parent, SortedNames, User},
@@ -12,6 +12,9 @@ use super::{
 use crate::{Dialect, Policy, PolicyKind};
 
 type Result<T = Changed> = std::result::Result<T, ChangeError>;
+
+/// How far the clock of a client can be ahead when its signatures are still accepted.
+const CLOCK_SKEW_MICROS: u64 = 900_000_000;
 
 /// A directory that is changed at a certain time.
 pub(super) struct DirectoryEdit<'a> {
@@ -207,7 +210,12 @@ impl DirectoryEdit<'_> {
             known.map(|(name, _)| name.clone()).ok_or_else(|| no_policy(name))
         });
         let named = named.collect::<Result<SortedNames>>()?;
+        let dn = holder.dn();
+        let none = SortedNames::new();
         let held = match &holder {
+            _ if dn.is_some() => {
+                Some(self.directory.external.attached(&holder).map_or(&none, |it| &it.policies))
+            }
             Holder::User(user) => self.directory.user(user).map(|user| &user.policies),
             Holder::Group(group) => self.directory.group(group).map(|group| &group.policies),
         };
@@ -222,9 +230,15 @@ impl DirectoryEdit<'_> {
             return Err(ChangeError::AlreadyApplied { holder });
         }
         let takes_rights = !held.is_subset(&wanted) || policies.iter().any(|p| self.denies(p));
-        match &holder {
-            Holder::User(user) => self.edit_user(user, |user| user.policies = wanted)?,
-            Holder::Group(group) => self.edit_group(group, |group| group.policies = wanted)?,
+        match (&holder, dn) {
+            (_, Some(dn)) => {
+                let attached = LdapPolicies { dn, policies: wanted, created_micros: self.now };
+                self.external().set_policies(&holder, attached);
+            }
+            (Holder::User(user), None) => self.edit_user(user, |user| user.policies = wanted)?,
+            (Holder::Group(group), None) => {
+                self.edit_group(group, |group| group.policies = wanted)?
+            }
         }
         Ok(Changed { takes_rights, policies })
     }
@@ -234,12 +248,13 @@ impl DirectoryEdit<'_> {
         match &parent {
             Parent::Root => {}
             Parent::User(user) => self.find_user(user)?,
+            Parent::Federated(user) if self.directory.external.user(user).is_some() => {}
             Parent::Federated(user) => return Err(no_user(user)),
         }
         self.check_new(&access_key)?;
         check_secret(&secret)?;
         check_labels(&key.name, &key.description)?;
-        self.check_expiry(&access_key, key.expires_micros)?;
+        self.check_expiry(&parent, &access_key, key.expires_micros)?;
         let made = AccessKey {
             parent,
             is_enabled: key.is_enabled,
@@ -263,7 +278,7 @@ impl DirectoryEdit<'_> {
         key.description = update.description.unwrap_or(key.description);
         check_labels(&key.name, &key.description)?;
         if let Some(expires_micros) = update.expires_micros {
-            self.check_expiry(access_key, expires_micros)?;
+            self.check_expiry(&key.parent, access_key, expires_micros)?;
             key.expires_micros = expires_micros;
         }
         match update.policy.as_deref() {
@@ -291,6 +306,10 @@ impl DirectoryEdit<'_> {
 impl DirectoryEdit<'_> {
     fn accounts(&mut self) -> &mut HashMap<Arc<str>, Account> {
         Arc::make_mut(&mut self.directory.accounts)
+    }
+
+    pub(super) fn external(&mut self) -> &mut ExternalUsers {
+        Arc::make_mut(&mut self.directory.external)
     }
 
     fn find_user(&self, user: &str) -> Result<()> {
@@ -346,7 +365,12 @@ impl DirectoryEdit<'_> {
         checked.map_err(|why| ChangeError::InvalidAccessKey { access_key, why })
     }
 
-    fn check_expiry(&self, access_key: &str, expires_micros: u64) -> Result<()> {
+    fn check_expiry(&self, parent: &Parent, access_key: &str, expires_micros: u64) -> Result<()> {
+        // A client that asks for the longest lifetime computes the time with its own clock.
+        let latest = self.now + limits::OPENID_KEY_MICROS_MAX + CLOCK_SKEW_MICROS;
+        if parent.is_openid() && !(1..=latest).contains(&expires_micros) {
+            return Err(ChangeError::ExpiresTooLate);
+        }
         if expires_micros != 0 && expires_micros <= self.now {
             return Err(ChangeError::HasExpired { access_key: access_key.to_owned() });
         }

@@ -1,8 +1,8 @@
 //! Who signed a request, and with what policies.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
-use super::{Account, Directory, Parent, User, sessions::Session};
+use super::{Account, Directory, ExternalUser, Parent, User, sessions::Session};
 use crate::{ExplainedPolicy, Policy, Principal};
 
 /// Somebody who may sign now.
@@ -24,6 +24,10 @@ pub struct DirectoryCaller<'a> {
     pub limit: Option<&'a Policy>,
     /// Whether what he signs with ends by itself.
     pub expires: bool,
+    /// Whether the user comes from LDAP or OpenID Connect.
+    pub is_external: bool,
+    /// The condition keys that an identity provider has set, with one value in each line.
+    pub claims: Option<&'a BTreeMap<String, String>>,
 }
 
 /// What somebody signs with.
@@ -57,7 +61,9 @@ impl<'a> DirectoryCaller<'a> {
     /// Whether he may make and change access keys of his own. Whoever is limited, in time or in rights, could make himself one that is not.
     #[must_use]
     pub const fn may_change_keys(&self) -> bool {
-        !matches!(self.kind, CallerKind::Session) && self.limit.is_none() && !self.expires
+        // A session is the only way for an external user to sign in.
+        let is_sign_in = self.is_external && matches!(self.kind, CallerKind::Session);
+        self.limit.is_none() && (is_sign_in || !self.expires)
     }
 
     /// Whether he may open sessions: users alone do (STS API, AssumeRole).
@@ -81,18 +87,26 @@ pub struct Rights<'a> {
     user: Option<&'a User>,
     /// Those that a session names.
     named: &'a [String],
+    /// The name and the record of an external user.
+    external: Option<(&'a str, &'a ExternalUser)>,
 }
 
 impl<'a> Rights<'a> {
+    fn claims(self) -> Option<&'a BTreeMap<String, String>> {
+        self.external.map(|(_, user)| &user.claims)
+    }
+
     /// One by one, as [`crate::decide`] takes them. One that the user has from two sides comes twice.
     pub fn iter(self) -> impl Iterator<Item = ExplainedPolicy<'a>> {
-        let Self { directory, user, named } = self;
+        let Self { directory, user, named, external } = self;
         let groups = user.into_iter().flat_map(|user| &user.groups);
         let groups = groups.filter_map(|group| directory.groups.get(group));
         let of_groups = groups.filter(|group| group.is_enabled).flat_map(|group| &group.policies);
         let of_user = user.into_iter().flat_map(|user| &user.policies);
         let names = of_user.chain(of_groups).map(|name| &**name);
+        let external = external.map(|(name, user)| directory.external.policy_names(name, user));
         let all = names.chain(named.iter().map(String::as_str));
+        let all = all.chain(external.into_iter().flatten());
         all.filter_map(|name| {
             Some(ExplainedPolicy { name, policy: &directory.policies.get(name)?.policy })
         })
@@ -125,19 +139,24 @@ impl Directory {
                     policies: self.policies_of(user),
                     limit: None,
                     expires: false,
+                    is_external: false,
+                    claims: None,
                 });
             }
             Account::Key(key) => key,
         };
         let has_expired = key.expires_micros != 0 && key.expires_micros <= now_micros;
+        let policies = self.rights_of(&key.parent)?;
         let child = DirectoryCaller {
             user: self.name_of(&key.parent),
             secret: key.secret.reveal(),
             kind: CallerKind::AccessKey,
             is_root_child: key.parent == Parent::Root,
-            policies: self.rights_of(&key.parent, &[])?,
+            policies,
             limit: key.policy.as_deref(),
             expires: key.expires_micros != 0,
+            is_external: matches!(key.parent, Parent::Federated(_)),
+            claims: policies.claims(),
         };
         (key.is_enabled && !has_expired).then_some(child)
     }
@@ -149,7 +168,10 @@ impl Directory {
         session: &'a Session,
         now_micros: u64,
     ) -> Option<DirectoryCaller<'a>> {
-        let policies = self.rights_of(&session.parent, &session.policies)?;
+        let policies = match session.parent.is_openid() {
+            true => Rights { named: &session.policies, ..self.no_rights() },
+            false => self.rights_of(&session.parent)?,
+        };
         let is_current = session.expires_micros > now_micros
             && session.issued_micros >= self.sessions_since(&session.parent)
             && session.parent_created_micros == self.created(&session.parent);
@@ -161,25 +183,34 @@ impl Directory {
             policies,
             limit: session.policy.as_ref(),
             expires: true,
+            is_external: matches!(session.parent, Parent::Federated(_)),
+            claims: policies.claims().or(Some(&session.claims)),
         })
     }
 
     /// What a user may do by himself and by his groups, whether he may sign or not.
     #[must_use]
     pub fn policies_of<'a>(&'a self, user: &'a User) -> Rights<'a> {
-        Rights { directory: self, user: Some(user), named: &[] }
+        Rights { user: Some(user), ..self.no_rights() }
+    }
+
+    const fn no_rights(&self) -> Rights<'_> {
+        Rights { directory: self, user: None, named: &[], external: None }
     }
 
     /// What children of `parent` may do; `None` when he is gone or disabled.
-    fn rights_of<'a>(&'a self, parent: &Parent, named: &'a [String]) -> Option<Rights<'a>> {
-        let nothing = Rights { directory: self, user: None, named: &[] };
+    #[must_use]
+    pub fn rights_of<'a>(&'a self, parent: &'a Parent) -> Option<Rights<'a>> {
         match parent {
-            Parent::Root => Some(nothing),
+            Parent::Root => Some(self.no_rights()),
             Parent::User(name) => {
                 let user = self.user(name).filter(|user| user.is_enabled)?;
                 Some(self.policies_of(user))
             }
-            Parent::Federated(_) => Some(Rights { named, ..nothing }),
+            Parent::Federated(name) => {
+                let user = self.external.user(name).filter(|user| user.is_active)?;
+                Some(Rights { external: Some((name, user)), ..self.no_rights() })
+            }
         }
     }
 

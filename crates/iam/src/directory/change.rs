@@ -262,6 +262,9 @@ pub enum ChangeError {
         /// The key.
         access_key: String,
     },
+    /// The key of an OpenID user would be valid for too long.
+    #[error("an OpenID user's access key must expire within 90 days; choose an earlier time")]
+    ExpiresTooLate,
     /// One user's keys take too much.
     #[error("user `{user}` has too many access keys; remove unused ones")]
     TooManyKeys {

@@ -1,5 +1,7 @@
 //! Fields that the stored directory and tokens of sessions share.
 
+use std::collections::BTreeMap;
+
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
 use super::records::Parent;
@@ -30,6 +32,17 @@ pub(super) fn read_all<'a, T, C: FromIterator<T>>(
 ) -> Result<C> {
     let count = from.varint()?;
     (0..count).map(|_| read(from)).collect()
+}
+
+pub(super) fn write_claims(out: &mut Writer, claims: &BTreeMap<String, String>) {
+    write_all(out, claims.iter(), |out, (key, value)| {
+        write_text(out, key);
+        write_text(out, value);
+    });
+}
+
+pub(super) fn read_claims(from: &mut Reader<'_>) -> Result<BTreeMap<String, String>> {
+    read_all(from, |from| Ok((read_text(from)?.to_owned(), read_text(from)?.to_owned())))
 }
 
 pub(super) fn write_parent(out: &mut Writer, parent: &Parent) {

@@ -39,6 +39,9 @@ pub const SESSION_BYTES_MAX: usize = 128 << 10;
 /// How long a session may last: 15 minutes to a year, as clients of MinIO ask for.
 pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=31_536_000;
 
+/// The lifetime of an OpenID user's access key, 90 days. Providers do not report who has left.
+pub const OPENID_KEY_MICROS_MAX: u64 = 90 * 86_400 * 1_000_000;
+
 /// What access keys of sessions begin with, and no stored one. Programs that look for leaked keys know `ASIA`.
 pub(crate) const SESSION_KEY_PREFIX: &str = "ASIAHF";
 

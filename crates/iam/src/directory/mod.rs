@@ -16,6 +16,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`records`] | users, groups, policies and keys as others may read them |
+//! | `external`, `dn` | users of LDAP and OpenID Connect, and the names of LDAP entries |
 //! | [`caller`] | who signed, and with what policies |
 //! | [`change`] | what can be changed, and why it may not be |
 //! | `apply`, `room` | the changes carried out, within bounds |
@@ -29,7 +30,9 @@
 mod apply;
 pub mod caller;
 pub mod change;
+mod dn;
 pub mod exchange;
+mod external;
 mod fields;
 pub mod limits;
 pub mod records;
@@ -40,14 +43,16 @@ mod stored;
 mod views;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     fmt,
     sync::Arc,
 };
 
 pub use caller::{CallerKind, DirectoryCaller, Rights};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
+pub use dn::DistinguishedName;
 pub use exchange::{Import, Imported};
+pub use external::{ExternalUser, ExternalUsers, LdapPolicies, LdapUser};
 pub use records::{AccessKey, Group, Holder, NamedPolicy, Parent, SortedNames, User};
 pub use sealing::{SealingKey, SealingKeys, Secret};
 pub use stored::DirectoryError;
@@ -66,6 +71,7 @@ pub struct Directory {
     policies: HashMap<Arc<str>, NamedPolicy>,
     /// Sessions that were issued before these times have ended.
     sessions_since: BTreeMap<Parent, u64>,
+    external: Arc<ExternalUsers>,
 }
 
 /// What an access key belongs to.
@@ -91,6 +97,7 @@ impl Directory {
             groups: BTreeMap::new(),
             policies: built_in.collect(),
             sessions_since: BTreeMap::new(),
+            external: Arc::default(),
         }
     }
 
@@ -158,6 +165,33 @@ impl Directory {
         self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, Some(update))))
     }
 
+    /// Stores the records of external users, and keeps them at least until `sessions_end_micros`.
+    /// Drops the other records that no access key or session needs any more.
+    ///
+    /// # Errors
+    /// [`ChangeError::Full`].
+    pub fn put_external(
+        &mut self,
+        users: &[(String, ExternalUser)],
+        sessions_end_micros: u64,
+        now_micros: u64,
+    ) -> Result<(), ChangeError> {
+        self.edit(now_micros, false, |edit| {
+            let owners = edit.directory.unsorted_keys().filter_map(|(_, key)| match &key.parent {
+                Parent::Federated(name) => Some(name.clone()),
+                _ => None,
+            });
+            let owners: HashSet<_> = owners.collect();
+            let external = edit.external();
+            let records = &mut external.records;
+            records.retain(|name, it| it.sessions_end_micros > now_micros || owners.contains(name));
+            for (name, user) in users {
+                external.put(name, user.clone(), sessions_end_micros);
+            }
+            Ok(())
+        })
+    }
+
     fn edit<T>(
         &mut self,
         now: u64,
@@ -176,6 +210,9 @@ impl Directory {
     /// Whose keys `name` asks for: root's when it is one of his access keys.
     #[must_use]
     pub fn parent(&self, name: &str) -> Parent {
+        if let Some(dn) = DistinguishedName::parse(name).filter(|_| !self.is_root(name)) {
+            return Parent::Federated(dn.key().into());
+        }
         match name {
             root if self.is_root(root) => Parent::Root,
             // No user's name has a slash.

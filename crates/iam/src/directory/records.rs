@@ -4,7 +4,10 @@
 
 use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
-use super::sealing::{FillRandom, SealingKey, Secret, open, seal};
+use super::{
+    dn::DistinguishedName,
+    sealing::{FillRandom, SealingKey, Secret, open, seal},
+};
 use crate::Policy;
 
 /// Names, each once, in order.
@@ -79,7 +82,7 @@ pub enum Parent {
     Root,
     /// A user of the directory.
     User(Arc<str>),
-    /// Somebody for whom an identity provider vouches, as `PROVIDER/NAME`. He has sessions, and no keys.
+    /// An OpenID user as `PROVIDER/NAME`, or an LDAP user as [`DistinguishedName::key`].
     Federated(Arc<str>),
 }
 
@@ -88,6 +91,18 @@ impl Parent {
     #[must_use]
     pub fn user(name: &str) -> Self {
         Self::User(name.into())
+    }
+
+    /// Whether this is an LDAP user.
+    #[must_use]
+    pub fn is_ldap(&self) -> bool {
+        matches!(self, Self::Federated(name) if name.matches(['=', '/']).next() == Some("="))
+    }
+
+    /// Whether this is an OpenID user.
+    #[must_use]
+    pub fn is_openid(&self) -> bool {
+        matches!(self, Self::Federated(_)) && !self.is_ldap()
     }
 }
 
@@ -98,6 +113,15 @@ pub enum Holder {
     User(String),
     /// The group with this name.
     Group(String),
+}
+
+impl Holder {
+    /// The DN, if this is an LDAP user or group.
+    #[must_use]
+    pub fn dn(&self) -> Option<DistinguishedName> {
+        let (Self::User(name) | Self::Group(name)) = self;
+        DistinguishedName::parse(name)
+    }
 }
 
 impl fmt::Display for Holder {

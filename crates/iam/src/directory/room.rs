@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use super::{
-    Account, Directory,
+    Account, Directory, ExternalUser,
     change::ChangeError,
     limits::{DOCUMENT_BYTES_MAX, KEYS_OF_A_USER_BYTES_MAX},
     records::{AccessKey, Parent, SortedNames, User},
@@ -33,6 +33,10 @@ pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
     all +=
         policies.map(|(name, own)| record(name.len() + own.policy.stored_bytes())).sum::<usize>();
     all += directory.sessions_since.keys().map(|of| record(parent(of))).sum::<usize>();
+    let external = directory.external();
+    all += external.users().map(|(name, user)| name.len() + external_bytes(user)).sum::<usize>();
+    let attached = external.user_policies.values().chain(external.group_policies.values());
+    all += attached.map(|it| record(it.dn.as_str().len() + names(&it.policies))).sum::<usize>();
     if all + of_keys > DOCUMENT_BYTES_MAX { Err(ChangeError::Full) } else { Ok(()) }
 }
 
@@ -41,7 +45,7 @@ fn check_each_user(directory: &Directory) -> Result<(), ChangeError> {
     let mut shares: HashMap<&str, usize> = HashMap::new();
     for (name, account) in &*directory.accounts {
         if let Account::Key(key) = account
-            && let Parent::User(user) = &key.parent
+            && let Parent::User(user) | Parent::Federated(user) = &key.parent
         {
             let share = shares.entry(user).or_default();
             *share += name.len() + key_bytes(key);
@@ -55,6 +59,11 @@ fn check_each_user(directory: &Directory) -> Result<(), ChangeError> {
 
 fn user_bytes(user: &User) -> usize {
     record(user.secret.reveal().len() + names(&user.policies) + names(&user.groups))
+}
+
+fn external_bytes(user: &ExternalUser) -> usize {
+    let texts = user.policies.iter().chain(user.claims.keys()).chain(user.claims.values());
+    record(texts.map(|text| text.len() + 4).sum())
 }
 
 fn key_bytes(key: &AccessKey) -> usize {

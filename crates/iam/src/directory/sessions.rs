@@ -19,7 +19,10 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 
 use super::{
     Directory,
-    fields::{read_all, read_parent, read_text, write_all, write_parent, write_text},
+    fields::{
+        read_all, read_claims, read_parent, read_text, write_all, write_claims, write_parent,
+        write_text,
+    },
     limits,
     records::Parent,
     sealing::{FillRandom, SealingKey, SealingKeys, Secret, mac, open as unseal, seal},
@@ -239,10 +242,7 @@ fn write(directory: &Directory, request: &SessionRequest, policy: Option<&Policy
     out.varint(request.expires_micros);
     write_text(&mut out, &policy.map(Policy::to_stored).unwrap_or_default());
     write_all(&mut out, request.policies.iter(), |out, policy| write_text(out, policy));
-    write_all(&mut out, request.claims.iter(), |out, (key, value)| {
-        write_text(out, key);
-        write_text(out, value);
-    });
+    write_claims(&mut out, &request.claims);
     out.into_bytes()
 }
 
@@ -255,9 +255,7 @@ fn read(content: &[u8], secret: Secret) -> std::result::Result<Session, CodecErr
         expires_micros: from.varint()?,
         policy: read_policy(&mut from)?,
         policies: read_all(&mut from, |from| Ok(read_text(from)?.to_owned()))?,
-        claims: read_all(&mut from, |from| {
-            Ok((read_text(from)?.to_owned(), read_text(from)?.to_owned()))
-        })?,
+        claims: read_claims(&mut from)?,
         secret,
     };
     from.finish()?;

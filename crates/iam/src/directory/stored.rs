@@ -6,15 +6,20 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    Account, Directory,
-    fields::{read_parent, read_text, write_all, write_parent, write_text},
+    Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, Holder, LdapPolicies,
+    fields::{
+        read_all, read_claims, read_parent, read_text, write_all, write_claims, write_parent,
+        write_text,
+    },
     records::{AccessKey, Group, KeptSecret, NamedPolicy, Parent, SortedNames, User},
     sealing::{FillRandom, SealingKey, SealingKeys},
 };
 use crate::Policy;
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// The version without external users. It is written whenever it suffices.
+const FIRST_VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 16;
 
 /// Why stored bytes were not read.
@@ -60,7 +65,8 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     // What most users and keys take.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
     out.raw(MAGIC);
-    out.u8(VERSION);
+    let has_external = !directory.external.is_empty();
+    out.u8(if has_external { VERSION } else { FIRST_VERSION });
     out.raw(&key.number.to_be_bytes());
 
     let own: Vec<_> = directory.policies().filter(|(_, named)| !named.is_built_in).collect();
@@ -69,6 +75,9 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     write_all(&mut out, directory.users().into_iter(), |out, (name, user)| {
         write_user(out, name, user, &user.secret.sealed(name, key, &mut *random));
     });
+    if has_external {
+        write_external(&mut out, &directory.external);
+    }
     write_all(&mut out, directory.keys().into_iter(), |out, (name, access_key)| {
         write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random));
     });
@@ -107,6 +116,23 @@ fn write_user(out: &mut Writer, name: &str, user: &User, secret: &[u8]) {
     out.varint(user.updated_micros);
 }
 
+fn write_external(out: &mut Writer, external: &ExternalUsers) {
+    write_all(out, external.records.iter(), |out, (name, record)| {
+        write_text(out, name);
+        out.u8(record.user.is_active.into());
+        write_all(out, record.user.policies.iter(), |out, policy| write_text(out, policy));
+        write_claims(out, &record.user.claims);
+        out.varint(record.sessions_end_micros);
+    });
+    for all in [&external.user_policies, &external.group_policies] {
+        write_all(out, all.values(), |out, attached| {
+            write_text(out, attached.dn.as_str());
+            write_names(out, &attached.policies);
+            out.varint(attached.created_micros);
+        });
+    }
+}
+
 fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8]) {
     write_text(out, name);
     out.blob(secret);
@@ -135,7 +161,7 @@ pub(super) fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<D
     }
     let mut from = Reader::new(content_behind);
     let version = from.u8()?;
-    if version != VERSION {
+    if !matches!(version, FIRST_VERSION | VERSION) {
         return Err(DirectoryError::Newer { version });
     }
     let number = u64::from_be_bytes(from.array()?);
@@ -146,6 +172,11 @@ pub(super) fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<D
     reading.each(Reading::policy)?;
     reading.each(Reading::group)?;
     reading.each(Reading::user)?;
+    if version != FIRST_VERSION {
+        reading.each(Reading::external_user)?;
+        reading.each(|reading| reading.ldap_policies(Holder::User))?;
+        reading.each(|reading| reading.ldap_policies(Holder::Group))?;
+    }
     reading.each(Reading::key)?;
     reading.each(Reading::sessions_since)?;
     reading.from.finish()?;
@@ -208,6 +239,27 @@ impl<'a> Reading<'a> {
         self.account(name, Account::User(Arc::new(user)))
     }
 
+    fn external_user(&mut self) -> Result<()> {
+        let name = self.text()?;
+        let is_active = self.flag()?;
+        let policies = read_all(&mut self.from, |from| Ok(read_text(from)?.to_owned()))?;
+        let user = ExternalUser::new(is_active, policies, read_claims(&mut self.from)?);
+        Arc::make_mut(&mut self.directory.external).put(name, user, self.from.varint()?);
+        Ok(())
+    }
+
+    fn ldap_policies(&mut self, kind: fn(String) -> Holder) -> Result<()> {
+        let name = self.text()?;
+        let attached = LdapPolicies {
+            dn: DistinguishedName::parse(name).ok_or(CodecError::Unknown("DN"))?,
+            policies: self
+                .names(|directory, name| directory.policies.get_key_value(name).map(known))?,
+            created_micros: self.from.varint()?,
+        };
+        Arc::make_mut(&mut self.directory.external).set_policies(&kind(name.to_owned()), attached);
+        Ok(())
+    }
+
     fn key(&mut self) -> Result<()> {
         let name = self.text()?;
         let key = AccessKey {
@@ -263,7 +315,7 @@ impl<'a> Reading<'a> {
         let is_known = match &parent {
             Parent::Root => true,
             Parent::User(name) => self.directory.user(name).is_some(),
-            Parent::Federated(_) => false,
+            Parent::Federated(name) => self.directory.external.user(name).is_some(),
         };
         if is_known { Ok(parent) } else { Err(malformed("an access key has no owner".to_owned())) }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Account, Directory,
+    Account, Directory, ExternalUsers,
     records::{AccessKey, Group, Holder, NamedPolicy, Parent, User},
 };
 
@@ -60,11 +60,17 @@ impl Directory {
         sorted(self.unsorted_keys().filter(|(_, key)| key.parent == *parent))
     }
 
-    fn unsorted_keys(&self) -> impl Iterator<Item = (&str, &AccessKey)> {
+    pub(super) fn unsorted_keys(&self) -> impl Iterator<Item = (&str, &AccessKey)> {
         self.accounts.iter().filter_map(|(name, account)| match account {
             Account::User(_) => None,
             Account::Key(key) => Some((&**name, &**key)),
         })
+    }
+
+    /// The users of LDAP and OpenID Connect.
+    #[must_use]
+    pub fn external(&self) -> &ExternalUsers {
+        &self.external
     }
 
     /// All groups.
@@ -96,7 +102,9 @@ impl Directory {
         let users = self.users().into_iter().filter(|(_, user)| user.policies.contains(policy));
         let groups = self.groups().filter(|(_, group)| group.policies.contains(policy));
         let users = users.map(|(name, _)| Holder::User(name.to_owned()));
-        users.chain(groups.map(|(name, _)| Holder::Group(name.to_owned()))).collect()
+        let groups = groups.map(|(name, _)| Holder::Group(name.to_owned()));
+        let of_ldap = self.external.holders().filter(|(_, it)| it.policies.contains(policy));
+        users.chain(groups).chain(of_ldap.map(|(holder, _)| holder)).collect()
     }
 }
 

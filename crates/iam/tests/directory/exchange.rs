@@ -137,13 +137,13 @@ fn an_archive_of_minio() {
         (UserPolicies, "carol", "failed"),
         (GroupPolicies, "readers", "added"),
         (GroupPolicies, "team", "failed"),
-        (FederatedPolicies, "uid=x,dc=example", "skipped"),
+        (FederatedPolicies, "uid=x,dc=example", "added"),
         (AccessKey, "anna-key", "added"),
         (AccessKey, "lost-its-limit", "failed"),
         (AccessKey, "odd-limit", "failed"),
         (AccessKey, "of-a-user-there", "failed"),
         (AccessKey, "of-carol", "failed"),
-        (AccessKey, "of-ldap", "failed"),
+        (AccessKey, "of-ldap", "added"),
         (AccessKey, "expired", "failed"),
     ] {
         is(kind, name, &[expected]);

@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use holdfast_iam::Dialect;
 use holdfast_iam::directory::{
-    AccessKey, Change, ChangeError, Directory, KeyUpdate, Parent, Secret, exchange::Time,
-    sessions::Session,
+    AccessKey, Change, ChangeError, Directory, ExternalUser, KeyUpdate, Parent, Secret,
+    exchange::Time, sessions::Session,
 };
 use holdfast_s3_gateway::{
     admin::{
@@ -24,6 +24,7 @@ use crate::{
     operations::Admin,
     users::{
         KeyRequest, UserAdmin,
+        external::NameScope,
         order::DirectoryOrder,
         refusal,
         rights::{self, Touch},
@@ -31,7 +32,7 @@ use crate::{
 };
 
 /// What those need who see keys of others.
-const LIST: &str = "admin:ListServiceAccounts";
+pub(super) const LIST: &str = "admin:ListServiceAccounts";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -50,10 +51,12 @@ pub(super) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
+    scope: NameScope,
 ) -> AdminResult<ResponseForm> {
     let new: New = opened(admin, request, body).await?;
     let key = KeyRequest {
         user: new.target_user,
+        scope,
         access_key: new.access_key,
         secret_key: new.secret_key,
         policy: text_of(&new.policy),
@@ -66,7 +69,7 @@ pub(super) async fn add(
     let credentials = json!({
         "accessKey": made.access_key,
         "secretKey": made.secret_key.0,
-        "expiration": new.expiration,
+        "expiration": time(new.expiration.0.max(made.expires_at * 1_000_000)),
     });
     Ok(ResponseForm::Sealed(json!({ "credentials": credentials })))
 }
@@ -154,7 +157,12 @@ pub(super) async fn info(
     if of_any {
         shown["AccessKey"] = json!(access_key);
         shown["userType"] = json!(kind);
-        shown["userProvider"] = json!("builtin");
+        let owner = directory.external().user(shown["parentUser"].as_str().unwrap_or_default());
+        let ldap_user = owner.and_then(ExternalUser::to_ldap);
+        shown["userProvider"] = json!(if ldap_user.is_some() { "ldap" } else { "builtin" });
+        if let Some(user) = ldap_user {
+            shown["ldapSpecificInfo"] = json!({ "username": user.username });
+        }
     }
     Ok(ResponseForm::Sealed(shown))
 }
@@ -178,7 +186,11 @@ pub(super) async fn session(
 pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let permissions = &request.permissions;
     let directory = admin.users.directory().await?;
-    let parent = UserAdmin::parent_named(request, &directory, request.value("user"))?;
+    let parent = admin
+        .users
+        .lookup(request, &directory, NameScope::Any, LIST)
+        .parent(request.value("user"))
+        .await?;
     rights::check_keys_of(permissions, &directory, &parent, LIST, Touch::Look).await?;
     Ok(ResponseForm::Sealed(json!({ "accounts": keys_of(&directory, &parent) })))
 }
@@ -188,28 +200,41 @@ pub(super) async fn list_many(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
-    let permissions = &request.permissions;
     let directory = admin.users.directory().await?;
     let named = request.query.iter().filter(|(name, _)| name == "users");
     let mut parents: Vec<Parent> = named.map(|(_, user)| directory.parent(user)).collect();
     if request.is_true("all") {
-        // By this very sentence `mc` knows that it may ask for the caller's own.
-        let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
-        rights::check(permissions, LIST).await.map_err(refused)?;
+        check_lists_all(request).await?;
         let users = directory.users().into_iter().map(|(name, _)| Parent::user(name));
         parents = std::iter::once(Parent::Root).chain(users).collect();
     } else if parents.is_empty() {
         parents.push(UserAdmin::parent_named(request, &directory, "")?);
     }
+    Ok(ResponseForm::Sealed(Value::Object(by_owner(request, &directory, &parents).await?)))
+}
+
+/// Checks that the caller may list the keys of all users.
+pub(super) async fn check_lists_all(request: &AdminRequest<'_>) -> AdminResult<()> {
+    // By this very sentence `mc` knows that it may ask for the caller's own.
+    let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
+    rights::check(&request.permissions, LIST).await.map_err(refused)
+}
+
+/// The keys of these users, by their names.
+pub(super) async fn by_owner(
+    request: &AdminRequest<'_>,
+    directory: &Directory,
+    parents: &[Parent],
+) -> AdminResult<Map<String, Value>> {
     let has_keys = matches!(request.value("listType"), "" | "all" | "svcacc-only");
     let mut shown = Map::new();
-    for parent in &parents {
-        rights::check_keys_of(permissions, &directory, parent, LIST, Touch::Look).await?;
-        let keys = if has_keys { keys_of(&directory, parent) } else { json!([]) };
+    for parent in parents {
+        rights::check_keys_of(&request.permissions, directory, parent, LIST, Touch::Look).await?;
+        let keys = if has_keys { keys_of(directory, parent) } else { json!([]) };
         let name = directory.name_of(parent).to_owned();
         shown.insert(name, json!({ "serviceAccounts": keys, "stsKeys": [] }));
     }
-    Ok(ResponseForm::Sealed(Value::Object(shown)))
+    Ok(shown)
 }
 
 fn keys_of(directory: &Directory, parent: &Parent) -> Value {

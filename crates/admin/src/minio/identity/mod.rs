@@ -6,6 +6,7 @@
 //! | `groups` | groups |
 //! | `policies` | policies, and who has them |
 //! | `keys` | access keys of users, which MinIO calls service accounts |
+//! | `ldap` | the policies and keys of LDAP users |
 //! | `account` | what the caller may do |
 //! | `exchange` | all of it as an archive |
 //!
@@ -16,6 +17,7 @@ mod account;
 mod exchange;
 mod groups;
 mod keys;
+mod ldap;
 mod policies;
 mod users;
 
@@ -29,7 +31,11 @@ use http::{Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{operations::Admin, response, users::parsed};
+use crate::{
+    operations::Admin,
+    response,
+    users::{external::NameScope, parsed},
+};
 
 /// The code for a body that is not as MinIO's clients write it.
 const BAD_JSON: &str = "XMinioAdminConfigBadJSON";
@@ -56,6 +62,7 @@ pub(super) async fn answer(
     body: &Bytes,
 ) -> AdminResult<Option<Response<AdminBody>>> {
     let method = request.method.as_str();
+    let scope = if call.contains("/ldap") { NameScope::Ldap } else { NameScope::Any };
     let answer = match (method, call) {
         ("GET", "accountinfo") => account::info(admin, request).await?,
         ("PUT", "add-user") => users::add(admin, request, body).await?,
@@ -63,7 +70,9 @@ pub(super) async fn answer(
         ("GET", "user-info") => users::info(admin, request).await?,
         ("PUT", "set-user-status") => users::set_status(admin, request).await?,
         ("DELETE", "remove-user") => users::remove(admin, request).await?,
-        ("POST", "revoke-tokens/builtin") => users::end_sessions(admin, request).await?,
+        ("POST", "revoke-tokens/builtin" | "revoke-tokens/ldap") => {
+            users::end_sessions(admin, request, scope).await?
+        }
         ("PUT", "update-group-members") => groups::update(admin, request, body).await?,
         ("GET", "groups") => groups::list(admin).await?,
         ("GET", "group") => groups::info(admin, request).await?,
@@ -72,15 +81,17 @@ pub(super) async fn answer(
         ("GET", "list-canned-policies") => policies::list(admin, request).await?,
         ("GET", "info-canned-policy") => policies::info(admin, request).await?,
         ("DELETE", "remove-canned-policy") => policies::remove(admin, request).await?,
-        ("POST", "idp/builtin/policy/attach") => {
-            policies::attach(admin, request, body, true).await?
+        ("POST", "idp/builtin/policy/attach" | "idp/ldap/policy/attach") => {
+            policies::attach(admin, request, body, true, scope).await?
         }
-        ("POST", "idp/builtin/policy/detach") => {
-            policies::attach(admin, request, body, false).await?
+        ("POST", "idp/builtin/policy/detach" | "idp/ldap/policy/detach") => {
+            policies::attach(admin, request, body, false, scope).await?
         }
         ("GET", "idp/builtin/policy-entities") => policies::entities(admin, request).await?,
         ("PUT", "set-user-or-group-policy") => policies::set(admin, request).await?,
-        ("PUT", "add-service-account") => keys::add(admin, request, body).await?,
+        ("PUT", "add-service-account" | "idp/ldap/add-service-account") => {
+            keys::add(admin, request, body, scope).await?
+        }
         ("POST", "update-service-account") => keys::update(admin, request, body).await?,
         ("DELETE", "delete-service-account") => keys::remove(admin, request).await?,
         ("GET", "info-service-account" | "info-access-key") => {
@@ -89,6 +100,9 @@ pub(super) async fn answer(
         ("GET", "temporary-account-info") => keys::session(admin, request).await?,
         ("GET", "list-service-accounts") => keys::list(admin, request).await?,
         ("GET", "list-access-keys-bulk") => keys::list_many(admin, request).await?,
+        ("GET", "idp/ldap/policy-entities") => ldap::entities(admin, request).await?,
+        ("GET", "idp/ldap/list-access-keys") => ldap::keys_of_one(admin, request).await?,
+        ("GET", "idp/ldap/list-access-keys-bulk") => ldap::keys_of_many(admin, request).await?,
         ("GET", "export-iam") => exchange::export(admin, request).await?,
         ("PUT", "import-iam" | "import-iam-v2") => {
             exchange::import(admin, request, call, body).await?
@@ -177,6 +191,7 @@ fn policy_of(directory: &Directory, parent: &Parent) -> Value {
         }),
         Parent::User(name) | Parent::Federated(name) => {
             let policies = directory.user(name).map(|user| directory.policies_of(user));
+            let policies = policies.or_else(|| directory.rights_of(parent));
             merged(policies.into_iter().flat_map(Rights::iter).map(|named| named.policy.text()))
         }
     }

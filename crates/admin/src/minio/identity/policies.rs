@@ -21,7 +21,12 @@ use serde_json::{Map, Value, json};
 use super::{ResponseForm, list as names, opened, split, time};
 use crate::{
     operations::Admin,
-    users::{ALREADY_APPLIED, order::DirectoryOrder, refusal, views},
+    users::{
+        ALREADY_APPLIED,
+        external::{NameScope, resolve_holder},
+        order::DirectoryOrder,
+        refusal, views,
+    },
 };
 
 pub(super) async fn add(
@@ -88,6 +93,7 @@ pub(super) async fn attach(
     request: &AdminRequest<'_>,
     body: &Bytes,
     attaches: bool,
+    scope: NameScope,
 ) -> AdminResult<ResponseForm> {
     let Association { policies, user, group } = opened(admin, request, body).await?;
     let holder = match (user.is_empty(), group.is_empty()) {
@@ -95,6 +101,8 @@ pub(super) async fn attach(
         (true, false) => Holder::Group(group),
         _ => return Err(invalid("InvalidArgument", "specify a user or a group")),
     };
+    let action = "admin:UpdatePolicyAssociation";
+    let holder = resolve_holder(&admin.users, request, holder, scope, action).await?;
     let (change, field) = match attaches {
         true => (Change::Attach { holder, policies }, "policiesAttached"),
         false => (Change::Detach { holder, policies }, "policiesDetached"),
@@ -111,6 +119,8 @@ pub(super) async fn attach(
 pub(super) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let name = request.value("userOrGroup").to_owned();
     let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
+    let action = "admin:AttachUserOrGroupPolicy";
+    let holder = resolve_holder(&admin.users, request, holder, NameScope::Any, action).await?;
     let change = Change::SetPolicies { holder, policies: split(request.value("policyName")) };
     admin.users.carry_out(request, change.into()).await?;
     Ok(ResponseForm::Done)

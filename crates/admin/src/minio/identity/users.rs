@@ -15,7 +15,8 @@ use crate::{
     minio::refusals,
     operations::Admin,
     users::{
-        UserAdmin, refusal,
+        external::NameScope,
+        refusal,
         rights::{self, Touch},
     },
 };
@@ -70,6 +71,10 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let (name, action) = (request.value("accessKey"), "admin:GetUser");
     let parent = directory.parent(name);
     rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
+    if let Some(attached) = directory.external().user_policies.get(directory.name_of(&parent)) {
+        let shown = json!({ "status": status(true), "policyName": joined(&attached.policies) });
+        return Ok(ResponseForm::Plain(shown));
+    }
     Ok(ResponseForm::Plain(shown(find(&directory, name)?)))
 }
 
@@ -94,6 +99,7 @@ pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 pub(super) async fn end_sessions(
     admin: &Admin,
     request: &AdminRequest<'_>,
+    scope: NameScope,
 ) -> AdminResult<ResponseForm> {
     if !request.is_true("fullRevoke") {
         return Err(refusals::refused(
@@ -101,7 +107,8 @@ pub(super) async fn end_sessions(
         ));
     }
     let directory = admin.users.directory().await?;
-    let parent = UserAdmin::parent_named(request, &directory, request.value("user"))?;
+    let lookup = admin.users.lookup(request, &directory, scope, "admin:EnableUser");
+    let parent = lookup.parent(request.value("user")).await?;
     admin.users.carry_out(request, admin.users.end_sessions(parent).into()).await?;
     Ok(ResponseForm::Gone)
 }

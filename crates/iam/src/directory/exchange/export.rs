@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
+    external::describe_owner,
     files::{Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
     times::Time,
 };
 use crate::{
     Policy,
-    directory::{AccessKey, Directory, Secret, SortedNames},
+    directory::{AccessKey, Directory, LdapPolicies, Secret, SortedNames},
 };
 
 /// The version of entries that have one.
@@ -36,6 +37,7 @@ pub fn export(directory: &Directory) -> ExportFiles {
         users.iter().map(|(name, user)| (*name, &user.policies, user.updated_micros));
     let group_policies =
         directory.groups().map(|(name, group)| (name, &group.policies, group.updated_micros));
+    let external = directory.external();
     ExportFiles {
         policies: policies.map(|(name, own)| (name.to_owned(), document(&own.policy))).collect(),
         groups: groups.collect(),
@@ -45,8 +47,8 @@ pub fn export(directory: &Directory) -> ExportFiles {
             .map(|(name, key)| exported(directory, name, key))
             .collect(),
         user_policies: mappings(user_policies),
-        group_policies: mappings(group_policies),
-        federated_policies: BTreeMap::new(),
+        group_policies: mappings(group_policies.chain(of_ldap(&external.group_policies))),
+        federated_policies: mappings(of_ldap(&external.user_policies)),
         dialects: Some(dialects(directory)),
         users: users
             .into_iter()
@@ -72,10 +74,11 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
     let parent = directory.name_of(&key.parent);
     let kind = if key.policy.is_some() { "embedded-policy" } else { "inherited-policy" };
     let claims = [("accessKey", access_key), ("parent", parent), ("sa-policy", kind)];
-    let exported = ExportedKey {
+    let mut exported = ExportedKey {
         parent: parent.to_owned(),
         access_key: access_key.to_owned(),
         secret_key: Secret::new(key.secret.reveal()),
+        groups: Vec::new(),
         claims: claims.map(|(name, value)| (name.to_owned(), json!(value))).into(),
         session_policy: key.policy.as_deref().map_or(Value::Null, document),
         status: if key.is_enabled { "on" } else { "off" }.to_owned(),
@@ -83,7 +86,16 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
         description: key.description.clone(),
         expiration: Time(key.expires_micros),
     };
+    if let Some(owner) = directory.external().user(parent) {
+        describe_owner(&mut exported, owner);
+    }
     (access_key.to_owned(), exported)
+}
+
+fn of_ldap(
+    all: &BTreeMap<String, LdapPolicies>,
+) -> impl Iterator<Item = (&str, &SortedNames, u64)> {
+    all.values().map(|it| (it.dn.as_str(), &it.policies, it.created_micros))
 }
 
 fn mappings<'a>(

@@ -82,6 +82,9 @@ pub struct ExportedKey {
     pub access_key: String,
     /// Its secret key.
     pub secret_key: Secret,
+    /// The LDAP groups of its owner.
+    #[serde(default, deserialize_with = "null_is_none", skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// What MinIO signs into its tokens. `sa-policy` says whether the key has a policy of its own.
     #[serde(default, deserialize_with = "null_is_none")]
     pub claims: BTreeMap<String, Value>,

@@ -10,10 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping};
+use super::{
+    external::owner_of,
+    files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
+};
 use crate::{
     Policy,
-    directory::{Change, ChangeError, Holder, NewKey, Parent, apply::DirectoryEdit},
+    directory::{
+        Change, ChangeError, DistinguishedName, Holder, NewKey, Parent, apply::DirectoryEdit,
+    },
 };
 
 /// What another cluster exported.
@@ -114,6 +119,7 @@ pub(in crate::directory) fn import(
         to.tell(ImportedKind::Group, name, done);
     }
     to.update_relations();
+    to.update_ldap_policies();
     for (name, mapping) in &files.user_policies {
         let done = to.attach(Holder::User(name.clone()), to.users.contains(&**name), mapping);
         to.tell(ImportedKind::UserPolicies, name, done);
@@ -122,9 +128,14 @@ pub(in crate::directory) fn import(
         let done = to.attach(Holder::Group(name.clone()), to.groups.contains(&**name), mapping);
         to.tell(ImportedKind::GroupPolicies, name, done);
     }
-    for name in files.federated_policies.keys() {
-        let why = "users of an identity provider get their policies from its tokens";
-        to.tell(ImportedKind::FederatedPolicies, name, Err(skipped(why)));
+    for (name, mapping) in &files.federated_policies {
+        let done = match DistinguishedName::parse(name) {
+            Some(_) => to.attach(Holder::User(name.clone()), true, mapping),
+            None => {
+                Err(skipped("users of an identity provider get their policies from its tokens"))
+            }
+        };
+        to.tell(ImportedKind::FederatedPolicies, name, done);
     }
     for (access_key, key) in &files.keys {
         let done = to.key(access_key, key);
@@ -209,6 +220,9 @@ impl<'a> Importing<'a, '_> {
     }
 
     fn group(&mut self, name: &'a str, group: &ExportedGroup) -> Result {
+        if DistinguishedName::parse(name).is_some() {
+            return Err(skipped("the LDAP server has the members of this group"));
+        }
         if self.edit.directory.group(name).is_some() {
             if self.update.is_some() {
                 return Err(self.update_group(name, group));
@@ -229,7 +243,7 @@ impl<'a> Importing<'a, '_> {
     }
 
     fn attach(&mut self, holder: Holder, is_same: bool, mapping: &Mapping) -> Result {
-        if !is_same {
+        if !is_same && holder.dn().is_none() {
             return Err(failed("the user or group was not imported, so no policies were attached"));
         }
         let policies = self.policies_here(mapping)?;
@@ -253,7 +267,10 @@ impl<'a> Importing<'a, '_> {
     }
 
     fn key(&mut self, access_key: &str, key: &ExportedKey) -> Result {
-        let parent = self.parent(&key.parent)?;
+        let parent = match self.external_owner(key)? {
+            Some(parent) => parent,
+            None => self.parent(&key.parent)?,
+        };
         let directory = &self.edit.directory;
         if let Some(known) = directory.key(access_key)
             && known.secret.reveal() == key.secret_key.reveal()
@@ -276,6 +293,20 @@ impl<'a> Importing<'a, '_> {
             is_enabled: is_enabled(&key.status)?,
         }))?;
         Ok(())
+    }
+
+    /// Records the external owner of a key. A record that is here already is newer.
+    fn external_owner(
+        &mut self,
+        key: &ExportedKey,
+    ) -> std::result::Result<Option<Parent>, EntryOutcome> {
+        let Some((name, mut owner)) = owner_of(key) else { return Ok(None) };
+        if self.edit.directory.external().user(&name).is_none() {
+            let named = Mapping { policy: owner.policies.join(","), ..Mapping::default() };
+            owner.policies = self.policies_here(&named)?;
+            self.edit.external().put(&name, owner, 0);
+        }
+        Ok(Some(Parent::Federated(name.into())))
     }
 
     /// Whose a key is here. Nobody becomes root because nothing else is known of him.

@@ -3,6 +3,7 @@
 //! Secret keys are in them in clear, so that applications keep theirs when they move from one cluster to another.
 
 mod export;
+mod external;
 mod files;
 mod import;
 mod times;

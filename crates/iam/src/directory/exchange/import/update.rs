@@ -4,14 +4,15 @@
 //! changed or removed. A group has no time of creation, so its last change counts, and it must not
 //! have older users as members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    EntryOutcome, ExportedGroup, ExportedKey, ImportedKind, Importing, failed, is_enabled,
+    EntryOutcome, ExportedGroup, ExportedKey, ImportedKind, Importing, Mapping, failed, is_enabled,
     own_policy, says, skipped,
 };
-use crate::directory::{AccessKey, Change, Holder};
+use crate::directory::{AccessKey, Change, DistinguishedName, Holder};
 
+const LEFTOVER: &str = "the source does not have it; remove it, or pass --prune-users";
 const OLDER: &str = "it differs from the source's, but existed before the import began; change it";
 
 impl<'a> Importing<'a, '_> {
@@ -154,6 +155,54 @@ impl<'a> Importing<'a, '_> {
             let policies: Vec<String> = held.filter(|policy| !wanted.contains(policy)).collect();
             detached.extend((!policies.is_empty()).then_some((holder, policies)));
         }
+        self.detach(detached);
+    }
+
+    /// Detaches the policies that LDAP users and groups no longer have.
+    pub(super) fn update_ldap_policies(&mut self) {
+        let files = &self.import.files;
+        let users =
+            self.policies_by_dn(files.federated_policies.iter().chain(&files.user_policies));
+        let groups = self.policies_by_dn(files.group_policies.iter());
+        let prunes = self.update.is_some_and(|update| update.prunes);
+        let mut detached = Vec::new();
+        let mut leftovers = Vec::new();
+        let holders = self.edit.directory.external().holders();
+        for (holder, held) in holders.filter(|(_, held)| self.owns(held.created_micros)) {
+            let (kind, wanted) = match holder {
+                Holder::User(_) => (ImportedKind::UserPolicies, users.get(&held.dn.key())),
+                Holder::Group(_) => (ImportedKind::GroupPolicies, groups.get(&held.dn.key())),
+            };
+            if wanted.is_none() && !prunes {
+                leftovers.push((kind, held.dn.to_string()));
+                continue;
+            }
+            let mut policies: Vec<_> = held.policies.iter().map(ToString::to_string).collect();
+            policies.retain(|policy| wanted.is_none_or(|wanted| !wanted.contains(policy)));
+            detached.extend((!policies.is_empty()).then_some((holder, policies)));
+        }
+        for (kind, name) in leftovers {
+            self.tell(kind, &name, Err(failed(LEFTOVER)));
+        }
+        self.detach(detached);
+    }
+
+    /// The policies by the key of each DN. MinIO can have several spellings of one.
+    fn policies_by_dn(
+        &self,
+        mappings: impl Iterator<Item = (&'a String, &'a Mapping)>,
+    ) -> BTreeMap<String, Vec<String>> {
+        let mut by_dn = BTreeMap::<_, Vec<_>>::new();
+        for (name, mapping) in mappings {
+            if let Some(dn) = DistinguishedName::parse(name) {
+                let policies = self.policies_here(mapping).unwrap_or_default();
+                by_dn.entry(dn.key()).or_default().extend(policies);
+            }
+        }
+        by_dn
+    }
+
+    fn detach(&mut self, detached: Vec<(Holder, Vec<String>)>) {
         for (holder, policies) in detached {
             let (kind, name) = match &holder {
                 Holder::User(name) => (ImportedKind::UserPolicies, name.clone()),
@@ -203,7 +252,7 @@ impl<'a> Importing<'a, '_> {
         for (kind, name, changes) in leftovers {
             let outcome = match update.prunes {
                 true => self.outcome_of(changes, EntryOutcome::Removed),
-                false => failed("the source does not have it; remove it, or pass --prune-users"),
+                false => failed(LEFTOVER),
             };
             self.tell(kind, &name, Err(outcome));
         }

@@ -29,15 +29,16 @@ struct FailureWindow {
     failures: Vec<u64>,
 }
 
+/// The recent failures of each client at this node.
 #[derive(Default)]
-pub(crate) struct SignInThrottle {
+pub struct SignInThrottle {
     clients: Mutex<HashMap<IpAddr, FailureWindow>>,
     hasher: RandomState,
 }
 
 impl SignInThrottle {
     /// Counts an attempt as a failure. The error is the number of seconds to wait.
-    pub(crate) fn admit(&self, client: IpAddr, access_key: &str, now: u64) -> Result<(), u64> {
+    pub fn admit(&self, client: IpAddr, access_key: &str, now: u64) -> Result<(), u64> {
         let client = client_prefix(client);
         let key = self.hasher.hash_one(access_key);
         let mut clients = self.clients.lock();
@@ -61,7 +62,7 @@ impl SignInThrottle {
     }
 
     /// Takes back one attempt that turned out not to be a wrong guess.
-    pub(crate) fn refund(&self, client: IpAddr, access_key: &str) {
+    pub fn refund(&self, client: IpAddr, access_key: &str) {
         let key = self.hasher.hash_one(access_key);
         if let Some(window) = self.clients.lock().get_mut(&client_prefix(client))
             && let Some(at) = window.failures.iter().position(|failed| *failed == key)

@@ -1,0 +1,154 @@
+//! Finds the LDAP and OpenID users that admin requests name.
+//!
+//! The caller's permission is checked before the LDAP server is queried, because its answer shows
+//! which names exist.
+
+use holdfast_iam::directory::{
+    ChangeError, Directory, DistinguishedName, ExternalUser, Holder, LdapUser, Parent,
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest,
+        error::{AdminError, AdminResult, coded, invalid},
+    },
+    identity::{Caller, LdapDirectory},
+};
+use http::StatusCode;
+
+use super::{UserAdmin, refusal, rights};
+
+/// The users that a name can refer to.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum NameScope {
+    /// A local user, or else an LDAP user.
+    #[default]
+    Any,
+    /// Only an LDAP user, as in `mc idp ldap`.
+    Ldap,
+}
+
+/// Resolves the names in one request.
+pub(crate) struct UserLookup<'a> {
+    pub(crate) admin: &'a UserAdmin,
+    pub(crate) request: &'a AdminRequest<'a>,
+    pub(crate) directory: &'a Directory,
+    pub(crate) scope: NameScope,
+    /// The permission that the request needs if it is about another user.
+    pub(crate) action: &'static str,
+}
+
+impl UserLookup<'_> {
+    /// The owner of credentials that `name` refers to; the caller if it is empty. A DN needs no
+    /// query, so that the keys of a deleted user can be managed.
+    pub(crate) async fn parent(&self, name: &str) -> AdminResult<Parent> {
+        let own = UserAdmin::parent_named(self.request, self.directory, "")?;
+        let record = self.directory.external().user(self.directory.name_of(&own));
+        let own_name = record.and_then(ExternalUser::to_ldap).map(|user| user.username);
+        let is_login_name = self.is_login_name(name);
+        if name.is_empty()
+            || is_login_name && own_name.is_some_and(|it| it.eq_ignore_ascii_case(name))
+        {
+            return Ok(own);
+        }
+        if is_login_name {
+            return Ok(Parent::Federated(self.ldap_user(name).await?.dn.key().into()));
+        }
+        Ok(self.directory.parent(name))
+    }
+
+    /// The owner of a new access key, and the record to store for an external one.
+    pub(super) async fn key_owner(
+        &self,
+        name: &str,
+    ) -> AdminResult<(Parent, Option<ExternalUser>)> {
+        let parent = self.parent(name).await?;
+        if self.scope == NameScope::Ldap && !parent.is_ldap() {
+            self.server()?;
+            let message = "the caller is not an LDAP user; name the owner of the access key";
+            return Err(invalid("InvalidArgument", message));
+        }
+        let record = match self.request.permissions.caller() {
+            // An existing record is at least as new as the session.
+            Caller::Session(session) if session.parent == parent && parent.is_openid() => {
+                let known = self.directory.external().user(self.directory.name_of(&parent));
+                known.is_none().then(|| ExternalUser::of_openid(&session.policies, &session.claims))
+            }
+            _ if parent.is_ldap() && parent != self.parent("").await? => {
+                Some(ExternalUser::of_ldap(&self.ldap_user(name).await?))
+            }
+            _ => None,
+        };
+        Ok((parent, record))
+    }
+
+    /// The user with this login name or DN.
+    pub(crate) async fn ldap_user(&self, name: &str) -> AdminResult<LdapUser> {
+        rights::check(&self.request.permissions, self.action).await?;
+        let found = self.server()?.find_user(name).await.map_err(unavailable)?;
+        found.ok_or_else(|| refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into()))
+    }
+
+    async fn ldap_group(&self, name: &str) -> AdminResult<DistinguishedName> {
+        rights::check(&self.request.permissions, self.action).await?;
+        let server = self.server()?;
+        let found = match DistinguishedName::parse(name) {
+            Some(dn) => server.find_group(&dn).await.map_err(unavailable)?,
+            None => None,
+        };
+        found.ok_or_else(|| {
+            let message = format!(
+                "LDAP group `{name}` does not exist; use the full DN of a group below \
+                 HOLDFAST_LDAP_GROUP_SEARCH_BASE_DN"
+            );
+            coded("XMinioAdminNoSuchGroup", StatusCode::NOT_FOUND, message)
+        })
+    }
+
+    fn is_login_name(&self, name: &str) -> bool {
+        let parent = self.directory.parent(name);
+        let is_unknown = matches!(parent, Parent::User(_)) && self.directory.user(name).is_none();
+        match self.scope {
+            NameScope::Any => is_unknown && self.admin.ldap.is_some(),
+            NameScope::Ldap => !parent.is_ldap(),
+        }
+    }
+
+    /// The LDAP server, or the error that says how to configure one.
+    pub(crate) fn server(&self) -> AdminResult<&dyn LdapDirectory> {
+        let message = "LDAP is not configured; set HOLDFAST_LDAP_SERVER_ADDR on all nodes";
+        let missing = || coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, message);
+        self.admin.ldap.as_deref().ok_or_else(missing)
+    }
+}
+
+/// Verifies an LDAP user or group whose policies are to change, and names it by its DN. One that
+/// has policies needs no query, so that they can be detached after it was deleted.
+pub(crate) async fn resolve_holder(
+    admin: &UserAdmin,
+    request: &AdminRequest<'_>,
+    holder: Holder,
+    scope: NameScope,
+    action: &'static str,
+) -> AdminResult<Holder> {
+    let is_of_ldap = scope == NameScope::Ldap || holder.dn().is_some();
+    if !is_of_ldap && admin.ldap.is_none() {
+        return Ok(holder);
+    }
+    let directory = admin.directory().await?;
+    let lookup = admin.lookup(request, &directory, scope, action);
+    Ok(match &holder {
+        _ if directory.external().attached(&holder).is_some() => holder,
+        Holder::User(name) if is_of_ldap || lookup.is_login_name(name) => {
+            Holder::User(lookup.ldap_user(name).await?.dn.to_string())
+        }
+        Holder::Group(name) if is_of_ldap => {
+            Holder::Group(lookup.ldap_group(name).await?.to_string())
+        }
+        _ => holder,
+    })
+}
+
+/// Not a 503, which MinIO's clients would retry for minutes without showing the cause.
+fn unavailable(cause: String) -> AdminError {
+    coded("IDPCommunicationError", StatusCode::FAILED_DEPENDENCY, cause)
+}

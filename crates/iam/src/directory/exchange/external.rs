@@ -1,0 +1,42 @@
+//! The external owner of an exported access key, who is described in the key's own entry.
+
+use serde_json::{Value, json};
+
+use super::files::ExportedKey;
+use crate::directory::{DistinguishedName, ExternalUser, LdapUser};
+
+/// MinIO's claims for the login name and the DN.
+const USERNAME: &str = "ldapUsername";
+const USER: &str = "ldapUser";
+
+/// Our claims for what MinIO's format has no place for.
+const INACTIVE: &str = "holdfastInactive";
+const OPENID: &str = "holdfastOpenId";
+
+pub(super) fn describe_owner(key: &mut ExportedKey, owner: &ExternalUser) {
+    let Some(user) = owner.to_ldap() else {
+        key.claims.insert(OPENID.to_owned(), json!([owner.policies, owner.claims]));
+        return;
+    };
+    key.parent = user.dn.to_string();
+    key.groups = user.groups.iter().map(ToString::to_string).collect();
+    key.claims.insert(USER.to_owned(), json!(key.parent));
+    key.claims.insert(USERNAME.to_owned(), json!(user.username));
+    key.claims.extend((!owner.is_active).then(|| (INACTIVE.to_owned(), json!(true))));
+}
+
+/// The owner's name and record; `None` if the entry describes no external user.
+pub(super) fn owner_of(key: &ExportedKey) -> Option<(String, ExternalUser)> {
+    let Some(dn) = DistinguishedName::parse(&key.parent) else {
+        let stored = key.claims.get(OPENID).filter(|_| key.parent.contains('/'))?;
+        let (policies, claims) = serde_json::from_value(stored.clone()).ok()?;
+        return Some((key.parent.clone(), ExternalUser::new(true, policies, claims)));
+    };
+    // Old keys lack the login name. The next refresh finds it.
+    let username = key.claims.get(USERNAME).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let groups = key.groups.iter().filter_map(|group| DistinguishedName::parse(group)).collect();
+    let name = dn.key();
+    let mut user = ExternalUser::of_ldap(&LdapUser { dn, username, groups });
+    user.is_active = !key.claims.contains_key(INACTIVE);
+    Some((name, user))
+}

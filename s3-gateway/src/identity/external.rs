@@ -1,0 +1,76 @@
+//! Users of LDAP and OpenID Connect: the interface to LDAP, and the records that sign-ins update.
+
+use std::collections::BTreeMap;
+
+use holdfast_engine::StoreError;
+use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
+use holdfast_macros::dyn_async;
+
+use super::{Users, users::UsersError};
+
+/// A record outlasts a session by a week, so that most sign-ins write nothing.
+const RECORD_RESERVE_MICROS: u64 = 7 * 86_400 * 1_000_000;
+
+/// An LDAP server. `Ok(None)` is its definite answer, and an error says why there is no answer.
+#[dyn_async]
+pub trait LdapDirectory: Send + Sync + 'static {
+    /// The user with this login name and password.
+    async fn authenticate(&self, name: &str, password: &str) -> Result<Option<LdapUser>, String>;
+
+    /// The user with this login name or DN.
+    async fn find_user(&self, name: &str) -> Result<Option<LdapUser>, String>;
+
+    /// The server's name for this group.
+    async fn find_group(&self, dn: &DistinguishedName)
+    -> Result<Option<DistinguishedName>, String>;
+}
+
+impl Users {
+    /// Gives the access keys of an OpenID user the policies and claims of this sign-in.
+    pub(crate) async fn record_openid_login(
+        &self,
+        name: &str,
+        policies: &[String],
+        claims: &BTreeMap<String, String>,
+    ) -> Result<(), StoreError> {
+        let user = ExternalUser::of_openid(policies, claims);
+        if self.directory().await?.external().user(name).is_none_or(|known| *known == user) {
+            return Ok(());
+        }
+        self.put_external(name, user, 0).await
+    }
+
+    /// Makes sure that an LDAP user's record is current, and is kept until a session expires.
+    pub(crate) async fn record_ldap_login(
+        &self,
+        name: &str,
+        user: ExternalUser,
+        expires_micros: u64,
+    ) -> Result<(), StoreError> {
+        let current = |directory: &Directory| {
+            let external = directory.external();
+            let is_kept = external.sessions_end_micros(name) >= expires_micros;
+            (is_kept && external.user(name) == Some(&user)).then_some(())
+        };
+        if self.find(current).await?.is_some() {
+            return Ok(());
+        }
+        self.put_external(name, user, expires_micros + RECORD_RESERVE_MICROS).await
+    }
+
+    async fn put_external(
+        &self,
+        name: &str,
+        user: ExternalUser,
+        sessions_end_micros: u64,
+    ) -> Result<(), StoreError> {
+        let users = [(name.to_owned(), user)];
+        let put = self.change(|directory, now| {
+            Ok((directory.put_external(&users, sessions_end_micros, now)?, false))
+        });
+        put.await.map_err(|error| match error {
+            UsersError::Store(error) => error,
+            UsersError::Refused(error) => StoreError::Internal { message: error.to_string() },
+        })
+    }
+}
