@@ -1,40 +1,31 @@
-//! Signed requests, each on a connection of its own. An order is sent with a ticket.
+//! Signed admin requests. One that changes something is sent with a ticket.
 
-pub(crate) mod pool;
+pub(crate) mod transport;
 
 use std::{
-    future::Future,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use bytes::Bytes;
-use holdfast_sigv4::{date, sign};
-use holdfast_tls::{HTTP_1, TlsError, peer::explain, roots};
+use holdfast_remote::{
+    HttpClient, HttpResponse,
+    s3::{CallError, ErrorDocument, PooledClient, S3Endpoint, ServerRole},
+};
+use holdfast_sigv4::sign;
+use holdfast_tls::TlsError;
 use holdfast_types::view::TicketView;
-use http::{Method, Request, Response, StatusCode, Uri, header, request};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{
-    body::{Body, Incoming},
-    client::conn::http1,
-};
-use hyper_util::rt::TokioIo;
-use serde::{Deserialize, de::DeserializeOwned};
-use time::OffsetDateTime;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
+use http::{Method, StatusCode};
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+
+use self::transport::open_transport;
 
 /// A node that has not answered after this time is not going to.
 const ANSWER_SECONDS_MAX: u64 = 30;
 
 /// The longest response. A cluster of 1,000 drives is described in under a megabyte.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-
-/// Each entry of an object's user metadata is a header, and 2 KiB allow some hundreds.
-const HEADERS_MAX: usize = 1024;
 
 /// Holdfast accepts any region, because it is only part of what is signed.
 pub(crate) const REGION: &str = "us-east-1";
@@ -97,6 +88,17 @@ pub(crate) enum ClientError {
 impl From<serde_json::Error> for ClientError {
     fn from(error: serde_json::Error) -> Self {
         Self::Strange { detail: error.to_string() }
+    }
+}
+
+impl From<CallError> for ClientError {
+    fn from(error: CallError) -> Self {
+        let is_denied =
+            error.has_code("SignatureDoesNotMatch") || error.has_code("InvalidAccessKeyId");
+        if is_denied && error.is_from(ServerRole::Source) {
+            return Self::SourceCredentials(error.to_string());
+        }
+        Self::Import(error.to_string())
     }
 }
 
@@ -178,16 +180,11 @@ fn fix_for_code(code: &str) -> &'static str {
     }
 }
 
-type HttpSender = http1::SendRequest<Full<Bytes>>;
-
 /// The endpoint, and the keys that requests are signed with.
 pub(crate) struct Client {
     endpoint: String,
-    host: String,
-    address: String,
-    user: String,
-    password: String,
-    tls: Option<TlsConnector>,
+    signer: S3Endpoint,
+    http: HttpClient,
     ca: Option<PathBuf>,
     /// How long an answer may take.
     timeout: Duration,
@@ -200,30 +197,19 @@ impl Client {
         user: String,
         password: String,
     ) -> Result<Self, ClientError> {
-        let bad = || ClientError::BadEndpoint { endpoint: endpoint.to_owned() };
-        let uri: Uri = endpoint.trim_end_matches('/').parse().map_err(|_| bad())?;
-        let default_port = match uri.scheme_str() {
-            Some("http") => 80,
-            Some("https") => 443,
-            _ => return Err(bad()),
-        };
-        let bare = matches!(uri.path(), "" | "/");
-        let authority = uri.authority().filter(|_| bare).ok_or_else(bad)?;
-        let host = authority.as_str().to_owned();
-        let address = match authority.port() {
-            Some(_) => host.clone(),
-            None => format!("{host}:{default_port}"),
-        };
-        let tls = match default_port {
-            443 => Some(TlsConnector::from(match ca.filter(|ca| ca.is_dir()) {
-                Some(dir) => roots::client_config_of_node(dir, &[HTTP_1])?,
-                None => roots::client_config(ca, &[HTTP_1])?,
-            })),
-            _ => None,
-        };
+        let keys =
+            sign::Credentials { access_key: user, secret_key: password, region: REGION.to_owned() };
+        let (http, signer) = open_transport(endpoint, ca, keys, ServerRole::Destination)?;
         let ca = ca.map(Path::to_owned);
-        let (endpoint, timeout) = (endpoint.to_owned(), Duration::from_secs(ANSWER_SECONDS_MAX));
-        Ok(Self { endpoint, host, address, user, password, tls, ca, timeout })
+        let timeout = Duration::from_secs(ANSWER_SECONDS_MAX);
+        Ok(Self { endpoint: endpoint.to_owned(), signer, http, ca, timeout })
+    }
+
+    /// An S3 client of the same node. It has connections of its own, so that it never takes the one
+    /// that a ticket came on.
+    pub(crate) fn s3(&self) -> Result<PooledClient, ClientError> {
+        let Self { http, signer, .. } = self.at(&self.endpoint)?;
+        Ok(PooledClient::new(http, signer, ServerRole::Destination))
     }
 
     /// This client, for answers that take up to `timeout`.
@@ -238,13 +224,13 @@ impl Client {
 
     /// A text without the secret that requests are signed with.
     pub(crate) fn without_secret(&self, text: &str) -> String {
-        text.replace(&self.password, "[secret]")
+        text.replace(&self.signer.credentials.secret_key, "[secret]")
     }
 
     /// As this client, for another endpoint.
     pub(crate) fn at(&self, endpoint: &str) -> Result<Self, ClientError> {
-        let (user, password) = (self.user.clone(), self.password.clone());
-        Self::new(endpoint, self.ca.as_deref(), user, password)
+        let keys = self.signer.credentials.clone();
+        Self::new(endpoint, self.ca.as_deref(), keys.access_key, keys.secret_key)
     }
 
     /// The body of a successful response.
@@ -253,10 +239,7 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<Bytes, ClientError> {
-        let asking = async {
-            let mut connection = self.connect().await?;
-            self.exchange(&mut connection, Method::GET, path, query, Bytes::new()).await
-        };
+        let asking = self.exchange(Method::GET, path, query, Bytes::new());
         let (status, body) = self.bounded(asking).await?;
         if status == StatusCode::OK { Ok(body) } else { Err(refusal(status, &body)) }
     }
@@ -273,10 +256,9 @@ impl Client {
         query: &[(&str, &str)],
     ) -> Result<Incoming, ClientError> {
         let asking = async {
-            let mut connection = self.connect().await?;
-            let answer = self.send(&mut connection, Method::GET, path, query, Bytes::new()).await?;
-            if answer.status() == StatusCode::OK {
-                return Ok(answer.into_body());
+            let answer = self.send(Method::GET, path, query, Bytes::new()).await?;
+            if answer.status == StatusCode::OK {
+                return Ok(answer.body);
             }
             let (status, body) = self.whole(answer).await?;
             Err(refusal(status, &body))
@@ -325,8 +307,7 @@ impl Client {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), ClientError> {
-        let mut connection = self.connect().await?;
-        let asked = self.exchange(&mut connection, Method::GET, TICKET_PATH, &[], Bytes::new());
+        let asked = self.exchange(Method::GET, TICKET_PATH, &[], Bytes::new());
         let (status, answer) = asked.await?;
         let ticket = match status {
             StatusCode::OK => Some(ticket_in(&answer)?),
@@ -337,7 +318,7 @@ impl Client {
         let ticket = ticket.as_deref().map(|ticket| ("ticket", ticket));
         let mut query: Vec<_> = query.iter().copied().chain(ticket).collect();
         query.sort_unstable();
-        self.exchange(&mut connection, Method::POST, path, &query, body).await
+        self.exchange(Method::POST, path, &query, body).await
     }
 
     async fn bounded<T>(
@@ -354,104 +335,38 @@ impl Client {
 
     async fn exchange(
         &self,
-        connection: &mut HttpSender,
         method: Method,
         path: &str,
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), ClientError> {
-        self.whole(self.send(connection, method, path, query, body).await?).await
+        self.whole(self.send(method, path, query, body).await?).await
     }
 
-    async fn whole(&self, answer: Response<Incoming>) -> Result<(StatusCode, Bytes), ClientError> {
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+    async fn whole(&self, answer: HttpResponse) -> Result<(StatusCode, Bytes), ClientError> {
+        let status = answer.status;
+        let body = answer.bytes(ANSWER_BYTES_MAX).await;
         let body = body.map_err(|error| self.unreachable(error))?;
-        Ok((status, body.to_bytes()))
+        Ok((status, body))
     }
 
     async fn send(
         &self,
-        connection: &mut HttpSender,
         method: Method,
         path: &str,
         query: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<Response<Incoming>, ClientError> {
+    ) -> Result<HttpResponse, ClientError> {
         let request = self
-            .signed(REGION, &method, (path, query), &[], &sign::sha256_hex(&body))
-            .body(Full::new(body))
+            .signer
+            .signed(&method, (path, query), &[], &sign::sha256_hex(&body))
+            .body(body)
             .map_err(|error| ClientError::Strange { detail: error.to_string() })?;
-        connection.ready().await.map_err(|error| self.unreachable(error))?;
-        connection.send_request(request).await.map_err(|error| self.unreachable(error))
-    }
-
-    /// The head of a request. `path` is escaped, and the names of `headers` are in lower case.
-    fn signed(
-        &self,
-        region: &str,
-        method: &Method,
-        (path, query): (&str, &[(&str, &str)]),
-        headers: &[(&str, &str)],
-        payload_hash: &str,
-    ) -> request::Builder {
-        let query = sign::canonical_query(query);
-        let date = date::text(OffsetDateTime::now_utc().unix_timestamp());
-        let credentials = sign::Credentials {
-            access_key: self.user.clone(),
-            secret_key: self.password.clone(),
-            region: region.to_owned(),
+        let response = match method {
+            Method::GET => self.http.send(request).await,
+            _ => self.http.send_once(request).await,
         };
-        let own =
-            [("host", &*self.host), ("x-amz-content-sha256", payload_hash), ("x-amz-date", &*date)];
-        let headers = [&own[..], headers].concat();
-        // Values are signed with single spaces, and sent as they are.
-        let fold = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
-        let folded: Vec<_> = headers.iter().map(|(name, value)| (*name, fold(value))).collect();
-        let folded: Vec<_> = folded.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let authorization = credentials.authorization(&sign::Request {
-            method: method.as_str(),
-            path,
-            query: &query,
-            headers: &folded,
-            payload_hash,
-            date: &date,
-        });
-        let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-        let request = Request::builder()
-            .method(method)
-            .uri(target)
-            .header(header::AUTHORIZATION, authorization);
-        headers
-            .iter()
-            .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()))
-    }
-
-    async fn connect<B>(&self) -> Result<http1::SendRequest<B>, ClientError>
-    where
-        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
-    {
-        let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
-        stream.set_nodelay(true).map_err(|error| self.unreachable(error))?;
-        let Some(tls) = &self.tls else { return self.talk(stream).await };
-        let name = roots::server_name(&self.host)?;
-        let stream = tls
-            .connect(name, stream)
-            .await
-            .map_err(|error| self.unreachable(explain(&error, &self.endpoint, "the --ca file")))?;
-        self.talk(stream).await
-    }
-
-    async fn talk<S, B>(&self, stream: S) -> Result<http1::SendRequest<B>, ClientError>
-    where
-        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let handshake =
-            http1::Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(|error| self.unreachable(error))?;
-        tokio::spawn(connection);
-        Ok(sender)
+        response.map_err(|error| self.unreachable(error))
     }
 }
 
@@ -465,37 +380,9 @@ fn ticket_in(body: &[u8]) -> Result<String, ClientError> {
     Ok(serde_json::from_slice::<TicketView>(body)?.ticket)
 }
 
-/// An error of MinIO's administration, which adminctl's calls about users share.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct JsonError {
-    code: String,
-    message: String,
-}
-
-/// S3's error XML has code and message; anything else has at least a status.
 fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
-    if let Ok(JsonError { code, message }) = serde_json::from_slice(body) {
-        return ClientError::Refused { code, message };
-    }
-    let text = String::from_utf8_lossy(body);
-    let tag = |name: &str| {
-        let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        Some(unescape(rest.split_once("</")?.0))
-    };
-    ClientError::Refused {
-        code: tag("Code").unwrap_or_else(|| status.as_u16().to_string()),
-        // S3's message says less than the server's detail.
-        message: tag("Detail").or_else(|| tag("Message")).unwrap_or_else(|| status.to_string()),
-    }
-}
-
-/// Replaces the entities that S3's responses have in their text.
-fn unescape(text: &str) -> String {
-    let entities =
-        [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&#39;", "'")];
-    let text = entities.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
-    text.replace("&amp;", "&")
+    let ErrorDocument { code, message, .. } = ErrorDocument::read(status, body);
+    ClientError::Refused { code, message }
 }
 
 #[cfg(test)]
@@ -505,9 +392,16 @@ mod tests {
     #[test]
     fn endpoints() {
         let client = |endpoint: &str| Client::new(endpoint, None, "u".to_owned(), "p".to_owned());
-        assert_eq!(client("http://node:9000/").unwrap().address, "node:9000");
-        assert_eq!(client("http://[::1]").unwrap().address, "[::1]:80");
-        for bad in ["node:9000", "ftp://node:9000", "http://node/bucket", "http://", ""] {
+        assert_eq!(client("http://node:9000/").unwrap().signer.url(), "http://node:9000");
+        assert_eq!(client("http://[::1]").unwrap().signer.url(), "http://[::1]");
+        for bad in [
+            "node:9000",
+            "ftp://node:9000",
+            "http://node/bucket",
+            "http://",
+            "",
+            "http://node:90000",
+        ] {
             assert!(client(bad).is_err(), "{bad}");
         }
     }

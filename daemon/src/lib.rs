@@ -26,7 +26,6 @@
 //! | [`observe`] | log, traces, systemd |
 //! | `node_sizes` | the limits that follow from the machine and the settings |
 //! | [`system`] | memory, processors, descriptors, clock |
-//! | [`web_client`] | requests to other web servers |
 //! | [`failure`] | one line of cause, one of cure |
 //! | [`faults`] | drives that hang and links that are cut, for tests |
 
@@ -50,4 +49,3 @@ pub mod reports;
 pub mod run;
 pub mod server;
 pub mod system;
-pub mod web_client;

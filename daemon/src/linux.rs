@@ -5,7 +5,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use holdfast_drive::host::supervisor::DiskFactory;
 use holdfast_fabric::{Dialer, TcpDialer};
 use holdfast_macros::dyn_async;
-use holdfast_notify::network::{TargetNetwork, TcpNetwork};
+use holdfast_remote::network::{TargetNetwork, TcpNetwork};
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 

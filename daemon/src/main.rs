@@ -118,8 +118,14 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let runtimes = Runtimes::start(config.runtimes);
     let runtimes = runtimes.map_err(|e| machine("cannot start threads", e))?;
     let within = runtimes.first.enter();
-    let telemetry = telemetry::start(&env, config.listen.port)?;
+    let telemetry = telemetry::start(&env, config.listen.port, config.connector())?;
     drop(within);
+    for proxy in config.outbound_proxies.describe() {
+        match proxy {
+            Ok(name) => tracing::info!("using {name}, except for NO_PROXY and the cluster's nodes"),
+            Err(why) => tracing::warn!("{why}; requests that need this proxy will fail"),
+        }
+    }
     translated.log_lines.iter().chain(&handed_over).for_each(|line| tracing::info!("{line}"));
     let notes =
         notes.into_iter().map(|note| translated.in_their_words(FatalError::new(note, "")).cause);
@@ -164,6 +170,7 @@ fn translate(
     let certs = cli.common().certs_dir.clone().filter(|dir| minio::is_empty(dir, is_missing));
     if let (true, Some(certs)) = (translated.is_used(), certs) {
         translated.notes.push(minio::without_tls("--certs-dir", &certs));
+        translated.trust_cas(&certs);
         cli.take_certs_dir();
     }
     Ok(translated)

@@ -13,7 +13,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use holdfast_drive::{DriveOptions, host::supervisor::DiskFactory};
 use holdfast_fabric::{Connection, Dialer};
 use holdfast_macros::dyn_async;
-use holdfast_notify::network::TargetNetwork;
+use holdfast_remote::network::TargetNetwork;
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 use tokio::net::{TcpListener, TcpStream};

@@ -216,7 +216,7 @@ impl Process {
             lasting_secret: (config.secret.is_some() || defaults)
                 .then(|| secret.0.as_bytes().to_vec()),
             orders: KnownOrders::new(clock.clone()),
-            audit: Audit::open(&config.audit)?,
+            audit: Audit::open(&config.audit, config.connector())?,
             ending: CancellationToken::new(),
             end_orders: EndOrders::new(check),
             console: ConsoleListener::default(),

@@ -1,13 +1,10 @@
 //! What the daemon gives the gateway: names, credentials, clock, randomness and bounds.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_engine::keys::KeyRing;
-use holdfast_notify::{
-    guard::OutboundGuard,
-    network::{TargetNetwork, TcpNetwork},
-    settings::{TargetName, TargetSettings},
-};
+use holdfast_notify::settings::{TargetName, TargetSettings};
+use holdfast_remote::{Connector, OutboundGuard};
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{
@@ -126,10 +123,8 @@ pub struct GatewayConfig {
     pub event_targets: BTreeMap<TargetName, TargetSettings>,
     /// The addresses that targets may have.
     pub outbound: OutboundGuard,
-    /// The network that leads to targets.
-    pub target_network: Arc<dyn TargetNetwork>,
-    /// The node's certificates directory, whose CAs are trusted for targets.
-    pub certs_dir: Option<PathBuf>,
+    /// The way to targets.
+    pub connector: Connector,
 }
 
 impl GatewayConfig {
@@ -159,8 +154,7 @@ impl GatewayConfig {
             lifecycle_day: DAY,
             event_targets: BTreeMap::new(),
             outbound: OutboundGuard::default(),
-            target_network: Arc::new(TcpNetwork),
-            certs_dir: None,
+            connector: Connector::default(),
         }
     }
 }

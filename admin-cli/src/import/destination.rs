@@ -4,6 +4,7 @@ use std::{fmt::Write as _, ops::Range};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, retrying};
 use holdfast_sigv4::sign::escape_path;
 use holdfast_types::{
     replica,
@@ -18,7 +19,6 @@ use super::{
     source::{SourceVersion, digest_of, header_text},
     xml::XmlElement,
 };
-use crate::client::pool::{CallBody, CallError, PooledClient, S3Call, retrying};
 
 #[derive(Clone, Copy)]
 pub(super) struct DestinationBucket<'a> {

@@ -1,5 +1,6 @@
 //! Recognizes a different server behind the source's URL, and a bucket that was recreated there.
 
+use holdfast_remote::s3::CallError;
 use holdfast_types::view::{ImportMarkView, ImportSourceIdentity};
 
 use super::{
@@ -8,7 +9,6 @@ use super::{
     pages::{PageMarker, PagedLister as _},
     source::SourceBucket,
 };
-use crate::client::pool::CallError;
 
 const NEXT_STEP: &str = "the copy was left as it is, and may be the only one. Check the source's \
                          volumes. To follow this source anyway, pass --accept-new-source to `run`; \

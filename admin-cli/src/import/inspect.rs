@@ -4,6 +4,7 @@
 //! missing header therefore proves nothing, and the operation that does report an error is called.
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallBody, CallError, ServerRole, retrying};
 use http::{HeaderMap, Method};
 
 use super::{
@@ -12,7 +13,6 @@ use super::{
     unknown::UnknownKind,
     xml::XmlElement,
 };
-use crate::client::pool::{CallBody, CallError, ServerRole, retrying};
 
 /// The error codes with which servers say that a version has no tags, retention or legal hold.
 const NOT_SET_CODES: [&str; 7] = [

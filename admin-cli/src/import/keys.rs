@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
+use holdfast_remote::s3::CallError;
 use holdfast_types::view::ImportedVersion;
 
 use super::{
@@ -22,7 +23,6 @@ use super::{
     unknown::UnknownKind,
     visible::{VisibleBucket, confirm_difference, disputed_keys},
 };
-use crate::client::pool::CallError;
 
 /// Keys that the listing is ahead of the copies, so that these never wait for a page.
 const KEYS_AHEAD: usize = 1_000;

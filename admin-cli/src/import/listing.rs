@@ -1,6 +1,7 @@
 //! Merges the listings of both sides key by key. It holds one page of each, and the versions of
 //! one key.
 
+use holdfast_remote::s3::CallError;
 use holdfast_types::view::ImportedVersion;
 
 use super::{
@@ -8,7 +9,6 @@ use super::{
     pages::ListingCursor,
     source::{SourceBucket, SourceVersion},
 };
-use crate::client::pool::CallError;
 
 /// The versions of one key on both sides, as they are listed.
 pub(super) struct KeyOnBothSides {

@@ -3,6 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use holdfast_remote::s3::CallError;
 use holdfast_types::{VersionId, view::ImportedVersion};
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
     source::{SourceBucket, SourceVersion, is_derived},
 };
-use crate::client::pool::CallError;
 
 /// Whether the bucket's listing is enough to act on a key. It is never enough to remove a version.
 pub(super) fn is_conclusive(source: &SourceBucket<'_>, listed: &KeyOnBothSides) -> bool {

@@ -46,6 +46,8 @@ mod users;
 mod visible;
 mod xml;
 
+use holdfast_remote::s3::{CallError, PooledClient, ServerRole};
+use holdfast_sigv4::sign::Credentials;
 use holdfast_types::view::{BucketUsageView, ImportMarkView, ImportSourceIdentity};
 
 pub(crate) use self::commands::ImportCommand;
@@ -64,10 +66,7 @@ use self::{
     source::SourceBucket,
     users::UsersPass,
 };
-use crate::client::{
-    Client, ClientError, REGION,
-    pool::{CallError, PooledClient, ServerRole},
-};
+use crate::client::{Client, ClientError, transport::open_transport};
 
 /// The environment variables with the source's credentials. There are no flags for them, because
 /// every user of a machine can read command lines.
@@ -96,10 +95,10 @@ pub(crate) async fn run(
         ImportCommand::Finish { import, .. } => (import, PassMode::Verify, Details),
     };
     let url = source_url(&args.source, client.endpoint())?;
-    let destination = PooledClient::new(client, ServerRole::Destination, REGION);
+    let destination = client.s3()?;
     let report = ImportReport::new(mode, args.report.as_deref())?;
     let is_verify = matches!(command, ImportCommand::Verify { .. });
-    let job = ImportJob { args, url, destination, depth, is_verify, report };
+    let job = ImportJob { args, url, admin: client, destination, depth, is_verify, report };
     if !matches!(command, ImportCommand::Finish { force: true, .. }) {
         job.pass().await?;
     }
@@ -130,6 +129,7 @@ fn variable(name: &str) -> Option<String> {
 struct ImportJob<'a> {
     args: &'a ImportArgs,
     url: String,
+    admin: Client,
     destination: PooledClient,
     depth: CompareDepth,
     /// Whether the command is `verify`, and not the verification of `finish`.
@@ -150,7 +150,7 @@ impl ImportJob<'_> {
         }
         self.check_key_lines(&source, &lines);
         let kms_key = self.args.kms_key.clone();
-        let prerequisites = ImportPrerequisites::read(&self.destination.client, kms_key).await;
+        let prerequisites = ImportPrerequisites::read(&self.admin, kms_key).await;
         let buckets = self.open_buckets(&source).await?;
         self.users(&source, &buckets).await?;
         let working = async {
@@ -206,14 +206,17 @@ impl ImportJob<'_> {
             let message = format!("set {ACCESS_KEY} and {SECRET_KEY} to the source's credentials");
             return Err(ClientError::Wrong(message));
         };
-        let client = Client::new(&self.url, source_ca.as_deref(), user.clone(), secret)
-            .map_err(|error| ClientError::Wrong(format!("the source: {error}")))?;
-        let http = PooledClient::new(client, ServerRole::Source, source_region);
+        let region = source_region.clone();
+        let keys = Credentials { access_key: user.clone(), secret_key: secret, region };
+        let (http, endpoint) =
+            open_transport(&self.url, source_ca.as_deref(), keys, ServerRole::Source)
+                .map_err(|error| ClientError::Wrong(format!("the source: {error}")))?;
+        let http = PooledClient::new(http, endpoint, ServerRole::Source);
         Ok(ImportSource::connect(http, &user).await?)
     }
 
     async fn marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
-        self.destination.client.view("/_admin/v1/import").await
+        self.admin.view("/_admin/v1/import").await
     }
 
     /// The marks of the buckets that come from this source.
@@ -321,7 +324,7 @@ impl ImportJob<'_> {
     async fn mark(&self, bucket: &str, identity: &ImportSourceIdentity) -> Result<(), ClientError> {
         let identity = serde_json::to_string(identity)?;
         let query = [("bucket", bucket), ("source", &self.url), ("identity", &identity)];
-        self.destination.client.post("/_admin/v1/import/start", &query).await.map(drop)
+        self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
     }
 
     /// Users follow the source until a `finish` without `--bucket`.
@@ -352,7 +355,7 @@ impl ImportJob<'_> {
         let access_key = variable(ACCESS_KEY);
         let pass = UsersPass {
             source,
-            destination: &self.destination.client,
+            destination: &self.admin,
             report: &self.report,
             roots: args.roots.iter().chain(&access_key).map(String::as_str).collect(),
             since_micros: starts.min().unwrap_or(u64::MAX),
@@ -375,7 +378,9 @@ impl ImportJob<'_> {
         let source = &SourceBucket::read(server, name, &self.args.accept_unknown).await?;
         let destination = DestinationBucket { http: &self.destination, name };
         let skipped = &self.args.skipped_settings;
-        SettingsPass { source, destination, prerequisites, skipped, report }.run().await?;
+        SettingsPass { admin: &self.admin, source, destination, prerequisites, skipped, report }
+            .run()
+            .await?;
         let options = PassOptions {
             prefix: self.prefix(),
             workers: self.args.workers.into(),
@@ -412,8 +417,7 @@ impl ImportJob<'_> {
                 }
             }
         } else if self.report.mode != PassMode::Plan && self.args.prefix.is_none() {
-            let all: Vec<BucketUsageView> =
-                self.destination.client.view("/_admin/v1/usage").await.ok()?;
+            let all: Vec<BucketUsageView> = self.admin.view("/_admin/v1/usage").await.ok()?;
             for usage in all.iter().filter(|usage| buckets.contains(&usage.bucket)) {
                 size.versions += usage.versions + usage.delete_markers;
                 size.bytes += usage.bytes;
@@ -437,7 +441,7 @@ impl ImportJob<'_> {
         {
             let mut query = vec![("bucket", mark.bucket.as_str())];
             query.extend((!ends_users).then_some(("users", "pending")));
-            self.destination.client.post("/_admin/v1/import/finish", &query).await?;
+            self.admin.post("/_admin/v1/import/finish", &query).await?;
             self.report.note_finished(&mark.bucket);
         }
         Ok(())

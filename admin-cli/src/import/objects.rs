@@ -5,6 +5,7 @@ use std::{
     collections::BTreeSet,
 };
 
+use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_types::view::ImportedVersion;
 use tokio::sync::Semaphore;
 
@@ -19,7 +20,6 @@ use super::{
     source::{SourceBucket, SourceVersion},
     transfer::{BodyTransfer, TransferOutcome},
 };
-use crate::client::pool::{CallError, ServerRole};
 
 /// After this many versions in a row have run out of retries, a server is taken to be down.
 const FAILURES_IN_A_ROW_MAX: u32 = 8;

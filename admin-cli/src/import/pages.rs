@@ -5,7 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher as _},
 };
 
-use crate::client::pool::CallError;
+use holdfast_remote::s3::CallError;
 
 /// A server may send empty pages while it skips deleted keys, but not without end.
 const EMPTY_PAGES_MAX: u32 = 10_000;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_remote::s3::CallError;
 use holdfast_types::view::ImportedVersion;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     report::{FindingSubject, ImportReport, PassMode},
     source::SourceBucket,
 };
-use crate::client::pool::CallError;
 
 /// The removals that wait in memory. So many are a mass deletion in a bucket of any size.
 const WAITING_MAX: usize = 100_000;

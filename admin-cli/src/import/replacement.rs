@@ -1,9 +1,9 @@
 //! Decides whether a stored version may be replaced by the source's version with the same ID.
 
+use holdfast_remote::s3::CallError;
 use holdfast_types::view::ImportedVersion;
 
 use super::{destination::PlacedVersion, transfer::BodyTransfer, unknown::UnknownKind};
-use crate::client::pool::CallError;
 
 /// Whether storing a version replaces `stored` atomically. Otherwise that must be removed first.
 pub(super) fn is_overwritten(stored: &ImportedVersion, placed: PlacedVersion<'_>) -> bool {

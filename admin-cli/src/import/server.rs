@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
 use holdfast_types::view::ImportSourceIdentity;
 use http::Method;
 use serde_json::Value;
 
 use super::{details::parse_micros, pages::LoopDetector, xml::expect_root};
-use crate::client::pool::{CallBody, CallError, PooledClient, S3Call};
 
 /// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.
 const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";

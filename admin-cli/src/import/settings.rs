@@ -1,6 +1,7 @@
 //! The settings of a bucket: compared by their meaning, and set through their S3 operations.
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallError, S3Call, ServerRole};
 use http::Method;
 use md5::{Digest as _, Md5};
 use serde_json::Value;
@@ -17,7 +18,7 @@ use super::{
     source::SourceBucket,
     xml::{XmlElement, expect_root},
 };
-use crate::client::pool::{CallError, S3Call, ServerRole};
+use crate::client::Client;
 
 /// The XML settings that are imported, by their query parameter and root element.
 const DOCUMENTS: [(&str, &str); 8] = [
@@ -53,6 +54,7 @@ pub(super) fn optional_settings() -> impl Iterator<Item = &'static str> {
 }
 
 pub(super) struct SettingsPass<'a> {
+    pub(super) admin: &'a Client,
     pub(super) source: &'a SourceBucket<'a>,
     pub(super) destination: DestinationBucket<'a>,
     pub(super) prerequisites: &'a ImportPrerequisites,
@@ -300,7 +302,7 @@ impl SettingsPass<'_> {
             }
             let bytes = wanted.to_string();
             let query = [("bucket", bucket), ("bytes", bytes.as_str())];
-            let set = self.destination.http.client.post("/_admin/v1/quota", &query).await;
+            let set = self.admin.post("/_admin/v1/quota", &query).await;
             set.map(drop).map_err(|error| CallError::Invalid(error.to_string()))
         };
         self.differs(QUOTA, change).await

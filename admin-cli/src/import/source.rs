@@ -3,6 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet, ops::Range};
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, ServerRole, retrying};
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::VersionId;
 use http::{HeaderMap, Method, Response, header};
@@ -17,7 +18,6 @@ use super::{
     unknown::UnknownKind,
     xml::{XmlElement, expect_root},
 };
-use crate::client::pool::{CallBody, CallError, PooledClient, S3Call, ServerRole, retrying};
 
 /// A version or delete marker as the source lists it.
 #[derive(Debug, Clone, Default)]

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_remote::s3::{CallBody, CallError, retrying};
 use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX};
 use md5::{Digest as _, Md5};
 use tokio::sync::Semaphore;
@@ -15,7 +16,6 @@ use super::{
     destination::{DestinationBucket, PlacedVersion},
     source::SourceBucket,
 };
-use crate::client::pool::{CallBody, CallError, retrying};
 
 /// Parts of one object that are requested at once.
 const PARTS_AT_ONCE: usize = 8;
@@ -84,7 +84,7 @@ impl BodyTransfer<'_> {
         let version = self.placed.version;
         let mut rejected = None;
         if let Some(md5) = md5_in(&version.etag) {
-            match retrying(async || self.put(md5, true).await).await {
+            match retrying(|| self.put(md5, true)).await {
                 Ok(true) => return Ok(TransferOutcome::Checked),
                 Ok(false) => {}
                 Err(error) if error.has_code("BadDigest") => rejected = Some(md5),
@@ -93,7 +93,7 @@ impl BodyTransfer<'_> {
         }
         let md5 = self.source.digest(version, &(0..version.size)).await?;
         let outcome = self.outcome(rejected.is_none_or(|of_etag| of_etag == md5))?;
-        retrying(async || self.put(md5, false).await).await?;
+        retrying(|| self.put(md5, false)).await?;
         Ok(outcome)
     }
 

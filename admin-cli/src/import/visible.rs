@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use futures::{Stream, stream};
+use holdfast_remote::s3::{CallError, PooledClient, S3Call};
 use http::Method;
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     source::header_text,
     xml::{XmlElement, expect_root},
 };
-use crate::client::pool::{CallError, PooledClient, S3Call};
 
 /// The pages end at other keys than those of the copy, in case a server loses keys between pages.
 const PAGE_KEYS: &str = "997";

@@ -1,12 +1,11 @@
 //! XML responses as trees.
 
+use holdfast_remote::s3::CallError;
 use quick_xml::{
     Reader,
     escape::{escape, unescape},
     events::Event,
 };
-
-use crate::client::pool::CallError;
 
 /// S3's documents have at most six levels.
 const DEPTH_MAX: usize = 32;

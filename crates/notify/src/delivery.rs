@@ -3,12 +3,12 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_tls::{peer::explain, roots};
+pub(crate) use holdfast_remote::within;
+use holdfast_remote::{Connector, network::TargetStream};
 use rustls::ClientConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::client::TlsStream;
 
-use crate::{guard::OutboundGuard, network::TargetNetwork, settings::TargetSettings};
+use crate::settings::TargetSettings;
 
 /// The limit for connecting, and for each request. After it, the events are sent again.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,8 +37,7 @@ pub(crate) struct TargetRoute {
     pub(crate) settings: TargetSettings,
     pub(crate) servers: Vec<(String, u16)>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
-    pub(crate) guard: OutboundGuard,
-    pub(crate) network: Arc<dyn TargetNetwork>,
+    pub(crate) connector: Connector,
 }
 
 impl TargetRoute {
@@ -48,8 +47,11 @@ impl TargetRoute {
         let mut found = Vec::new();
         let mut failure = String::new();
         for (host, port) in &self.servers {
-            let lookup = self.guard.resolve(&*self.network, host, *port, needs_all);
-            match within(TIMEOUT, lookup).await {
+            let lookup = match needs_all {
+                true => within(TIMEOUT, self.connector.resolve_all(host, *port)).await,
+                false => within(TIMEOUT, self.connector.resolve(host, *port)).await,
+            };
+            match lookup {
                 Ok(addresses) => found.extend(addresses.into_iter().map(|at| (&**host, at))),
                 Err(why) => failure = why,
             }
@@ -58,24 +60,11 @@ impl TargetRoute {
     }
 
     /// Starts TLS on a connection to `host`.
-    pub(crate) async fn start_tls<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(crate) async fn start_tls<S: TargetStream>(
         &self,
         host: &str,
         stream: S,
     ) -> Result<TlsStream<S>, String> {
-        let config = self.tls.clone().ok_or("the server requires TLS; set tls=on")?;
-        let name = roots::host_name(host).map_err(|error| error.to_string())?;
-        let stream = TlsConnector::from(config).connect(name, stream).await;
-        let trusted = "the system's CA store, or CAs/ in the certificates directory";
-        stream.map_err(|error| explain(&error, host, trusted))
+        self.connector.start_tls(host, stream).await
     }
-}
-
-/// Gives an attempt a time limit.
-pub(crate) async fn within<T>(
-    limit: Duration,
-    attempt: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
-    let result = tokio::time::timeout(limit, attempt).await;
-    result.unwrap_or_else(|_| Err(format!("no response within {limit:.0?}")))
 }

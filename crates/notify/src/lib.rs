@@ -9,18 +9,14 @@
 //! | [`event`] | an event, and its JSON in MinIO's and S3's format |
 //! | [`settings`] | the names and settings of targets |
 //! | [`syntax`] | settings as `mc admin config` and the environment write them |
-//! | [`guard`] | the addresses that targets must not have |
-//! | [`network`] | name lookup, and connections to webhooks |
 //! | [`target`] | a target with its connection and counters |
 //! | `webhook`, `kafka`, `nats`, `jetstream` | the clients, and in `delivery` what they share |
 
 mod delivery;
 pub mod event;
-pub mod guard;
 mod jetstream;
 mod kafka;
 mod nats;
-pub mod network;
 pub mod rules;
 pub mod settings;
 pub mod syntax;

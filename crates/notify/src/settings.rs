@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use holdfast_remote::OutboundGuard;
 use http::{HeaderValue, Uri};
 use serde::{Deserialize, Serialize};
 
-use crate::{guard::OutboundGuard, rules::EventFormat};
+use crate::rules::EventFormat;
 
 const ID_BYTES_MAX: usize = 64;
 

@@ -1,27 +1,24 @@
 //! A target with its connection and counters.
 
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
-use holdfast_tls::{TlsError, roots};
+use holdfast_remote::{Connector, OutboundGuard, TlsSettings};
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use tokio::sync::Semaphore;
 
 use crate::{
     delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TargetRoute},
     event::ObjectEvent,
-    guard::OutboundGuard,
     jetstream::JetStreamClient,
     kafka::KafkaClient,
     nats::NatsClient,
-    network::TargetNetwork,
     rules::EventFormat,
     settings::{TargetKind, TargetName, TargetSettings},
     webhook::WebhookClient,
@@ -41,10 +38,8 @@ const ERROR_MICROS: u64 = 30_000_000;
 pub struct TargetContext {
     /// The addresses that may be used.
     pub guard: OutboundGuard,
-    /// The network that leads to them.
-    pub network: Arc<dyn TargetNetwork>,
-    /// The node's certificates directory, whose CAs are trusted beside the system's.
-    pub certs_dir: Option<PathBuf>,
+    /// The way to them.
+    pub connector: Connector,
     /// The region that events name.
     pub region: String,
     /// The clock.
@@ -195,20 +190,16 @@ fn client_of(
     if settings.switch("enable") == Some(false) {
         return Err("it is paused; set enable=on".to_owned());
     }
+    let connector = context.connector.clone().with_guard(context.guard.clone());
+    let connector = connector.with_tls(tls_of(&settings));
     let tls = match (settings.requires_tls(), kind) {
-        (true, _) => Some(tls_of(&settings, context).map_err(|error| error.to_string())?),
+        (true, _) => Some(connector.tls_config().map_err(|error| error.to_string())?),
         // A NATS server says in its greeting whether it requires TLS. Others need no CAs.
-        (false, TargetKind::Nats) => tls_of(&settings, context).ok(),
+        (false, TargetKind::Nats) => connector.tls_config().ok(),
         (false, _) => None,
     };
     let servers = settings.servers(kind)?;
-    let route = TargetRoute {
-        settings,
-        servers,
-        tls,
-        guard: context.guard.clone(),
-        network: context.network.clone(),
-    };
+    let route = TargetRoute { settings, servers, tls, connector };
     Ok(match kind {
         TargetKind::Webhook => {
             TargetClient::Webhook(WebhookClient::new(route).map_err(|error| error.to_string())?)
@@ -221,16 +212,13 @@ fn client_of(
     })
 }
 
-fn tls_of(
-    settings: &TargetSettings,
-    context: &TargetContext,
-) -> Result<Arc<ClientConfig>, TlsError> {
-    let file = |keys: &[&str]| keys.iter().find_map(|key| settings.0.get(*key)).map(Path::new);
-    let config = match (file(&["cert_authority"]), &context.certs_dir) {
-        (None, Some(dir)) => roots::client_config_of_node(dir, &[])?,
-        (ca, _) => roots::client_config(ca, &[])?,
-    };
-    let Some(certificate) = file(&["client_cert", "client_tls_cert"]) else { return Ok(config) };
-    let key = file(&["client_key", "client_tls_key"]).unwrap_or(certificate);
-    roots::with_client_certificate(&config, certificate, key)
+fn tls_of(settings: &TargetSettings) -> TlsSettings {
+    let file = |keys: &[&str]| keys.iter().find_map(|key| settings.0.get(*key)).map(PathBuf::from);
+    let certificate = file(&["client_cert", "client_tls_cert"]);
+    let key = file(&["client_key", "client_tls_key"]).or_else(|| certificate.clone());
+    TlsSettings {
+        ca_file: file(&["cert_authority"]),
+        client_certificate: certificate.zip(key),
+        ..TlsSettings::default()
+    }
 }

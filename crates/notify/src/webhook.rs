@@ -5,58 +5,34 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http::{HeaderValue, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::Semaphore,
-};
-use tokio_util::task::AbortOnDropHandle;
+use holdfast_remote::{HttpClient, HttpError};
+use http::{HeaderValue, Request, StatusCode, header};
+use tokio::sync::Semaphore;
 
-use crate::{
-    delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within},
-    network::TargetStream,
-};
+use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
 
 /// Requests that one node has in flight to one target.
 const CONNECTIONS_MAX: usize = 16;
 
-/// The connection of a longer response is closed instead of read to its end.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
-
-const AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
-
 pub(crate) struct WebhookClient {
-    route: TargetRoute,
+    http: HttpClient,
     /// A POST with its headers and no body.
-    template: Request<Full<Bytes>>,
-    idle: Mutex<Vec<WebhookConnection>>,
+    template: Request<Bytes>,
     slots: Semaphore,
-}
-
-struct WebhookConnection {
-    sender: http1::SendRequest<Full<Bytes>>,
-    _task: AbortOnDropHandle<hyper::Result<()>>,
 }
 
 impl WebhookClient {
     pub(crate) fn new(route: TargetRoute) -> Result<Self, http::Error> {
-        let url: Uri = route.settings.text("endpoint").trim().parse()?;
-        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let mut request = Request::post(format!("{}{query}", url.path()))
-            .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
-            .header(header::USER_AGENT, HeaderValue::from_static(AGENT))
+        let mut request = Request::post(route.settings.text("endpoint").trim())
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let token = route.settings.text("auth_token");
         if !token.is_empty() {
             let scheme = if token.contains(' ') { "" } else { "Bearer " };
             request = request.header(header::AUTHORIZATION, format!("{scheme}{token}"));
         }
-        let template = request.body(Full::default())?;
-        Ok(Self { route, template, idle: Mutex::default(), slots: Semaphore::new(CONNECTIONS_MAX) })
+        let template = request.body(Bytes::new())?;
+        let http = HttpClient::new(route.connector);
+        Ok(Self { http, template, slots: Semaphore::new(CONNECTIONS_MAX) })
     }
 
     /// Starts no more requests once the server is unavailable.
@@ -82,71 +58,13 @@ impl WebhookClient {
 
     /// The outer error says why there is no connection.
     async fn post(&self, json: &Bytes) -> Result<DeliveryResult, String> {
-        let kept = self.idle.lock().pop();
-        // The server may have closed a connection that was idle.
-        if let Some(connection) = kept
-            && let Ok(status) = self.exchange(connection, json).await
-        {
-            return Ok(outcome_of(status));
+        match self.http.send(self.template.clone().map(|_| json.clone())).await {
+            Ok(response) => Ok(outcome_of(response.into_status().await)),
+            Err(HttpError::NotSent(why)) => Err(why),
+            // A handler that crashes on one event closes the connection without a response.
+            Err(error) => Ok(Err(DeliveryError::Rejected(error.to_string()))),
         }
-        let connection = Box::pin(self.connect()).await?;
-        // A handler that crashes on one event closes the connection without a response.
-        let status = self.exchange(connection, json).await;
-        Ok(status.map_err(|error| DeliveryError::Rejected(error.to_string())).and_then(outcome_of))
     }
-
-    async fn exchange(
-        &self,
-        mut connection: WebhookConnection,
-        json: &Bytes,
-    ) -> hyper::Result<StatusCode> {
-        let mut request = self.template.clone();
-        *request.body_mut() = Full::new(json.clone());
-        connection.sender.ready().await?;
-        let response = connection.sender.send_request(request).await?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-        let is_read = tokio::time::timeout(TIMEOUT / 10, body).await.is_ok_and(|it| it.is_ok());
-        if is_read {
-            self.idle.lock().push(connection);
-        }
-        Ok(status)
-    }
-
-    async fn connect(&self) -> Result<WebhookConnection, String> {
-        let addresses = self.route.resolve(false).await?;
-        let share = TIMEOUT / addresses.len() as u32;
-        let mut failure = String::new();
-        for (host, address) in addresses {
-            let connect =
-                async { self.route.network.connect(address).await.map_err(|it| it.to_string()) };
-            match within(share, connect).await {
-                Ok(stream) => return self.open(host, stream).await,
-                Err(why) => failure = format!("cannot connect to {address}: {why}"),
-            }
-        }
-        Err(failure)
-    }
-
-    async fn open(
-        &self,
-        host: &str,
-        stream: Box<dyn TargetStream>,
-    ) -> Result<WebhookConnection, String> {
-        if self.route.tls.is_none() {
-            return handshake(stream).await;
-        }
-        handshake(self.route.start_tls(host, stream).await?).await
-    }
-}
-
-async fn handshake<S>(stream: S) -> Result<WebhookConnection, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let connected = http1::handshake(TokioIo::new(stream)).await;
-    let (sender, connection) = connected.map_err(|error| error.to_string())?;
-    Ok(WebhookConnection { sender, _task: AbortOnDropHandle::new(tokio::spawn(connection)) })
 }
 
 /// A status that a handler may return for one bad event must not hold up the others.

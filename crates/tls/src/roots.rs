@@ -85,38 +85,34 @@ pub(crate) fn trust(store: &mut RootCertStore, path: &Path, pem: &[u8]) -> Resul
 /// # Errors
 /// [`TlsError`] when the file cannot be read or holds no certificate.
 pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConfig>, TlsError> {
+    let Some(path) = ca else { return client_config_with_system(&[], alpn) };
     let mut store = RootCertStore::empty();
-    match ca {
-        Some(path) => trust(&mut store, path, &read(path)?)?,
-        None => {
-            let bundles = || SYSTEM_BUNDLES.iter().map(PathBuf::from);
-            let path = bundles().find(|path| path.exists());
-            let path = path.ok_or_else(|| TlsError::NoAuthorities {
-                path: PathBuf::from(SYSTEM_BUNDLES[0]),
-            })?;
-            let pem = read(&path)?;
-            // One odd certificate of hundreds is no reason to trust none.
-            store.add_parsable_certificates(certificates(&path, &pem)?);
-        }
-    }
+    trust(&mut store, path, &read(path)?)?;
     Ok(trusting(store, alpn))
 }
 
-/// A client's configuration that trusts the operating system's CAs, and the CAs and the certificate
-/// in a node's certificates directory.
+/// A client's configuration that trusts the operating system's CAs, and those in some PEM files and
+/// directories of such files.
 ///
 /// # Errors
 /// [`TlsError`] when none of them can be read.
-pub fn client_config_of_node(dir: &Path, alpn: &[&[u8]]) -> Result<Arc<ClientConfig>, TlsError> {
-    let own = fs::read_dir(dir.join("CAs")).into_iter().flatten().flatten().map(|it| it.path());
+pub fn client_config_with_system(
+    paths: &[PathBuf],
+    alpn: &[&[u8]],
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let files = paths.iter().flat_map(|path| match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => vec![path.clone()],
+    });
     let system = SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
     let mut store = RootCertStore::empty();
-    for path in own.chain([dir.join("public.crt")]).chain(system) {
+    for path in files.chain(system) {
         let found = read(&path).and_then(|pem| certificates(&path, &pem));
         store.add_parsable_certificates(found.unwrap_or_default());
     }
     if store.is_empty() {
-        return Err(TlsError::NoAuthorities { path: dir.join("CAs") });
+        let path = paths.first().cloned().unwrap_or_else(|| SYSTEM_BUNDLES[0].into());
+        return Err(TlsError::NoAuthorities { path });
     }
     Ok(trusting(store, alpn))
 }

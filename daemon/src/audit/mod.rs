@@ -27,6 +27,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_admin::reports::documents::document;
 use holdfast_macros::dyn_async;
+use holdfast_remote::Connector;
 use holdfast_s3_gateway::activity::Activity;
 use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
@@ -87,13 +88,13 @@ impl Audit {
     ///
     /// # Errors
     /// [`FatalError`] when that cannot be: whoever wants an audit log wants no node without.
-    pub fn open(settings: &AuditSettings) -> Result<Self, FatalError> {
+    pub fn open(settings: &AuditSettings, connector: Connector) -> Result<Self, FatalError> {
         let mut receivers: Vec<Box<dyn Receiver>> = Vec::new();
         if let Some(path) = &settings.file {
             receivers.push(Box::new(LogFile::open(path)?));
         }
         if let Some(webhook) = &settings.webhook {
-            receivers.push(Box::new(Webhook::new(webhook)?));
+            receivers.push(Box::new(Webhook::new(webhook, connector)?));
         }
         let (ending, tasks) = (CancellationToken::new(), TaskTracker::new());
         Ok(Self { receivers: Mutex::new(receivers), ending, tasks })

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_tls::{HTTP_1, roots};
+use holdfast_remote::{Connector, HttpClient, within};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
-use tokio_rustls::TlsConnector;
 
 use super::{Receiver, Undelivered};
-use crate::{config::audit::WebhookSettings, failure::FatalError, web_client};
+use crate::{config::audit::WebhookSettings, failure::FatalError};
 
 /// A server that has not answered after this time may have taken the requests or not. They are sent again.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,21 +18,23 @@ pub(super) struct Webhook {
     url: Uri,
     place: String,
     authorization: Option<HeaderValue>,
-    tls: Option<TlsConnector>,
+    http: HttpClient,
 }
 
 impl Webhook {
-    pub(super) fn new(settings: &WebhookSettings) -> Result<Self, FatalError> {
+    pub(super) fn new(
+        settings: &WebhookSettings,
+        connector: Connector,
+    ) -> Result<Self, FatalError> {
         let token = settings.token.as_ref().map(|token| authorization(&token.0));
-        let tls = match settings.url.scheme_str() {
-            Some("https") => Some(roots::client_config(None, &[HTTP_1])?),
-            _ => None,
-        };
+        if settings.url.scheme_str() == Some("https") {
+            connector.tls_config()?;
+        }
         Ok(Self {
             url: settings.url.clone(),
             place: settings.place(),
             authorization: token,
-            tls: tls.map(TlsConnector::from),
+            http: HttpClient::new(connector),
         })
     }
 
@@ -45,7 +46,7 @@ impl Webhook {
             .iter()
             .fold(request, |request, token| request.header(header::AUTHORIZATION, token));
         let request = request.body(body).map_err(|error| error.to_string())?;
-        web_client::send(request, self.tls.as_ref()).await.map(|answer| answer.status)
+        Ok(self.http.send(request).await?.into_status().await)
     }
 }
 
@@ -56,9 +57,7 @@ impl Receiver for Webhook {
     }
 
     async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered> {
-        let posted = tokio::time::timeout(TIMEOUT, self.post(array(documents))).await;
-        let posted = posted.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
-        match posted {
+        match within(TIMEOUT, self.post(array(documents))).await {
             Ok(status) if status.is_success() => Ok(()),
             Ok(status) => Err(Undelivered {
                 why: format!("the server returned {status}"),
@@ -111,7 +110,8 @@ mod tests {
         let port = listener.local_addr().expect("bound").port();
         let url = format!("http://127.0.0.1:{port}/in?a=b").parse().expect("a URL");
         let token = Some(NodeSecret("sesame-1".to_owned()));
-        let mut webhook = Webhook::new(&WebhookSettings { url, token }).expect("plain");
+        let mut webhook =
+            Webhook::new(&WebhookSettings { url, token }, Connector::default()).expect("plain");
         for (status, outcome) in
             [(204, None), (500, Some(false)), (401, Some(false)), (413, Some(true))]
         {

@@ -241,7 +241,12 @@ impl Translated {
     ) {
         let Some(home) = self.get("HOME").filter(|_| self.is_used()) else { return };
         let folder = Path::new(home).join(HOME_CERTS);
-        if is_open("CERTS_DIR") && !self.has("CERTS_DIR") && !is_empty(&folder, is_missing) {
+        if !is_open("CERTS_DIR") || self.has("CERTS_DIR") {
+            return;
+        }
+        if is_empty(&folder, is_missing) {
+            self.trust_cas(&folder);
+        } else {
             let folder = folder.display().to_string();
             self.take("CERTS_DIR", &folder.clone(), folder, is_open);
         }
@@ -256,7 +261,14 @@ impl Translated {
         {
             self.notes.push(without_tls(theirs, Path::new(&folder)));
             self.variables.remove("HOLDFAST_CERTS_DIR");
+            self.trust_cas(Path::new(&folder));
         }
+    }
+
+    /// Trusts `CAs/` of a certificates directory that has no server certificate, as MinIO does.
+    pub fn trust_cas(&mut self, certs: &Path) {
+        let dirs = self.variables.entry("SSL_CERT_DIR".to_owned()).or_default();
+        *dirs = format!("{}:{dirs}", certs.join("CAs").display());
     }
 
     /// Whether anything of MinIO's was taken.
@@ -320,7 +332,7 @@ pub fn is_empty(certs: &Path, is_missing: impl Fn(&str) -> bool) -> bool {
 #[must_use]
 pub fn without_tls(theirs: &str, certs: &Path) -> String {
     format!(
-        "{theirs}: no effect, because {} has no certificates; S3 is served without TLS",
+        "{theirs}: only CAs/ is used, because {} has no certificates; S3 is served without TLS",
         certs.display()
     )
 }

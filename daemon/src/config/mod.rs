@@ -32,12 +32,13 @@ use std::{
     time::Duration,
 };
 
-use holdfast_notify::{guard::OutboundGuard, syntax::EnvironmentTargets};
+use holdfast_notify::syntax::EnvironmentTargets;
 use holdfast_placement::{
     Endpoint, PoolSpec, Scheme, notation, parse_volumes,
     typed::{split_argument, split_setting},
 };
 use holdfast_preflight::env_file;
+use holdfast_remote::{Connector, OutboundGuard, ProxySettings, TrustedCas};
 use holdfast_s3_gateway::TrustedProxies;
 
 pub use self::{
@@ -137,6 +138,10 @@ pub struct Config {
     pub event_targets: EnvironmentTargets,
     /// The addresses that notification targets may have.
     pub outbound: OutboundGuard,
+    /// The proxies that lead to servers outside the cluster.
+    pub outbound_proxies: ProxySettings,
+    /// The CAs of such servers.
+    pub outbound_cas: TrustedCas,
     /// What the sizes of drives are divided by, in tests ([`crate::system::sizing`]).
     pub scale: u32,
     /// Whether settings of MinIO are in use, whose buckets are folders ([`crate::drives::bucket_folders`]).
@@ -169,6 +174,9 @@ impl Config {
         let listen = address::parse(address)?;
         let defaults = matches!(role, Role::Server { defaults: true, .. });
         let console_address = common.console_address.as_deref();
+        let certs_dir = certs_dir.or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from));
+        let certs_dir = certs_dir.map(|dir| Path::new(base).join(dir));
+        let owned = |name: &str| env(name).map(str::to_owned);
         let config = Self {
             role,
             listen,
@@ -177,9 +185,9 @@ impl Config {
             secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET")?,
             old_secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET_OLD")?,
             kms: KmsSettings::read(env)?,
-            certs_dir: certs_dir
-                .or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from))
-                .map(|dir| Path::new(base).join(dir)),
+            outbound_cas: TrustedCas::read(certs_dir.as_deref(), owned),
+            outbound_proxies: ProxySettings::read(owned),
+            certs_dir,
             domains: match domain.as_slice() {
                 [] => domains::parse(env("HOLDFAST_DOMAIN"))?,
                 given => domains::parse(given.iter().map(String::as_str))?,
@@ -207,6 +215,13 @@ impl Config {
         };
         config.check_together()?;
         Ok(config)
+    }
+
+    /// The way to servers outside the cluster. It has no guard, because addresses in a node's own
+    /// settings are trusted.
+    #[must_use]
+    pub fn connector(&self) -> Connector {
+        Connector::new(self.outbound_cas.clone(), self.outbound_proxies.clone())
     }
 
     /// The scheme by which this process and its peers speak.

@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{
     login_history::{LoginDecision, LoginHistory, LoginOutcome},
-    vault_client::{VaultClient, VaultResponse, unavailable},
+    vault_client::{VaultClient, VaultFailure, VaultResponse, unavailable},
 };
 
 /// The time for one request. A login outlives the S3 request that needed it.
@@ -154,7 +154,11 @@ impl AppRole {
         }
         let body = json!({ "role_id": role_id, "secret_id": secret_id });
         let response = self.send("auth/approle/login", Some(&body)).await;
-        let outcome = response.as_ref().map_or(LoginOutcome::Unknown, outcome_of);
+        let outcome = match &response {
+            Ok(response) => outcome_of(response),
+            Err(VaultFailure::NotExecuted(_)) => LoginOutcome::NotCounted,
+            Err(VaultFailure::Unknown(_)) => LoginOutcome::Unknown,
+        };
         self.update(state, &document, |it| it.finish(id, &secret, outcome, now())).await;
         let response = response?;
         if response.status == StatusCode::FORBIDDEN {
@@ -165,9 +169,10 @@ impl AppRole {
         token.map(str::to_owned).ok_or_else(|| failed(&response.error()))
     }
 
-    async fn send(&self, path: &str, body: Option<&Value>) -> Result<VaultResponse, RootKeyError> {
+    async fn send(&self, path: &str, body: Option<&Value>) -> Result<VaultResponse, VaultFailure> {
         let response = timeout(TIMEOUT, self.client.send(path, None, body)).await;
-        response.map_err(|_| failed(&format!("no response within {TIMEOUT:?}")))?
+        let late = format!("cannot log in to Vault: no response within {TIMEOUT:?}");
+        response.unwrap_or(Err(VaultFailure::Unknown(late)))
     }
 
     /// Changes the stored history or, failing that, this node's copy.

@@ -5,7 +5,7 @@
 //! | `vault` | Vault's Transit engine as a root key |
 //! | `approle` | logging in to Vault |
 //! | `login_history` | which logins cannot cause a lockout, given those of all nodes |
-//! | `vault_client` | HTTP requests to Vault |
+//! | `vault_client` | HTTP requests to Vault, with its redirects and rate limits |
 
 mod approle;
 mod login_history;
@@ -52,7 +52,7 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
     let mut roots: Vec<Arc<dyn RootKey>> = local.map(|root| Arc::new(root) as _).collect();
     if let Some(settings) = &kms.vault {
         let position = if settings.is_old { roots.len() } else { 0 };
-        roots.insert(position, Arc::new(Vault::new(settings.clone())?));
+        roots.insert(position, Arc::new(Vault::new(settings.clone(), config.connector())?));
     }
     let defaults = KeySettings::default();
     let lifetime = kms.cache_ttl.unwrap_or(defaults.lifetime);

@@ -12,6 +12,7 @@ use holdfast_engine::{
     keys::{Key, RootKey, RootKeyError},
 };
 use holdfast_macros::dyn_async;
+use holdfast_remote::Connector;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -37,8 +38,8 @@ pub(super) struct Vault {
 }
 
 impl Vault {
-    pub(super) fn new(settings: VaultSettings) -> Result<Self, FatalError> {
-        let client = Arc::new(VaultClient::new(settings)?);
+    pub(super) fn new(settings: VaultSettings, connector: Connector) -> Result<Self, FatalError> {
+        let client = Arc::new(VaultClient::new(settings, connector)?);
         Ok(Self { approle: Arc::new(AppRole::new(client.clone())), client })
     }
 
@@ -70,12 +71,16 @@ impl Vault {
         }
         if let VaultLogin::AppRole { .. } = self.client.settings.login {
             let token = self.token(Some(&token)).await?;
-            return self.client.send(path, Some(&token), Some(body)).await;
+            return Ok(self.client.send(path, Some(&token), Some(body)).await?);
         }
         // Vault answers 403 to an expired token, too, which is an outage and not a revoked key.
-        match self.client.send("auth/token/lookup-self", Some(&token), None).await?.status {
+        let lookup = self.client.send("auth/token/lookup-self", Some(&token), None).await?;
+        match lookup.status {
             StatusCode::OK => Ok(response),
-            _ => Err(unavailable("the token in HOLDFAST_KMS_VAULT_TOKEN_FILE is not valid")),
+            StatusCode::FORBIDDEN => {
+                Err(unavailable("the token in HOLDFAST_KMS_VAULT_TOKEN_FILE is not valid"))
+            }
+            _ => Err(unavailable(format!("cannot check the Vault token: {}", lookup.error()))),
         }
     }
 

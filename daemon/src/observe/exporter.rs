@@ -2,7 +2,6 @@
 
 use std::{
     fmt,
-    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_tls::{HTTP_1, roots::client_config};
+use holdfast_remote::{Connector, HttpClient};
 use http::{HeaderValue, Request, StatusCode, header};
 use opentelemetry_proto::{
     tonic::collector::trace::v1::ExportTraceServiceRequest,
@@ -27,9 +26,8 @@ use opentelemetry_sdk::{
 };
 use prost::Message as _;
 use tokio::runtime::Handle;
-use tokio_rustls::TlsConnector;
 
-use crate::{observe::collector::Collector, web_client};
+use crate::observe::collector::Collector;
 
 /// The pauses before retries. Spans queue up meanwhile, so there are few of them.
 const RETRY_MILLIS: [u64; 2] = [250, 500];
@@ -47,21 +45,18 @@ pub(super) struct HttpExporter {
 
 struct HttpTarget {
     collector: Collector,
-    tls: Option<TlsConnector>,
+    http: HttpClient,
 }
 
 impl HttpExporter {
     /// Must be called within a tokio runtime.
-    pub(super) fn new(collector: &Collector) -> Result<Self, String> {
-        let authorities = collector.authorities.as_deref().map(Path::new);
-        let is_secure = collector.endpoint.scheme_str() == Some("https");
-        let config = is_secure.then(|| client_config(authorities, &[HTTP_1])).transpose();
-        let tls = config.map_err(|error| error.to_string())?.map(TlsConnector::from);
-        Ok(Self {
-            target: Arc::new(HttpTarget { collector: collector.clone(), tls }),
+    pub(super) fn new(collector: &Collector, connector: Connector) -> Self {
+        let http = HttpClient::new(connector);
+        Self {
+            target: Arc::new(HttpTarget { collector: collector.clone(), http }),
             resource: ResourceAttributesWithSchema::default(),
             runtime: Handle::current(),
-        })
+        }
     }
 }
 
@@ -113,7 +108,7 @@ impl HttpTarget {
         *request.headers_mut() = self.collector.headers.clone();
         let content_type = HeaderValue::from_static("application/x-protobuf");
         request.headers_mut().insert(header::CONTENT_TYPE, content_type);
-        web_client::send(request, self.tls.as_ref()).await.map(|response| response.status)
+        Ok(self.http.send(request).await?.into_status().await)
     }
 }
 

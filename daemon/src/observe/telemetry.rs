@@ -3,15 +3,12 @@
 use std::{
     collections::HashMap,
     io::{self, IsTerminal},
-    path::Path,
+    path::PathBuf,
     time::Duration,
 };
 
-use holdfast_fabric::client::dial::connect_tcp;
-use holdfast_tls::{
-    H2,
-    roots::{client_config, server_name},
-};
+use holdfast_remote::{Connector, TlsSettings};
+use holdfast_tls::{H2, HTTP_1};
 use hyper_util::rt::TokioIo;
 use opentelemetry::{KeyValue, trace::TracerProvider};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
@@ -19,7 +16,6 @@ use opentelemetry_sdk::{
     Resource,
     trace::{Sampler, SdkTracerProvider},
 };
-use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 use tracing::{Dispatch, Subscriber, level_filters::LevelFilter};
@@ -66,12 +62,16 @@ pub struct Telemetry(Option<SdkTracerProvider>);
 ///
 /// # Errors
 /// [`FatalError`] for a log filter that is not understood.
-pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, FatalError> {
+pub fn start(
+    env: &HashMap<String, String>,
+    port: u16,
+    connector: Connector,
+) -> Result<Telemetry, FatalError> {
     let set = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
     let (named, mut notes) = collector::read(&set);
     let attributes = set("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
     let name = set("OTEL_SERVICE_NAME");
-    let started = named.map(|it| provider(&it, resource(attributes, name, port)));
+    let started = named.map(|it| provider(&it, resource(attributes, name, port), connector));
     let provider = started.and_then(|started| {
         started.map_err(|cause| notes.push(format!("{cause}: no spans are sent"))).ok()
     });
@@ -187,14 +187,29 @@ fn resource(attributes: &str, name: Option<&str>, port: u16) -> Resource {
 }
 
 /// The exporter to `collector`, or the reason why there is none.
-fn provider(collector: &Collector, resource: Resource) -> Result<SdkTracerProvider, String> {
+fn provider(
+    collector: &Collector,
+    resource: Resource,
+    connector: Connector,
+) -> Result<SdkTracerProvider, String> {
+    let connector = connector.with_tls(TlsSettings {
+        ca_file: collector.authorities.as_deref().map(PathBuf::from),
+        alpn: if matches!(collector.protocol, OtlpProtocol::Grpc) { &[H2] } else { &[HTTP_1] },
+        ..TlsSettings::default()
+    });
+    if collector.endpoint.scheme_str() == Some("https") {
+        connector.tls_config().map_err(|error| error.to_string())?;
+    }
     let builder = SdkTracerProvider::builder();
     let builder = match collector.protocol {
-        OtlpProtocol::Grpc => {
-            builder.with_batch_exporter(LoggingExporter::new(grpc_exporter(collector)?, collector))
-        }
-        OtlpProtocol::Http => builder
-            .with_batch_exporter(LoggingExporter::new(HttpExporter::new(collector)?, collector)),
+        OtlpProtocol::Grpc => builder.with_batch_exporter(LoggingExporter::new(
+            grpc_exporter(collector, connector)?,
+            collector,
+        )),
+        OtlpProtocol::Http => builder.with_batch_exporter(LoggingExporter::new(
+            HttpExporter::new(collector, connector),
+            collector,
+        )),
     };
     let provider = builder
         // Requests are sampled where they come in, so that every span that exists is exported.
@@ -205,32 +220,25 @@ fn provider(collector: &Collector, resource: Resource) -> Result<SdkTracerProvid
     Ok(provider)
 }
 
-fn grpc_exporter(collector: &Collector) -> Result<SpanExporter, String> {
+fn grpc_exporter(collector: &Collector, connector: Connector) -> Result<SpanExporter, String> {
     let endpoint = collector.endpoint.to_string();
     let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
     if collector.endpoint.scheme_str() == Some("https") {
-        exporter = exporter.with_channel(channel(collector)?);
+        exporter = exporter.with_channel(channel(collector, connector));
     }
     exporter.build().map_err(|error| format!("{}: {error}", collector.place()))
 }
 
 /// A TLS channel to a collector, which checks its certificate.
-fn channel(collector: &Collector) -> Result<Channel, String> {
+fn channel(collector: &Collector, connector: Connector) -> Channel {
     let endpoint = Endpoint::from(collector.endpoint.clone())
         .timeout(collector.timeout)
         .connect_timeout(collector.timeout);
-    let authorities = collector.authorities.as_deref().map(Path::new);
-    let config = client_config(authorities, &[H2]).map_err(|error| error.to_string())?;
     let connect = move |uri: http::Uri| {
-        let connector = TlsConnector::from(config.clone());
-        async move {
-            let host = uri.authority().map_or("", |authority| authority.as_str());
-            let name = server_name(host).map_err(io::Error::other)?;
-            let stream = connector.connect(name, connect_tcp(&uri).await?).await?;
-            Ok::<_, io::Error>(TokioIo::new(stream))
-        }
+        let connector = connector.clone();
+        async move { connector.connect(&uri).await.map(TokioIo::new).map_err(io::Error::other) }
     };
-    Ok(endpoint.connect_with_connector_lazy(service_fn(connect)))
+    endpoint.connect_with_connector_lazy(service_fn(connect))
 }
 
 impl Telemetry {

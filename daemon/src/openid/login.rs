@@ -7,19 +7,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_console::{CodeExchange, LoginProvider};
 use holdfast_macros::dyn_async;
+use holdfast_remote::HttpClient;
 use holdfast_sigv4::text;
 use holdfast_types::seam::Clock;
 use http::{Request, Uri, header};
 use serde_json::Value;
 
-use super::{
-    TIMEOUT,
-    provider::{Provider, connector},
-};
-use crate::{
-    config::{NodeSecret, console::ConsoleSettings, openid::OpenIdSettings},
-    web_client,
-};
+use super::{TIMEOUT, provider::Provider};
+use crate::config::{NodeSecret, console::ConsoleSettings, openid::OpenIdSettings};
 
 /// A token response has up to three tokens of a few kilobytes each.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -37,9 +32,10 @@ impl OpenIdClient {
         openid: &OpenIdSettings,
         console: &ConsoleSettings,
         clock: Arc<dyn Clock>,
+        http: HttpClient,
     ) -> Self {
         Self {
-            provider: Arc::new(Provider::new(openid.url.clone(), clock, TIMEOUT)),
+            provider: Arc::new(Provider::new(openid.url.clone(), clock, TIMEOUT, http)),
             client_id: openid.client_id.clone(),
             client_secret: console.client_secret.clone(),
             scopes: console.scopes.clone(),
@@ -59,7 +55,6 @@ impl OpenIdClient {
     }
 
     async fn request_token(&self, url: Uri, exchange: CodeExchange<'_>) -> Result<Value, String> {
-        let tls = connector(&url)?;
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", exchange.code),
@@ -79,7 +74,7 @@ impl OpenIdClient {
             None => form.push(("client_id", self.client_id.as_str())),
         }
         let request = request.body(Bytes::from(text::query(&form))).map_err(|e| e.to_string())?;
-        let response = web_client::send(request, tls.as_ref()).await?;
+        let response = self.provider.http.send(request).await?;
         let status = response.status;
         let body = response.bytes(RESPONSE_BYTES_MAX).await?;
         serde_json::from_slice(&body).map_err(|_| format!("the response is {status}, not JSON"))

@@ -16,6 +16,7 @@ mod token;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use holdfast_macros::dyn_async;
+use holdfast_remote::HttpClient;
 use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::seam::Clock;
 use http::Uri;
@@ -41,7 +42,7 @@ pub(crate) struct OpenId {
 impl OpenId {
     /// Takes the provider up, and asks it at once: the log tells at the start whether it answers.
     #[must_use]
-    pub fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>, http: HttpClient) -> Arc<Self> {
         if settings.url.scheme_str() == Some("http") && !is_loopback(&settings.url) {
             tracing::warn!(
                 "{} is fetched without TLS, so anyone who controls the network can forge tokens; \
@@ -49,14 +50,19 @@ impl OpenId {
                 settings.url
             );
         }
-        let new = Arc::new(Self::new(settings, clock, TIMEOUT));
+        let new = Arc::new(Self::new(settings, clock, TIMEOUT, http));
         let provider = new.provider.clone();
         tokio::spawn(async move { provider.published().await.map(drop) });
         new
     }
 
-    fn new(settings: OpenIdSettings, clock: Arc<dyn Clock>, timeout: Duration) -> Self {
-        let provider = Provider::new(settings.url.clone(), clock.clone(), timeout);
+    fn new(
+        settings: OpenIdSettings,
+        clock: Arc<dyn Clock>,
+        timeout: Duration,
+        http: HttpClient,
+    ) -> Self {
+        let provider = Provider::new(settings.url.clone(), clock.clone(), timeout, http);
         Self { settings, provider: Arc::new(provider), clock }
     }
 }

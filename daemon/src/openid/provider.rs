@@ -11,15 +11,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_tls::{HTTP_1, roots};
+use holdfast_remote::HttpClient;
 use holdfast_types::seam::Clock;
 use http::{Request, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio_rustls::TlsConnector;
 
 use super::key::{self, VerifyingKey};
-use crate::web_client;
 
 /// A key that the provider withdraws ends here after this time.
 const FRESH_MICROS: u64 = 600_000_000;
@@ -49,6 +47,7 @@ pub(super) struct Away;
 /// The provider, and what is remembered of it.
 pub(super) struct Provider {
     url: Uri,
+    pub http: HttpClient,
     clock: Arc<dyn Clock>,
     timeout: Duration,
     memory: Mutex<ProviderCache>,
@@ -76,8 +75,8 @@ struct DiscoveryDocument {
 
 impl Provider {
     /// The provider with this discovery document. All that is fetched at a time may take as long as `timeout`.
-    pub fn new(url: Uri, clock: Arc<dyn Clock>, timeout: Duration) -> Self {
-        Self { url, clock, timeout, memory: Mutex::default(), asking: Arc::default() }
+    pub fn new(url: Uri, clock: Arc<dyn Clock>, timeout: Duration, http: HttpClient) -> Self {
+        Self { url, http, clock, timeout, memory: Mutex::default(), asking: Arc::default() }
     }
 
     /// What counts now.
@@ -129,11 +128,12 @@ impl Provider {
     }
 
     async fn fetch(&self) -> Result<Published, String> {
-        let document = get(&self.url).await?;
+        let document = get(&self.http, &self.url).await?;
         let document: DiscoveryDocument = serde_json::from_slice(&document)
             .map_err(|error| format!("{} is not a discovery document: {error}", self.url))?;
         let url = self.url_of_keys(&document.jwks_uri)?;
-        let keys = key::read_set(&get(&url).await?).map_err(|why| format!("{url}: {why}"))?;
+        let keys =
+            key::read_set(&get(&self.http, &url).await?).map_err(|why| format!("{url}: {why}"))?;
         // The same rule for TLS applies to these URLs.
         let endpoint = |url: Option<String>| self.url_of_keys(&url?).ok();
         let login_endpoints =
@@ -172,22 +172,11 @@ impl Provider {
     }
 }
 
-/// TLS for a URL of the provider; `None` for `http`.
-pub(super) fn connector(url: &Uri) -> Result<Option<TlsConnector>, String> {
-    let tls = match url.scheme_str() {
-        // Read each time: the system's authorities change while a node runs.
-        Some("https") => Some(roots::client_config(None, &[HTTP_1]).map_err(|e| e.to_string())?),
-        _ => None,
-    };
-    Ok(tls.map(TlsConnector::from))
-}
-
 /// Fetches a document of bounded size.
-async fn get(url: &Uri) -> Result<Bytes, String> {
-    let tls = connector(url)?;
+async fn get(http: &HttpClient, url: &Uri) -> Result<Bytes, String> {
     let request = Request::get(url.clone()).header(header::ACCEPT, "application/json");
     let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
-    let answer = web_client::send(request, tls.as_ref()).await;
+    let answer = http.send(request).await;
     let answer = answer.map_err(|why| format!("fetch {url}: {why}"))?;
     if answer.status != StatusCode::OK {
         let leads_away = answer.status.is_redirection();
@@ -209,7 +198,12 @@ mod tests {
     fn keys_come_as_safely_as_the_document() {
         let takes = |document: &str, keys: &str| {
             let clock = Arc::new(ManualClock::default());
-            let provider = Provider::new(document.parse().expect("a URL"), clock, Duration::ZERO);
+            let provider = Provider::new(
+                document.parse().expect("a URL"),
+                clock,
+                Duration::ZERO,
+                HttpClient::new(holdfast_remote::Connector::default()),
+            );
             provider.url_of_keys(keys).is_ok()
         };
         let (safe, plain) = ("https://idp.example/", "http://idp.example/");

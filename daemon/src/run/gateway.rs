@@ -13,6 +13,7 @@ use holdfast_console::{ConsoleConfig, LoginProvider};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_placement::endpoint::authority_of;
+use holdfast_remote::HttpClient;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
@@ -50,7 +51,8 @@ impl Process {
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
         if let Some(openid) = &self.config.openid {
-            config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone()));
+            let http = HttpClient::new(self.config.connector());
+            config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone(), http));
         }
         // Applications written for MinIO rely on its default, which allows every origin.
         let minio_default = self.config.is_for_minio.then(|| vec!["*".to_owned()]);
@@ -64,8 +66,7 @@ impl Process {
         config.tls = self.certs.is_some();
         config.event_targets.clone_from(&self.config.event_targets.targets);
         config.outbound = self.config.outbound.clone();
-        config.target_network = self.platform.target_network();
-        config.certs_dir.clone_from(&self.config.certs_dir);
+        config.connector = self.config.connector().with_network(self.platform.target_network());
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {
             config.region.clone_from(region);
@@ -207,7 +208,8 @@ impl Process {
     ) {
         let settings = &self.config.console;
         let provider = self.config.openid.as_ref().map(|openid| -> Arc<dyn LoginProvider> {
-            Arc::new(OpenIdClient::new(openid, settings, self.clock.clone()))
+            let http = HttpClient::new(self.config.connector());
+            Arc::new(OpenIdClient::new(openid, settings, self.clock.clone(), http))
         });
         let peers = reports.peers.clone();
         // A single node without a cluster secret signs everybody out when it restarts.

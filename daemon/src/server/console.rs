@@ -12,11 +12,12 @@ use holdfast_admin::reports::cluster::PeerList;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
 use holdfast_macros::dyn_async;
+use holdfast_remote::{Connector, HttpClient, TlsSettings};
 use holdfast_tls::{Certs, HTTP_1};
 use http::{Request, StatusCode};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsAcceptor;
 
 use crate::{
     config::{
@@ -26,7 +27,6 @@ use crate::{
     platform::Listener,
     server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
     system::open_files,
-    web_client,
 };
 
 /// The console may have one connection for this many of the S3 port.
@@ -142,16 +142,19 @@ pub(crate) struct PeerS3Ports {
 
 impl PeerS3Ports {
     async fn exchange(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
-        let tls = match &self.certs {
+        let config = match &self.certs {
             Some(certs) => {
                 let mut config =
                     Arc::unwrap_or_clone(certs.client_config().map_err(|e| e.to_string())?);
                 config.alpn_protocols = vec![HTTP_1.to_vec()];
-                Some(TlsConnector::from(Arc::new(config)))
+                Some(Arc::new(config))
             }
             None => None,
         };
-        let response = web_client::send(request, tls.as_ref()).await?;
+        // Nodes are never reached through a proxy.
+        let tls = TlsSettings { config, ca_hint: Some("CAs/"), ..TlsSettings::default() };
+        let http = HttpClient::new(Connector::default().with_tls(tls));
+        let response = http.send_once(request).await?;
         let status = response.status;
         Ok((status, response.bytes(PEER_RESPONSE_BYTES_MAX).await?))
     }

@@ -59,8 +59,7 @@ impl TargetRegistry {
     ) -> Self {
         let context = TargetContext {
             guard: config.outbound.clone(),
-            network: config.target_network.clone(),
-            certs_dir: config.certs_dir.clone(),
+            connector: config.connector.clone(),
             region: config.region.clone(),
             clock: config.clock.clone(),
         };

@@ -16,7 +16,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use holdfast_fabric::{Connection, Dialer};
-use holdfast_notify::network::{TargetNetwork, TargetStream};
+use holdfast_remote::network::{TargetNetwork, TargetStream};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};

@@ -15,7 +15,7 @@ use holdfast_daemon::{
 use holdfast_drive::{DriveOptions, host::supervisor::DiskFactory};
 use holdfast_fabric::Dialer;
 use holdfast_macros::dyn_async;
-use holdfast_notify::network::TargetNetwork;
+use holdfast_remote::network::TargetNetwork;
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 

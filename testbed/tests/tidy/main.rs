@@ -36,7 +36,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/sigv4", &[]),
     ("crates/iam", &["types"]),
     ("crates/crypt", &[]),
-    ("crates/notify", &["types", "iam", "tls"]),
+    ("crates/remote", &["types", "iam", "sigv4", "tls"]),
+    ("crates/notify", &["types", "iam", "remote"]),
     ("crates/preflight", &[]),
     ("crates/diagnosis", &["types"]),
     ("crates/minio-drives", &["types"]),
@@ -58,7 +59,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "drive-api",
         ],
     ),
-    ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "notify", "engine"]),
+    ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"]),
     (
         "crates/admin",
         &["types", "sigv4", "iam", "notify", "drive-api", "fabric", "engine", "s3-gateway"],
@@ -70,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "admin",
             "console",
             "notify",
+            "remote",
             "sigv4",
             "types",
             "erasure",
@@ -86,7 +88,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "s3-gateway",
         ],
     ),
-    ("admin-cli", &["types", "placement", "preflight", "diagnosis", "tls", "sigv4", "proto"]),
+    (
+        "admin-cli",
+        &["types", "placement", "preflight", "diagnosis", "tls", "sigv4", "remote", "proto"],
+    ),
     ("testbed/model", &["types", "register"]),
     (
         "testbed",

@@ -45,7 +45,8 @@ impl Setting {
             role_policy: None,
         };
         let clock = ManualClock::at(NOW * SECOND);
-        let openid = OpenId::new(settings, Arc::new(clock.clone()), timeout);
+        let http = holdfast_remote::HttpClient::new(holdfast_remote::Connector::default());
+        let openid = OpenId::new(settings, Arc::new(clock.clone()), timeout, http);
         Self { provider, clock, openid }
     }
 

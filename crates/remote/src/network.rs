@@ -1,4 +1,4 @@
-//! The network through which a node looks targets up and connects to webhooks.
+//! The network through which a node looks other servers up and connects to them.
 
 use std::{io, net::SocketAddr};
 

@@ -5,11 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_iam::IpNetwork;
 
-use crate::network::TargetNetwork;
-
 /// Link-local networks, the metadata services of clouds outside of them, and multicast.
 const FORBIDDEN: &str = "169.254.0.0/16 fe80::/10 100.100.100.200 168.63.129.16 192.0.0.192 \
                          fd00:ec2::/32 fd20:ce::254 224.0.0.0/3 ff00::/8";
+
+/// The well-known names of those metadata services.
+const FORBIDDEN_NAMES: &str = "metadata metadata.goog metadata.google.internal \
+                               metadata.tencentyun.com";
 
 /// Decides which addresses a node may connect to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +31,11 @@ impl OutboundGuard {
         Ok(Self { allowed: allowed.collect::<Result<_, _>>()? })
     }
 
-    pub(crate) fn check(&self, address: IpAddr) -> Result<(), String> {
+    /// Checks one address.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn check(&self, address: IpAddr) -> Result<(), String> {
         let mut forbidden = FORBIDDEN.split(' ').filter_map(IpNetwork::read);
         if forbidden.any(|network| network.has(address) || network.has(embedded(address))) {
             return Err(format!(
@@ -43,21 +49,26 @@ impl OutboundGuard {
         Err(format!("{address} is not in HOLDFAST_OUTBOUND_ALLOW"))
     }
 
-    /// Looks a host up, and returns its permitted addresses. There is at least one. `needs_all` is
-    /// for a client that will look the host up again, and may use any of them.
-    pub(crate) async fn resolve(
-        &self,
-        network: &dyn TargetNetwork,
-        host: &str,
-        port: u16,
-        needs_all: bool,
-    ) -> Result<Vec<SocketAddr>, String> {
-        let found = network.resolve(host, port).await;
-        let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
-        self.permitted(found.into_iter(), needs_all)
+    /// Checks a name that only a proxy can resolve. A proxy may read an address in a spelling that
+    /// this machine does not, and no top-level domain starts with a digit.
+    pub(crate) fn check_name(host: &str) -> Result<(), String> {
+        let name = host.trim_end_matches('.');
+        let last_label = name.rsplit('.').next().unwrap_or_default();
+        let is_name = last_label.starts_with(char::is_alphabetic) && !name.contains([':', '%']);
+        let is_metadata = name.split('.').next() == Some("instance-data")
+            || FORBIDDEN_NAMES.split(' ').any(|forbidden| forbidden == name);
+        if is_name && !is_metadata {
+            return Ok(());
+        }
+        Err(format!("{host} is a malformed address or the name of a cloud metadata service"))
     }
 
-    fn permitted(
+    pub(crate) fn has_allow_list(&self) -> bool {
+        !self.allowed.is_empty()
+    }
+
+    /// The permitted addresses; there is at least one. With `needs_all`, none may be refused.
+    pub(crate) fn permitted(
         &self,
         all: impl Iterator<Item = SocketAddr>,
         needs_all: bool,

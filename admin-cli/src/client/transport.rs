@@ -1,0 +1,53 @@
+//! The CAs, proxy and clock with which adminctl reaches a server.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Instant, UNIX_EPOCH},
+};
+
+use holdfast_remote::{
+    Connector, HttpClient, ProxySettings, TlsSettings, TrustedCas,
+    s3::{S3Endpoint, ServerRole},
+};
+use holdfast_sigv4::sign::Credentials;
+use holdfast_types::seam::Clock;
+
+use super::ClientError;
+
+/// `ca` is a PEM file or a node's certificates directory. Only the source of an import is reached
+/// through a proxy, because a shell's proxy for the internet must not cut off the cluster.
+pub(crate) fn open_transport(
+    url: &str,
+    ca: Option<&Path>,
+    keys: Credentials,
+    role: ServerRole,
+) -> Result<(HttpClient, S3Endpoint), ClientError> {
+    let endpoint = S3Endpoint::new(url, keys, Arc::new(ProcessClock(Instant::now())));
+    let endpoint = endpoint.ok_or_else(|| ClientError::BadEndpoint { endpoint: url.to_owned() })?;
+    let env = |name: &str| std::env::var(name).ok();
+    let (proxies, ca_hint) = match role {
+        ServerRole::Source => (ProxySettings::read(env), Some("the --source-ca file")),
+        ServerRole::Destination => (ProxySettings::default(), Some("the --ca file")),
+    };
+    let cas = TrustedCas::read(ca.filter(|ca| ca.is_dir()), env);
+    let ca_file = ca.filter(|ca| !ca.is_dir()).map(Path::to_owned);
+    let tls = TlsSettings { ca_file, ca_hint, ..TlsSettings::default() };
+    let connector = Connector::new(cas, proxies).with_tls(tls);
+    if endpoint.url().starts_with("https:") {
+        connector.tls_config()?;
+    }
+    Ok((HttpClient::new(connector), endpoint))
+}
+
+struct ProcessClock(Instant);
+
+impl Clock for ProcessClock {
+    fn wall_micros(&self) -> u64 {
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        self.0.elapsed().as_micros() as u64
+    }
+}

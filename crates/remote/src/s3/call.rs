@@ -1,0 +1,88 @@
+//! An S3 request.
+
+use bytes::Bytes;
+use holdfast_sigv4::sign;
+use http::{Method, header, request};
+use hyper::body::Incoming;
+
+use super::S3Endpoint;
+use crate::StreamedBody;
+
+/// The head of an S3 request.
+#[derive(Clone)]
+pub struct S3Call {
+    method: Method,
+    path: String,
+    query: Vec<(&'static str, String)>,
+    headers: Vec<(String, String)>,
+}
+
+impl S3Call {
+    /// `path` is not escaped yet.
+    pub fn new(method: Method, path: &str) -> Self {
+        Self { method, path: sign::escape_path(path), query: Vec::new(), headers: Vec::new() }
+    }
+
+    /// Adds a parameter.
+    pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.query.push((name, value.into()));
+        self
+    }
+
+    /// Adds a parameter unless its value is empty.
+    pub fn optional(self, name: &'static str, value: &str) -> Self {
+        if value.is_empty() { self } else { self.query(name, value) }
+    }
+
+    /// `name` is in lower case.
+    pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.headers.push((name.to_owned(), value.into()));
+        self
+    }
+
+    /// Adds headers, whose names are in lower case.
+    pub fn headers(mut self, headers: Vec<(String, String)>) -> Self {
+        self.headers.extend(headers);
+        self
+    }
+
+    /// Whether it is a GET or a HEAD.
+    pub fn is_read(&self) -> bool {
+        self.method == Method::GET || self.method == Method::HEAD
+    }
+
+    /// Empty for a request about the server itself.
+    pub(super) fn bucket(&self) -> &str {
+        self.path.split('/').nth(1).unwrap_or_default()
+    }
+
+    pub(super) fn signed(
+        &self,
+        endpoint: &S3Endpoint,
+        hash: &str,
+        length: u64,
+    ) -> request::Builder {
+        let query: Vec<_> = self.query.iter().map(|(name, value)| (*name, &**value)).collect();
+        let headers: Vec<_> =
+            self.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
+        let head = endpoint.signed(&self.method, (&self.path, &query), &headers, hash);
+        if self.is_read() { head } else { head.header(header::CONTENT_LENGTH, length) }
+    }
+}
+
+/// The body of an S3 request.
+pub enum CallBody {
+    /// A body in memory, which is signed.
+    Whole(Bytes),
+    /// The body of another server's response, and its length.
+    Relayed(Incoming, u64),
+    /// Any other stream from the source, and its length.
+    Streamed(StreamedBody, u64),
+}
+
+impl CallBody {
+    /// A copy for a second attempt; `None` for a stream.
+    pub(super) fn try_clone(&self) -> Option<Self> {
+        if let Self::Whole(bytes) = self { Some(Self::Whole(bytes.clone())) } else { None }
+    }
+}

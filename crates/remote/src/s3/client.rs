@@ -1,0 +1,226 @@
+//! S3 requests on connections that are kept open, with streamed bodies and retries.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use holdfast_sigv4::sign;
+use http::{Response, StatusCode, response::Parts};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::{CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, ServerRole};
+use crate::{
+    BoxError, HttpClient, HttpError, StreamedBody,
+    client::{whole_body, with_cause},
+};
+
+/// A request fails if no byte moves for this long. Large bodies may take any time.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// The longest response that is read into memory. A page of a listing has a few megabytes.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The pauses before retries. Together they outlast the restart of a node.
+const RETRY_PAUSES_MS: [u64; 5] = [20, 500, 2_000, 4_000, 8_000];
+
+/// The statuses of a request that was sent to, or signed for, the wrong region.
+const WRONG_REGION: [u16; 3] = [301, 307, 400];
+
+/// A client of one S3 server.
+pub struct PooledClient {
+    http: HttpClient,
+    endpoint: Arc<S3Endpoint>,
+    role: ServerRole,
+    /// The endpoints of buckets that turned out to be in another region.
+    bucket_endpoints: Mutex<BTreeMap<String, Arc<S3Endpoint>>>,
+}
+
+impl PooledClient {
+    /// `role` names the server in errors.
+    #[must_use]
+    pub fn new(http: HttpClient, endpoint: S3Endpoint, role: ServerRole) -> Self {
+        Self { http, endpoint: Arc::new(endpoint), role, bucket_endpoints: Mutex::default() }
+    }
+
+    /// The body of a successful response, after retries if they are needed.
+    pub async fn fetch(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
+        retrying(|| async {
+            let response = self.send(call, CallBody::Whole(body.clone())).await?;
+            let bytes = self.read_whole(response.into_body()).await?;
+            // S3 reports the failure of a slow write in the body of a 200 response.
+            let is_error = !call.is_read() && bytes.trim_ascii_end().ends_with(b"</Error>");
+            if is_error { Err(self.refused(StatusCode::OK, &bytes)) } else { Ok(bytes) }
+        })
+        .await
+    }
+
+    /// Sends a request without retries, and returns the response if it is a success.
+    pub async fn send(
+        &self,
+        call: &S3Call,
+        mut body: CallBody,
+    ) -> Result<Response<Incoming>, CallError> {
+        let mut copy = body.try_clone();
+        loop {
+            let used = self.endpoint_for(call);
+            let response = self.exchange(call, body).await?;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(response);
+            }
+            let error = self.read_whole(response.into_body()).await.unwrap_or_default();
+            // Some servers name the region only in the body.
+            let region = ErrorDocument::read(status, &error).region;
+            let moved = self.learn_region(call, &used, status, region.as_deref());
+            body = moved.and(copy.take()).ok_or_else(|| self.refused(status, &error))?;
+        }
+    }
+
+    /// The response to a HEAD request, after retries. The `expected` statuses are not errors.
+    pub async fn probe(&self, call: &S3Call, expected: &[u16]) -> Result<Parts, CallError> {
+        retrying(|| async {
+            let (head, _) = self.exchange(call, CallBody::Whole(Bytes::new())).await?.into_parts();
+            let is_expected = head.status.is_success() || expected.contains(&head.status.as_u16());
+            if is_expected { Ok(head) } else { Err(self.refused(head.status, &[])) }
+        })
+        .await
+    }
+
+    /// Sends a request without retries, and returns the response whatever its status is.
+    pub async fn exchange(
+        &self,
+        call: &S3Call,
+        body: CallBody,
+    ) -> Result<Response<Incoming>, CallError> {
+        let copy = body.try_clone();
+        let used = self.endpoint_for(call);
+        let response = self.transmit(&used, call, body).await?;
+        let region = response.headers().get("x-amz-bucket-region").and_then(|it| it.to_str().ok());
+        match self.learn_region(call, &used, response.status(), region).zip(copy) {
+            Some((endpoint, body)) => self.transmit(&endpoint, call, body).await,
+            None => Ok(response),
+        }
+    }
+
+    fn endpoint_for(&self, call: &S3Call) -> Arc<S3Endpoint> {
+        self.bucket_endpoints.lock().get(call.bucket()).unwrap_or(&self.endpoint).clone()
+    }
+
+    /// Stores and returns the bucket's endpoint, if a response says that it is not the `used` one.
+    fn learn_region(
+        &self,
+        call: &S3Call,
+        used: &S3Endpoint,
+        status: StatusCode,
+        region: Option<&str>,
+    ) -> Option<Arc<S3Endpoint>> {
+        let region = region.filter(|_| WRONG_REGION.contains(&status.as_u16()))?;
+        let endpoint = Arc::new(used.in_region(region)?);
+        self.bucket_endpoints.lock().insert(call.bucket().to_owned(), endpoint.clone());
+        Some(endpoint)
+    }
+
+    async fn transmit(
+        &self,
+        endpoint: &S3Endpoint,
+        call: &S3Call,
+        body: CallBody,
+    ) -> Result<Response<Incoming>, CallError> {
+        let has_moved = Arc::new(AtomicBool::new(false));
+        let invalid = |error| CallError::Invalid(format!("cannot build the request: {error}"));
+        let request = build_request(endpoint, call, body, has_moved.clone()).map_err(invalid)?;
+        let mut sending = self.http.stream(request);
+        loop {
+            match timeout(IDLE_MAX, &mut sending).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(HttpError::RequestBody(detail))) => {
+                    return Err(CallError::Unreachable { role: ServerRole::Source, detail });
+                }
+                Ok(Err(error)) => return Err(self.unreachable(&error.to_string())),
+                Err(_) if has_moved.swap(false, Relaxed) => {}
+                Err(_) => return Err(self.stalled()),
+            }
+        }
+    }
+
+    /// The next bytes of a response; `None` at its end.
+    pub async fn read_chunk(&self, body: &mut Incoming) -> Result<Option<Bytes>, CallError> {
+        let frame = timeout(IDLE_MAX, body.frame()).await.map_err(|_| self.stalled())?;
+        let frame = frame.transpose().map_err(|error| self.unreachable(&with_cause(&error)))?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+
+    /// The rest of a response.
+    pub async fn read_whole(&self, mut body: Incoming) -> Result<Bytes, CallError> {
+        let mut whole = Vec::new();
+        while let Some(chunk) = self.read_chunk(&mut body).await? {
+            whole.extend_from_slice(&chunk);
+            if whole.len() > RESPONSE_BYTES_MAX {
+                return Err(CallError::Invalid(format!(
+                    "the response of {} is too long",
+                    self.role
+                )));
+            }
+        }
+        Ok(whole.into())
+    }
+
+    fn refused(&self, status: StatusCode, body: &[u8]) -> CallError {
+        let ErrorDocument { code, message, .. } = ErrorDocument::read(status, body);
+        CallError::Refused { role: self.role, status, code, message }
+    }
+
+    fn stalled(&self) -> CallError {
+        self.unreachable(&format!("no response within {IDLE_MAX:?}"))
+    }
+
+    fn unreachable(&self, detail: &str) -> CallError {
+        let detail = format!("{}: {detail}", self.endpoint.url());
+        CallError::Unreachable { role: self.role, detail }
+    }
+}
+
+/// A signed request, whose body sets `has_moved` whenever a part of it is sent.
+fn build_request(
+    endpoint: &S3Endpoint,
+    call: &S3Call,
+    body: CallBody,
+    has_moved: Arc<AtomicBool>,
+) -> http::Result<http::Request<StreamedBody>> {
+    let (stream, length) = match body {
+        CallBody::Whole(bytes) => {
+            let head = call.signed(endpoint, &sign::sha256_hex(&bytes), bytes.len() as u64);
+            return head.body(whole_body(bytes));
+        }
+        CallBody::Relayed(body, length) => (body.map_err(BoxError::from).boxed_unsync(), length),
+        CallBody::Streamed(body, length) => (body, length),
+    };
+    let watched = stream.map_frame(move |frame| {
+        has_moved.store(true, Relaxed);
+        frame
+    });
+    call.signed(endpoint, sign::UNSIGNED_PAYLOAD, length).body(watched.boxed_unsync())
+}
+
+/// Repeats `attempt` a few times while it fails for a transient reason.
+pub async fn retrying<T, F: Future<Output = Result<T, CallError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, CallError> {
+    for pause in RETRY_PAUSES_MS {
+        match attempt().await {
+            Err(error) if error.is_transient() => {}
+            outcome => return outcome,
+        }
+        sleep(Duration::from_millis(pause)).await;
+    }
+    attempt().await
+}

@@ -1,0 +1,135 @@
+//! Why an S3 request failed.
+
+use http::StatusCode;
+use serde::Deserialize;
+
+/// The two servers of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ServerRole {
+    /// The server that is read.
+    #[error("the source")]
+    Source,
+    /// The server that is written.
+    #[error("the destination")]
+    Destination,
+}
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// There is no complete response.
+    #[error("cannot reach {role}: {detail}")]
+    Unreachable {
+        /// The server.
+        role: ServerRole,
+        /// The cause.
+        detail: String,
+    },
+    /// The response is an error.
+    #[error("{role} returned {code}: {message}")]
+    Refused {
+        /// The server.
+        role: ServerRole,
+        /// The HTTP status.
+        status: StatusCode,
+        /// The error code.
+        code: String,
+        /// The explanation.
+        message: String,
+    },
+    /// Something that no retry changes, such as a malformed response.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl CallError {
+    /// The HTTP status, if `server` refused the request.
+    pub fn status_from(&self, server: ServerRole) -> Option<u16> {
+        match self {
+            Self::Refused { role, status, .. } if *role == server => Some(status.as_u16()),
+            _ => None,
+        }
+    }
+
+    /// Whether `server` caused the failure.
+    pub fn is_from(&self, server: ServerRole) -> bool {
+        match self {
+            Self::Unreachable { role, .. } | Self::Refused { role, .. } => *role == server,
+            Self::Invalid(_) => false,
+        }
+    }
+
+    /// Whether the response has this error code.
+    pub fn has_code(&self, wanted: &str) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == wanted)
+    }
+
+    /// Whether the source says that a bucket setting is not set. A 404 for the bucket itself does
+    /// not say so, and neither does a proxy's 404, which has no error code.
+    pub fn is_unset_at_source(&self) -> bool {
+        self.status_from(ServerRole::Source) == Some(404)
+            && !self.has_code("NoSuchBucket")
+            && !self.has_code("404")
+    }
+
+    /// Whether a retry may succeed.
+    pub fn is_transient(&self) -> bool {
+        let codes = [
+            "ConditionalRequestConflict",
+            "IncompleteBody",
+            "InternalError",
+            "OperationAborted",
+            "RequestTimeout",
+            "ServiceUnavailable",
+            "SlowDown",
+        ];
+        match self {
+            Self::Unreachable { .. } => true,
+            Self::Refused { status, code, .. } => {
+                matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) || codes.contains(&&**code)
+            }
+            Self::Invalid(_) => false,
+        }
+    }
+}
+
+/// The body of an error response.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ErrorDocument {
+    /// The error code, or else the HTTP status.
+    pub code: String,
+    /// The explanation.
+    pub message: String,
+    /// The region that the server expects.
+    pub(super) region: Option<String>,
+}
+
+impl ErrorDocument {
+    /// Reads S3's XML, or the JSON of MinIO's admin API. Anything else has at least a status.
+    #[must_use]
+    pub fn read(status: StatusCode, body: &[u8]) -> Self {
+        if let Ok(document) = serde_json::from_slice(body) {
+            return document;
+        }
+        let text = String::from_utf8_lossy(body);
+        let tag = |name: &str| {
+            let (_, rest) = text.split_once(&format!("<{name}>"))?;
+            Some(unescape(rest.split_once("</")?.0))
+        };
+        Self {
+            code: tag("Code").unwrap_or_else(|| status.as_u16().to_string()),
+            // S3's message says less than the server's detail.
+            message: tag("Detail").or_else(|| tag("Message")).unwrap_or_else(|| status.to_string()),
+            region: tag("Region"),
+        }
+    }
+}
+
+/// Replaces the entities that S3's responses have in their text.
+fn unescape(text: &str) -> String {
+    let entities =
+        [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&#39;", "'")];
+    let text = entities.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    text.replace("&amp;", "&")
+}

@@ -1,0 +1,20 @@
+//! A client of any S3 server.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `call` | a request |
+//! | `endpoint` | a server with its keys, and signing |
+//! | `client` | sending, idle timeouts, retries, and the regions of buckets |
+//! | `error` | error responses, and which of them are transient |
+
+mod call;
+mod client;
+mod endpoint;
+mod error;
+
+pub use self::{
+    call::{CallBody, S3Call},
+    client::{PooledClient, retrying},
+    endpoint::S3Endpoint,
+    error::{CallError, ErrorDocument, ServerRole},
+};
