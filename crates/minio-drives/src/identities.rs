@@ -1,0 +1,99 @@
+//! Converts the stored users, groups, policies and access keys into the files of MinIO's export.
+
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use serde_json::{Map, Value, json};
+
+use crate::{MinioDrives, MinioError, MinioKeyWalk, SYSTEM_BUCKET};
+
+/// Each file of the export, the directory and suffix of its entries, and their conversion.
+const FILES: [(&str, &str, &str, fn(Value) -> Option<Value>); 7] = [
+    ("policies", "policies", "/policy.json", export_policy),
+    ("users", "users", "/identity.json", export_user),
+    ("groups", "groups", "/members.json", Some),
+    ("svcaccts", "service-accounts", "/identity.json", export_access_key),
+    ("user_mappings", "policydb/users", ".json", Some),
+    ("group_mappings", "policydb/groups", ".json", Some),
+    ("stsuser_mappings", "policydb/sts-users", ".json", Some),
+];
+
+/// The access key with which replicated sites call each other.
+const SITE_REPLICATOR: &str = "site-replicator-0";
+
+/// What `mc admin cluster iam export` would write. It contains secret keys.
+#[derive(Default)]
+pub struct MinioIdentities {
+    /// The path and JSON of each file.
+    pub files: Vec<(String, String)>,
+    /// The entries that were left out as [`MinioError::Leftover`].
+    pub leftovers: Vec<MinioError>,
+}
+
+impl MinioIdentities {
+    /// Reads all entries except temporary credentials.
+    ///
+    /// # Errors
+    /// If any entry cannot be read, because it may be a policy that limits the others.
+    pub fn read(drives: &MinioDrives) -> Result<Self, MinioError> {
+        let mut identities = Self::default();
+        for (file, directory, suffix, convert) in FILES {
+            let prefix = format!("config/iam/{directory}/");
+            let mut entries = Map::new();
+            for found in MinioKeyWalk::new(drives, SYSTEM_BUCKET, &prefix) {
+                let key = found.key.clone();
+                let bytes = match found.into_bytes() {
+                    Err(error @ MinioError::Leftover(_)) => {
+                        identities.leftovers.push(error);
+                        continue;
+                    }
+                    bytes => bytes?.unwrap_or_default(),
+                };
+                let json = serde_json::from_slice(&bytes).map_err(|_| {
+                    MinioError::Unsupported("MinIO has encrypted its users".to_owned()).at(&key)
+                })?;
+                let name = key.strip_prefix(&prefix).and_then(|name| name.strip_suffix(suffix));
+                let entry = name.zip(convert(json));
+                let (name, entry) = entry.ok_or_else(|| MinioError::malformed("entry").at(&key))?;
+                if name != SITE_REPLICATOR {
+                    entries.insert(name.to_owned(), entry);
+                }
+            }
+            let text = Value::Object(entries).to_string();
+            identities.files.push((format!("iam-assets/{file}.json"), text));
+        }
+        Ok(identities)
+    }
+}
+
+/// The document is stored either alone or with its dates.
+fn export_policy(stored: Value) -> Option<Value> {
+    stored.get("Policy").cloned().or(Some(stored))
+}
+
+fn export_user(stored: Value) -> Option<Value> {
+    let credentials = &stored["credentials"];
+    let status = match credentials["status"].as_str()? {
+        "on" => "enabled",
+        "off" => "disabled",
+        other => other,
+    };
+    Some(json!({ "secretKey": credentials.get("secretKey")?, "status": status }))
+}
+
+/// The key's claims and its own policy are only in its session token, which is a JWT.
+fn export_access_key(stored: Value) -> Option<Value> {
+    let mut key = stored["credentials"].as_object()?.clone();
+    let token = key.remove("sessionToken")?;
+    let payload = URL_SAFE_NO_PAD.decode(token.as_str()?.split('.').nth(1)?).ok()?;
+    let claims: Value = serde_json::from_slice(&payload).ok()?;
+    if let Some(policy) = claims["sessionPolicy"].as_str().filter(|policy| !policy.is_empty()) {
+        let policy = serde_json::from_slice(&STANDARD.decode(policy).ok()?).ok()?;
+        key.insert("sessionPolicy".to_owned(), policy);
+    }
+    let parent = key.remove("parentUser")?;
+    key.insert("parent".to_owned(), parent);
+    key.insert("claims".to_owned(), claims);
+    Some(Value::Object(key))
+}

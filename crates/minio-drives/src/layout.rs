@@ -1,0 +1,163 @@
+//! Arranges directories into erasure sets by their `format.json`, whatever their names and order.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rmpv::ValueRef;
+use serde_json::Value;
+
+use crate::{
+    MinioError, SYSTEM_BUCKET,
+    msgpack::{bytes, document, field, items},
+};
+
+/// The drives of one MinIO deployment.
+#[derive(Debug, Clone)]
+pub struct MinioDrives {
+    /// The ID that the running server reports too.
+    pub deployment_id: String,
+    /// The directories that are not used, and the sets that lack drives.
+    pub warnings: Vec<String>,
+    /// The sets of all pools.
+    pub(crate) sets: Arc<[MinioSet]>,
+}
+
+#[derive(Debug)]
+pub(crate) struct MinioSet {
+    /// The number of its drives, including those that are missing.
+    pub(crate) size: usize,
+    pub(crate) drives: Vec<PathBuf>,
+}
+
+impl MinioSet {
+    /// Every write reaches more than half of the drives, so this many have seen each of them.
+    pub(crate) const fn half(&self) -> usize {
+        self.size.div_ceil(2)
+    }
+}
+
+struct MinioFormat {
+    deployment_id: String,
+    drive_id: String,
+    /// The drive IDs of each set in the drive's pool.
+    pool: Vec<Vec<String>>,
+}
+
+impl MinioDrives {
+    /// Each path is a drive, or a directory whose subdirectories are drives.
+    ///
+    /// # Errors
+    /// If the drives are not of one deployment, or so many are missing that keys could be lost
+    /// without a trace.
+    pub fn open(paths: &[PathBuf]) -> Result<Self, MinioError> {
+        let mut warnings = Vec::new();
+        let mut found = Vec::new();
+        for path in paths.iter().flat_map(|path| drives_at(path)) {
+            match read_format(&path) {
+                Ok(format) => found.push((path, format)),
+                Err(error @ MinioError::Unsupported(_)) => return Err(error),
+                Err(error) => warnings.push(error.to_string()),
+            }
+        }
+        let Some((first, MinioFormat { deployment_id, .. })) = found.first() else {
+            return Err(refusal("found no drive of MinIO", &warnings));
+        };
+        let mut by_id = BTreeMap::new();
+        for (path, format) in &found {
+            let clash = |other: &Path, why: &str| {
+                MinioError::Unreadable(format!("{} and {} {why}", other.display(), path.display()))
+            };
+            if format.deployment_id != *deployment_id {
+                return Err(clash(first, "belong to different deployments; import them apart"));
+            }
+            if let Some(other) = by_id.insert(&format.drive_id, path.clone()) {
+                return Err(clash(&other, "are the same drive; name only one of them"));
+            }
+        }
+        let pools: BTreeSet<_> = found.iter().map(|(_, format)| &format.pool).collect();
+        let mut sets = Vec::new();
+        for ids in pools.iter().copied().flatten() {
+            let drives = ids.iter().filter_map(|id| by_id.remove(id)).collect();
+            let set = MinioSet { size: ids.len(), drives };
+            let MinioSet { size, drives } = &set;
+            let has =
+                format!("an erasure set has {} of its {size} drives {drives:?}", drives.len());
+            if drives.len() < set.half() {
+                let need = format!("{has}, and needs at least {}; add the others", set.half());
+                return Err(refusal(&need, &warnings));
+            }
+            warnings.extend((drives.len() < *size).then_some(has));
+            sets.push(set);
+        }
+        let mut drives = Self { deployment_id: deployment_id.clone(), warnings, sets: sets.into() };
+        drives.check_pools(pools.len())?;
+        Ok(drives)
+    }
+
+    /// `format.json` describes only one pool, so it cannot show that another was left out.
+    fn check_pools(&mut self, found: usize) -> Result<(), MinioError> {
+        let names = self.system_object("pool.bin").and_then(|file| match file {
+            Some(file) => active_pools(&file),
+            None => Ok(Vec::new()),
+        });
+        match names {
+            Ok(names) if names.len() > found => {
+                let names = names.join(" ");
+                let need = format!("MinIO had the pools {names}; name the drives of all of them");
+                return Err(refusal(&need, &self.warnings));
+            }
+            Ok(_) => {}
+            Err(error) => self.warnings.push(format!("a pool may be missing: {error}")),
+        }
+        Ok(())
+    }
+}
+
+/// The arguments of the pools whose decommissioning is not complete.
+fn active_pools(file: &[u8]) -> Result<Vec<String>, MinioError> {
+    let document = document(file)?;
+    let pools = items(field(&document, "pls")).iter();
+    let active = pools.filter(|pool| *field(field(pool, "dec"), "cmp") != ValueRef::Boolean(true));
+    Ok(active.map(|pool| String::from_utf8_lossy(bytes(field(pool, "cl"))).into()).collect())
+}
+
+fn refusal(problem: &str, warnings: &[String]) -> MinioError {
+    MinioError::Unreadable([&[problem.to_owned()], warnings].concat().join("\n"))
+}
+
+fn drives_at(path: &Path) -> BTreeSet<PathBuf> {
+    let is_drive = |path: &Path| path.join(SYSTEM_BUCKET).exists();
+    let children = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let drives: BTreeSet<_> = children.filter(|child| is_drive(child)).collect();
+    if is_drive(path) || drives.is_empty() { [path.to_owned()].into() } else { drives }
+}
+
+fn read_format(drive: &Path) -> Result<MinioFormat, MinioError> {
+    let path = drive.join(SYSTEM_BUCKET).join("format.json");
+    let text = fs::read(&path).map_err(|error| MinioError::io(&path, &error))?;
+    let json: Value = serde_json::from_slice(&text).unwrap_or_default();
+    if let Some(name) = json["format"].as_str().filter(|it| !matches!(*it, "xl" | "xl-single")) {
+        let why = format!("{} has MinIO's unsupported format {name:?}", drive.display());
+        return Err(MinioError::Unsupported(why));
+    }
+    let parse = || {
+        let format = MinioFormat {
+            deployment_id: json["id"].as_str()?.to_owned(),
+            drive_id: json["xl"]["this"].as_str()?.to_owned(),
+            pool: serde_json::from_value(json["xl"]["sets"].clone()).ok()?,
+        };
+        let is_member = format.pool.iter().any(|set| set.contains(&format.drive_id));
+        (is_member && !format.pool.iter().any(Vec::is_empty)).then_some(format)
+    };
+    parse().ok_or_else(|| MinioError::malformed("list of drives").at(path.display()))
+}
+
+/// Whether an error says that the drive does not have the file, and not that it is unreadable.
+pub(crate) fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory)
+}

@@ -1,0 +1,216 @@
+//! Reads drives that real MinIO servers wrote (`testbed/e2e/minio_drives.py`), intact and damaged.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
+
+use holdfast_types::mutant::{Mutants, rounds};
+use md5::{Digest as _, Md5};
+use xxhash_rust::xxh64::xxh64;
+
+use super::*;
+
+struct RecordedDrives(tempfile::TempDir);
+
+impl RecordedDrives {
+    fn unpack(name: &str) -> Self {
+        let top = tempfile::tempdir().unwrap();
+        let file = File::open(format!("tests/fixtures/{name}.tar.gz")).unwrap();
+        tar::Archive::new(flate2::read::GzDecoder::new(file)).unpack(&top).unwrap();
+        Self(top)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("old").join(name)
+    }
+
+    /// An empty text names all drives.
+    fn open(&self, names: &str) -> Result<MinioDrives, MinioError> {
+        MinioDrives::open(&names.split(' ').map(|name| self.path(name)).collect::<Vec<_>>())
+    }
+
+    /// The file or directory on every drive that has it.
+    fn copies(&self, path: &str) -> Vec<PathBuf> {
+        let drives = fs::read_dir(self.path("")).unwrap();
+        drives.map(|drive| drive.unwrap().path().join(path)).filter(|it| it.exists()).collect()
+    }
+}
+
+fn body(version: &MinioVersion) -> Result<Vec<u8>, MinioError> {
+    Ok(version.read(0..version.size()).collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+fn pattern(range: std::ops::Range<u64>) -> Vec<u8> {
+    range.map(|at| (at % (5 << 20) % 251) as u8).collect()
+}
+
+/// Changes the block of an `xl.meta`, and gives it a valid checksum.
+fn with_block(file: &[u8], change: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+    let mut rest = &file[8..];
+    let block = change(msgpack::take_binary(&mut rest).unwrap().to_vec());
+    let length = (block.len() as u32).to_be_bytes();
+    let checksum = (xxh64(&block, 0) as u32).to_be_bytes();
+    [&file[..8], &[0xc6], &length, &block, &[0xce], &checksum, &rest[5..]].concat()
+}
+
+fn replace(path: &Path, from: &[u8], to: &[u8]) {
+    let changed = with_block(&fs::read(path).unwrap(), |mut block| {
+        let at = block.windows(from.len()).position(|it| it == from).unwrap();
+        block[at..at + to.len()].copy_from_slice(to);
+        block
+    });
+    fs::write(path, changed).unwrap();
+}
+
+#[test]
+fn all_versions_are_read_as_clients_saw_them_also_from_half_of_the_drives() {
+    for (name, drives) in [("single", "d1"), ("pools", ""), ("pools", "b4 a1 a3 a6 a7 b1 gone")] {
+        let recorded = RecordedDrives::unpack(name);
+        let drives = recorded.open(drives).unwrap();
+        let mut rows = Vec::new();
+        for bucket in drives.buckets().unwrap().into_keys() {
+            for found in MinioKeyWalk::new(&drives, &bucket, "") {
+                assert_eq!(found.problems, []);
+                for version in found.versions {
+                    let md5 = hex::encode(Md5::digest(body(&version).unwrap()));
+                    let md5 = if version.is_delete_marker() { String::new() } else { md5 };
+                    rows.push([bucket.clone(), found.key.clone(), version.id, md5]);
+                }
+            }
+        }
+        rows.sort();
+        let expected = fs::read(recorded.path("../versions.json")).unwrap();
+        assert_eq!(rows, serde_json::from_slice::<Vec<[String; 4]>>(&expected).unwrap());
+        for key in ["parts", "parts.log"] {
+            let range = (5 << 20) - 9..(5 << 20) + 9;
+            let chunks = drives.key("plain", key).versions[0].read(range.clone());
+            assert_eq!(chunks.flat_map(Result::unwrap).collect::<Vec<_>>(), pattern(range));
+        }
+    }
+}
+
+#[test]
+fn drives_that_cannot_show_every_key_are_refused() {
+    let recorded = RecordedDrives::unpack("pools");
+    let other = RecordedDrives::unpack("single");
+    fs::rename(other.path("d1"), recorded.path("other")).unwrap();
+    fs::write(recorded.path("b4/.minio.sys/format.json"), r#"{"format":"fs"}"#).unwrap();
+    for (drives, expected) in [
+        ("nothing", "found no drive"),
+        ("a1 a2 a5 b1 b2", "has 1 of its 4 drives"),
+        ("a1 a2 b1 b2", "has 0 of its 4 drives"),
+        ("a1 a2 a5 a6", "MinIO had the pools"),
+        ("b1 b2", "MinIO had the pools"),
+        ("b1 b1", "the same drive"),
+        ("b1 other", "different deployments"),
+        ("b4", "unsupported format \"fs\""),
+    ] {
+        let error = recorded.open(drives).unwrap_err().to_string();
+        assert!(error.contains(expected), "{drives}: {error}");
+    }
+}
+
+#[test]
+fn corrupt_shards_are_reconstructed_until_too_few_are_left() {
+    let recorded = RecordedDrives::unpack("pools");
+    let drives = recorded.open("").unwrap();
+    for (key, size) in [("blocks", (1 << 20) + 77), ("headers", 999)] {
+        for (at, directory) in recorded.copies(&format!("plain/{key}")).iter().enumerate() {
+            let mut parts = fs::read_dir(directory).unwrap().map(|it| it.unwrap().path());
+            let part = parts.find(|it| it.is_dir()).map(|it| it.join("part.1"));
+            let file = part.unwrap_or(directory.join("xl.meta"));
+            let mut bytes = fs::read(&file).unwrap();
+            *bytes.iter_mut().nth_back(5).unwrap() ^= 1;
+            fs::write(file, bytes).unwrap();
+            match body(&drives.key("plain", key).versions[0]) {
+                Ok(bytes) => assert!(at < 2 && bytes == pattern(0..size)),
+                Err(error) => assert!(at >= 2 && error.to_string().contains("checksum mismatch")),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stale_drive_restores_neither_tags_nor_objects() {
+    let recorded = RecordedDrives::unpack("pools");
+    let drives = recorded.open("").unwrap();
+    let files = recorded.copies("plain/headers/xl.meta");
+    for file in &files {
+        replace(file, b"a=b%20c", b"z");
+        let found = drives.key("plain", "headers");
+        assert_eq!(found.versions[0].metadata["X-Amz-Tagging"], b"a=b%20c&d=");
+        replace(file, b"z=b%20c", b"a");
+    }
+    files[1..].iter().for_each(|file| fs::remove_file(file).unwrap());
+    let found = drives.key("plain", "headers");
+    assert!(found.versions.is_empty());
+    assert!(matches!(found.problems[..], [(_, MinioError::Leftover(_))]));
+    // With a second drive unreadable, the object may still have its quorum.
+    fs::write(&files[1], "").unwrap();
+    assert!(matches!(
+        drives.key("plain", "headers").problems[..],
+        [(_, MinioError::Unreadable(_))]
+    ));
+}
+
+#[test]
+fn the_newest_pool_wins() {
+    let recorded = RecordedDrives::unpack("pools");
+    // `d0` was written before `dA`. Each goes into one pool, under the same key.
+    for (key, pools) in [("x", ["a", "b"]), ("y", ["b", "a"])] {
+        for (original, pool) in ["d0", "dA"].into_iter().zip(pools) {
+            for (file, at) in recorded.copies(&format!("plain/{original}/xl.meta")).iter().zip(1..)
+            {
+                let directory = recorded.path(&format!("{pool}{at}/plain/{key}"));
+                fs::create_dir(&directory).unwrap();
+                fs::copy(file, directory.join("xl.meta")).unwrap();
+            }
+        }
+        let found = MinioKeyWalk::new(&recorded.open("").unwrap(), "plain", key).next().unwrap();
+        assert_eq!(found.versions.iter().map(body).collect::<Vec<_>>(), [Ok(b"dA".to_vec())]);
+    }
+}
+
+/// Half of the mutants get a valid checksum, so that their numbers reach the reader of bodies.
+#[test]
+fn fuzzed_metadata_is_refused_or_read_without_a_panic() {
+    let recorded = RecordedDrives::unpack("single");
+    let drives = recorded.open("").unwrap();
+    let keys = [("plain", "headers"), ("plain", "parts.log"), ("history", "doc")];
+    let mutants = Mutants::new(1);
+    for (bucket, key) in keys {
+        let path = recorded.path(&format!("d1/{bucket}/{key}/xl.meta"));
+        let original = [fs::read(&path).unwrap()];
+        for round in 0..rounds("MinIO's xl.meta", 3_000) {
+            let mutant = match round % 2 {
+                0 => mutants.next(&original),
+                _ => with_block(&original[0], |block| mutants.next(&[block])),
+            };
+            fs::write(&path, mutant).unwrap();
+            let found = drives.key(bucket, key);
+            assert!(round % 2 == 1 || found.versions.len() + found.problems.len() > 0);
+            for version in &found.versions {
+                let tail = version.size().saturating_sub(999)..version.size();
+                let chunk = version.read(tail).next();
+                if let (0, "headers", Some(Ok(bytes))) = (round % 2, key, chunk) {
+                    assert_eq!(bytes, pattern(0..999));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn fuzzed_formats_are_refused_or_opened_without_a_panic() {
+    let recorded = RecordedDrives::unpack("single");
+    let path = recorded.path("d1/.minio.sys/format.json");
+    let original = [fs::read(&path).unwrap()];
+    let mutants = Mutants::new(1);
+    for _ in 0..rounds("MinIO's format.json", 2_000) {
+        fs::write(&path, mutants.next(&original)).unwrap();
+        if let Ok(drives) = recorded.open("d1") {
+            assert_eq!(drives.buckets().unwrap().len(), 4);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Parses `xl.meta`, one drive's list of the versions of a key. Pure.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use rmpv::ValueRef;
+use xxhash_rust::xxh64::xxh64;
+
+use crate::{
+    MinioError,
+    msgpack::{bytes, entries, field, items, pairs, take, take_binary},
+};
+
+/// MinIO has used blocks of 1 MiB and of 10 MiB. One block is held in memory.
+const BLOCK_BYTES_MAX: u64 = 16 << 20;
+
+/// An erasure set has at most 16 drives.
+const SHARDS_MAX: u64 = 16;
+
+/// A single PUT to MinIO can have 5 TiB, and an upload 10,000 parts.
+const PART_BYTES_MAX: u64 = 8 << 40;
+const PARTS_MAX: usize = 10_000;
+
+/// What drives must agree on for their shards to belong together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct XlIdentity {
+    pub(crate) modified_nanos: u64,
+    pub(crate) id: u128,
+    /// `None` for a delete marker.
+    pub(crate) coding: Option<XlCoding>,
+}
+
+/// How the bytes of a version are stored.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct XlCoding {
+    pub(crate) data_dir: u128,
+    pub(crate) data_shards: usize,
+    pub(crate) parity_shards: usize,
+    pub(crate) block_bytes: u64,
+    pub(crate) is_compressed: bool,
+    pub(crate) parts: Vec<XlPart>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct XlPart {
+    pub(crate) number: u64,
+    pub(crate) stored_bytes: u64,
+    /// Before compression.
+    pub(crate) plain_bytes: u64,
+}
+
+/// A version as one drive has it.
+#[derive(Debug)]
+pub(crate) struct XlVersion {
+    pub(crate) identity: XlIdentity,
+    pub(crate) metadata: BTreeMap<String, Vec<u8>>,
+    /// Why it cannot be imported even if all drives agree.
+    pub(crate) obstacle: Option<MinioError>,
+    /// From 0.
+    pub(crate) shard_index: usize,
+    /// Where the shard starts in `xl.meta`, if it is stored there.
+    pub(crate) inline_offset: Option<u64>,
+}
+
+pub(crate) fn parse(file: &[u8]) -> Result<Vec<XlVersion>, MinioError> {
+    let rest = file.strip_prefix(b"XL2 ").ok_or_else(|| MinioError::malformed("file header"))?;
+    let mut rest = rest.strip_prefix(&[1, 0, 3, 0]).ok_or_else(other_release)?;
+    let mut block = take_binary(&mut rest)?;
+    if take(&mut rest)?.as_u64() != Some(xxh64(block, 0) & u64::from(u32::MAX)) {
+        return Err(MinioError::Unreadable("checksum mismatch".to_owned()));
+    }
+    let inline = inline_offsets(file, rest);
+    // The headers of versions differ between releases, and only repeat what follows them.
+    let _header_version = take(&mut block)?;
+    if !matches!(take(&mut block)?.as_u64(), Some(1..=3)) {
+        return Err(other_release());
+    }
+    let count = take(&mut block)?.as_u64().ok_or_else(|| MinioError::malformed("count"))?;
+    let mut versions = Vec::new();
+    for _ in 0..count {
+        let _header = take_binary(&mut block)?;
+        versions.extend(parse_version(&take(&mut take_binary(&mut block)?)?, &inline)?);
+    }
+    Ok(versions)
+}
+
+fn other_release() -> MinioError {
+    MinioError::Unsupported("it is in the format of an unsupported MinIO release".to_owned())
+}
+
+/// The checksum does not cover this section. If it is damaged, the drive only lacks these shards.
+fn inline_offsets(file: &[u8], section: &[u8]) -> BTreeMap<Vec<u8>, u64> {
+    let map = take(&mut section.get(1..).unwrap_or_default()).unwrap_or(ValueRef::Nil);
+    let offsets = entries(&map).iter().filter_map(|(name, shard)| {
+        let ValueRef::Binary(shard) = shard else { return None };
+        Some((bytes(name).to_vec(), (shard.as_ptr().addr() - file.as_ptr().addr()) as u64))
+    });
+    offsets.collect()
+}
+
+/// Returns `None` for an entry that only reminds MinIO to delete something in a tier.
+fn parse_version(
+    entry: &ValueRef<'_>,
+    inline: &BTreeMap<Vec<u8>, u64>,
+) -> Result<Option<XlVersion>, MinioError> {
+    let (map, is_object) = match field(entry, "Type").as_u64() {
+        Some(1) => (field(entry, "V2Obj"), true),
+        Some(2) => (field(entry, "DelObj"), false),
+        _ => return Err(other_release()),
+    };
+    let internal = pairs(field(map, "MetaSys"));
+    let find = |word: &str| {
+        let entry = internal.iter().find(|(name, _)| name.to_ascii_lowercase().contains(word));
+        entry.map(|(_, value)| value.as_slice())
+    };
+    if !is_object && find("free-version").is_some() {
+        return Ok(None);
+    }
+    let id = uuid(map, "ID")?;
+    let coding = is_object.then(|| parse_coding(map, find("compression").is_some())).transpose()?;
+    let shard_index = match &coding {
+        Some(it) => number(map, "EcIndex", 1..=(it.data_shards + it.parity_shards) as u64)? - 1,
+        None => 0,
+    };
+    let unsupported = |why: &str| Some(MinioError::Unsupported(why.to_owned()));
+    let obstacle = if find("purgestatus").is_some_and(|status| !status.is_empty()) {
+        Some(MinioError::Leftover("its deletion was waiting to be replicated".to_owned()))
+    } else if find("server-side-encryption").is_some() {
+        unsupported("it is encrypted")
+    } else if find("transition-status").is_some_and(|status| status == b"complete") {
+        unsupported("its data is in a remote tier")
+    } else {
+        None
+    };
+    Ok(Some(XlVersion {
+        identity: XlIdentity { modified_nanos: number(map, "MTime", 0..=u64::MAX)?, id, coding },
+        metadata: pairs(field(map, "MetaUsr")),
+        obstacle,
+        shard_index: shard_index as usize,
+        inline_offset: inline.get(format_id(id).as_bytes()).copied(),
+    }))
+}
+
+fn parse_coding(map: &ValueRef<'_>, is_compressed: bool) -> Result<XlCoding, MinioError> {
+    if ["EcAlgo", "CSumAlgo"].iter().any(|name| field(map, name).as_u64() != Some(1)) {
+        return Err(other_release());
+    }
+    let item = |name: &str, at: usize| {
+        let value = items(field(map, name)).get(at).and_then(ValueRef::as_u64);
+        value.filter(|value| *value <= PART_BYTES_MAX).ok_or_else(|| MinioError::malformed(name))
+    };
+    let mut parts = Vec::new();
+    for at in 0..items(field(map, "PartNums")).len().min(PARTS_MAX) {
+        let stored_bytes = item("PartSizes", at)?;
+        let plain_bytes = if is_compressed { item("PartASizes", at)? } else { stored_bytes };
+        parts.push(XlPart { number: item("PartNums", at)?, stored_bytes, plain_bytes });
+    }
+    let total: u64 = parts.iter().map(|part| part.stored_bytes).sum();
+    number(map, "Size", total..=total)?;
+    Ok(XlCoding {
+        data_dir: uuid(map, "DDir")?,
+        data_shards: number(map, "EcM", 1..=SHARDS_MAX)? as usize,
+        parity_shards: number(map, "EcN", 0..=SHARDS_MAX)? as usize,
+        block_bytes: number(map, "EcBSize", 1..=BLOCK_BYTES_MAX)?,
+        is_compressed,
+        parts,
+    })
+}
+
+fn number(map: &ValueRef<'_>, name: &str, valid: RangeInclusive<u64>) -> Result<u64, MinioError> {
+    let value = field(map, name).as_u64().filter(|value| valid.contains(value));
+    value.ok_or_else(|| MinioError::malformed(name))
+}
+
+fn uuid(map: &ValueRef<'_>, name: &str) -> Result<u128, MinioError> {
+    let raw = bytes(field(map, name)).try_into();
+    raw.map(u128::from_be_bytes).map_err(|_| MinioError::malformed(name))
+}
+
+/// A UUID with hyphens, or `null` for zero.
+pub(crate) fn format_id(id: u128) -> String {
+    if id == 0 {
+        return "null".to_owned();
+    }
+    let hex = format!("{id:032x}");
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
