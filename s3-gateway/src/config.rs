@@ -113,6 +113,10 @@ pub struct GatewayConfig {
     /// Domains below which a bucket stands in the host (`data.store.example` below `store.example`). `localhost` is
     /// always one.
     pub domains: Vec<String>,
+    /// The cluster's ID as a UUID, for events.
+    pub deployment_id: String,
+    /// The URL that events name as their origin. A request's own host is not trusted for this.
+    pub origin_endpoint: String,
     /// Names of the cluster's nodes: hosts that hold no bucket.
     pub hosts: Vec<String>,
     /// What clients do is counted and told here.
@@ -134,6 +138,8 @@ impl GatewayConfig {
         Self {
             region: REGION_DEFAULT.to_owned(),
             secrets: ClusterSecrets::default(),
+            deployment_id: String::new(),
+            origin_endpoint: String::new(),
             encryption: EncryptionConfig::default(),
             allows_public: true,
             cors_origins: Vec::new(),

@@ -1,6 +1,6 @@
 //! Operations on the targets of bucket notifications (`docs/notifications.md`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_engine::{Feed, events::TargetBacklog};
 use holdfast_notify::{
@@ -12,6 +12,9 @@ use holdfast_types::view::{EventTargetView, NodeQuestion};
 use http::StatusCode;
 
 use crate::operations::Admin;
+
+/// A test waits longer than a connection may take, but not as long as a delivery.
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Every target with the counters of all nodes, and every target that only has waiting events.
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Vec<EventTargetView>> {
@@ -68,10 +71,12 @@ pub(crate) async fn test(admin: &Admin, name: &TargetName) -> AdminResult<String
     let target = admin.notifier.targets.get(&name.to_string()).ok_or_else(missing)?;
     let time_micros = admin.clock.wall_micros();
     let event = ObjectEvent { name: "s3:TestEvent".into(), time_micros, ..ObjectEvent::default() };
-    if target.deliver(&[event]).await == [true] {
-        return Ok(format!("target {name} accepted a test event"));
-    }
-    let message = format!("target {name} did not accept a test event: {}", target.view().error);
+    let why = match tokio::time::timeout(TEST_TIMEOUT, target.deliver(&[event])).await {
+        Ok(flags) if flags == [true] => return Ok(format!("target {name} accepted a test event")),
+        Ok(_) => target.view().error,
+        Err(_) => format!("no response within {TEST_TIMEOUT:?}"),
+    };
+    let message = format!("target {name} did not accept a test event: {why}");
     Err(coded("InvalidRequest", StatusCode::CONFLICT, message))
 }
 

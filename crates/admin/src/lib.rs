@@ -57,6 +57,7 @@ mod users;
 
 pub use cluster::{AdminAction, AdminView};
 pub use level::LevelControl;
+pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
 pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};

@@ -1,12 +1,24 @@
 //! Bucket notifications as the layers above see them: the note that a write carries, the event that
 //! comes of it, and the way to its target. The [`Feed`](crate::Feed) keeps events in between.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_types::VersionId;
+use holdfast_types::{HybridTime, VersionId};
 use prost::Message;
+
+use crate::meta::ObjectMeta;
+
+/// The standard headers that MinIO's events have beside Content-Type.
+const EVENT_HEADERS: [&str; 4] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language"];
+
+/// The last second of the year 9999, after which RFC 3339 has no dates.
+const DATE_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 /// What a write does to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +90,33 @@ pub struct Event {
     pub content_type: String,
     /// Its user metadata.
     pub user_metadata: BTreeMap<String, String>,
+    /// See [`event_headers`].
+    pub headers: BTreeMap<String, String>,
+}
+
+/// The sequencer of an event that is not stored, and therefore has a time but no order.
+#[must_use]
+pub fn sequencer_at(micros: u64) -> String {
+    format!("{:016X}{:032X}", HybridTime::from_micros(micros).0, 0)
+}
+
+/// The content headers and the lock of an object, as its events show them.
+#[must_use]
+pub fn event_headers(meta: &ObjectMeta) -> BTreeMap<String, String> {
+    let stored = |name: &str| Some((name.to_owned(), meta.headers.get(name)?.clone()));
+    let mut headers: BTreeMap<_, _> = EVENT_HEADERS.into_iter().filter_map(stored).collect();
+    let mut add = |name: &str, value: &str| {
+        headers.insert(format!("x-amz-object-lock-{name}"), value.to_owned());
+    };
+    if let Some(retention) = meta.lock.retention {
+        let until = UNIX_EPOCH + Duration::from_micros(retention.until_micros).min(DATE_MAX);
+        add("mode", retention.mode.name());
+        add("retain-until-date", &humantime::format_rfc3339_millis(until).to_string());
+    }
+    if let Some(is_on) = meta.lock.legal_hold {
+        add("legal-hold", if is_on { "ON" } else { "OFF" });
+    }
+    headers
 }
 
 /// The way to the targets.

@@ -10,8 +10,12 @@ use tokio_rustls::client::TlsStream;
 
 use crate::settings::TargetSettings;
 
-/// The limit for connecting, and for each request. After it, the events are sent again.
+/// The limit for connecting, and for a confirmation from NATS.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The limit for the response of a webhook or Kafka. It is long, because a server that is only
+/// slow gets the events twice after it.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An event that is ready to be sent.
 pub(crate) struct OutgoingEvent {
@@ -42,16 +46,11 @@ pub(crate) struct TargetRoute {
 
 impl TargetRoute {
     /// The permitted addresses of all servers, each with its host name. There is at least one.
-    /// With `needs_all`, a host that has a refused address is left out.
-    pub(crate) async fn resolve(&self, needs_all: bool) -> Result<Vec<(&str, SocketAddr)>, String> {
+    pub(crate) async fn resolve(&self) -> Result<Vec<(&str, SocketAddr)>, String> {
         let mut found = Vec::new();
         let mut failure = String::new();
         for (host, port) in &self.servers {
-            let lookup = match needs_all {
-                true => within(TIMEOUT, self.connector.resolve_all(host, *port)).await,
-                false => within(TIMEOUT, self.connector.resolve(host, *port)).await,
-            };
-            match lookup {
+            match within(TIMEOUT, self.connector.resolve(host, *port)).await {
                 Ok(addresses) => found.extend(addresses.into_iter().map(|at| (&**host, at))),
                 Err(why) => failure = why,
             }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 
-use crate::rules::EventFormat;
+use crate::rules::{EventFormat, is_lock_event};
 
 /// The characters that are escaped in a key. A space then becomes `+`.
 const ESCAPED: &AsciiSet =
@@ -17,6 +17,17 @@ const ESCAPED: &AsciiSet =
 
 /// The origin is stored with the object, so each of its fields is cut to this length.
 const FIELD_BYTES_MAX: usize = 128;
+
+/// What events say about the cluster.
+#[derive(Debug, Clone, Default)]
+pub struct EventSite {
+    /// The region.
+    pub region: String,
+    /// The cluster's ID, as `mc admin info` shows it.
+    pub deployment_id: String,
+    /// The URL at which a receiver can fetch the object.
+    pub endpoint: String,
+}
 
 /// The request that caused an event.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +79,7 @@ pub struct ObjectEvent {
     pub key: String,
     /// The version; empty in an unversioned bucket.
     pub version_id: String,
-    /// Orders the writes of one key; empty in events that were not stored.
+    /// Orders the writes of one key. In events that were not stored, it is only a time.
     pub sequencer: String,
     /// The object's size.
     pub size: u64,
@@ -78,6 +89,12 @@ pub struct ObjectEvent {
     pub content_type: String,
     /// The user metadata, without `x-amz-meta-`.
     pub metadata: BTreeMap<String, String>,
+    /// The object's other content headers, and its lock.
+    pub headers: BTreeMap<String, String>,
+    /// The `Range` header of a read.
+    pub range: String,
+    /// The `Content-Length` of the response to a GET or HEAD.
+    pub response_bytes: Option<u64>,
     /// The request.
     pub origin: EventOrigin,
 }
@@ -89,28 +106,42 @@ impl ObjectEvent {
     }
 
     /// The message that a target receives.
-    pub(crate) fn message(&self, format: EventFormat, region: &str) -> Bytes {
+    pub(crate) fn message(&self, format: EventFormat, site: &EventSite) -> Bytes {
         let key = utf8_percent_encode(&self.key, ESCAPED).to_string().replace(' ', "+");
         let key = if format == EventFormat::Aws { key.replace("%2F", "/") } else { key };
         let is_minio = format == EventFormat::Minio;
         let message = EventMessage {
             name: is_minio.then(|| format.name(&self.name)),
             path: is_minio.then(|| self.path()),
-            records: [self.record(format, region, &key)],
+            records: [self.record(format, site, &key)],
         };
         to_json(&message).into()
     }
 
     /// The line that a listener receives. As in MinIO, its key is not escaped.
     #[must_use]
-    pub fn listener_line(&self, region: &str) -> Bytes {
-        let records = [self.record(EventFormat::Minio, region, &self.key)];
+    pub fn listener_line(&self, site: &EventSite) -> Bytes {
+        let records = [self.record(EventFormat::Minio, site, &self.key)];
         let mut line = to_json(&EventMessage { name: None, path: None, records });
         line.push(b'\n');
         line.into()
     }
 
-    fn record<'a>(&'a self, format: EventFormat, region: &'a str, key: &'a str) -> EventJson<'a> {
+    /// As in MinIO, a plain upload has none. That of a response with XML is not known in time.
+    fn response_length(&self) -> Option<u64> {
+        let has_no_body = ["s3:ObjectRemoved:", "s3:ObjectTagging:"]
+            .iter()
+            .any(|family| self.name.starts_with(family));
+        self.response_bytes.or((has_no_body || is_lock_event(&self.name)).then_some(0))
+    }
+
+    fn record<'a>(
+        &'a self,
+        format: EventFormat,
+        site: &'a EventSite,
+        key: &'a str,
+    ) -> EventJson<'a> {
+        let region = &*site.region;
         let is_minio = format == EventFormat::Minio;
         let has_object = !self.etag.is_empty();
         let filled = |text: &'a str| (!text.is_empty()).then_some(text);
@@ -143,9 +174,16 @@ impl ObjectEvent {
             request_parameters: RequestJson {
                 principal_id: is_minio.then_some(principal_id),
                 region: is_minio.then_some(region),
+                range: filled(&self.range).filter(|_| is_minio),
                 address: host,
             },
-            response_elements: ResponseJson { request_id: &self.origin.request_id, host_id: "" },
+            response_elements: ResponseJson {
+                request_id: &self.origin.request_id,
+                host_id: "",
+                length: self.response_length().filter(|_| is_minio).map(|it| it.to_string()),
+                deployment_id: is_minio.then_some(&*site.deployment_id),
+                endpoint: is_minio.then_some(&*site.endpoint),
+            },
             s3: S3Json { s3_schema_version: "1.0", configuration_id, bucket, object },
             source: is_minio.then_some(SourceJson {
                 host,
@@ -202,6 +240,8 @@ struct RequestJson<'a> {
     principal_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    range: Option<&'a str>,
     #[serde(rename = "sourceIPAddress")]
     address: &'a str,
 }
@@ -212,6 +252,12 @@ struct ResponseJson<'a> {
     request_id: &'a str,
     #[serde(rename = "x-amz-id-2")]
     host_id: &'a str,
+    #[serde(rename = "content-length", skip_serializing_if = "Option::is_none")]
+    length: Option<String>,
+    #[serde(rename = "x-minio-deployment-id", skip_serializing_if = "Option::is_none")]
+    deployment_id: Option<&'a str>,
+    #[serde(rename = "x-minio-origin-endpoint", skip_serializing_if = "Option::is_none")]
+    endpoint: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -270,6 +316,9 @@ impl Serialize for MetadataJson<'_> {
                 header.push(if starts_word { character.to_ascii_uppercase() } else { character });
             }
             map.serialize_entry(&header, value)?;
+        }
+        for (name, value) in &self.0.headers {
+            map.serialize_entry(name, value)?;
         }
         map.serialize_entry("content-type", &self.0.content_type)?;
         map.end()

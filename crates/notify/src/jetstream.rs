@@ -60,7 +60,7 @@ impl JetStreamClient {
             return Ok(session.clone());
         }
         let mut failure = String::new();
-        for (host, address) in self.route.resolve(false).await? {
+        for (host, address) in self.route.resolve().await? {
             let complaint = Arc::<parking_lot::Mutex<_>>::default();
             let last = complaint.clone();
             let options = self.options(host).event_callback(move |event| {

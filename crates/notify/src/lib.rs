@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`rules`] | event names, and the rules of a bucket |
 //! | [`event`] | an event, and its JSON in MinIO's and S3's format |
-//! | [`settings`] | the names and settings of targets |
+//! | [`settings`] | the names and settings of targets, and in `spellings` their other forms |
 //! | [`syntax`] | settings as `mc admin config` and the environment write them |
 //! | [`target`] | a target with its connection and counters |
 //! | `webhook`, `kafka`, `nats`, `jetstream` | the clients, and in `delivery` what they share |
@@ -19,6 +19,7 @@ mod kafka;
 mod nats;
 pub mod rules;
 pub mod settings;
+mod spellings;
 pub mod syntax;
 pub mod target;
 mod webhook;

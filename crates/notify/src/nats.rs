@@ -87,7 +87,7 @@ impl NatsClient {
 
     async fn connect(&self) -> Result<NatsConnection, String> {
         let mut failure = String::new();
-        for (host, address) in self.route.resolve(false).await? {
+        for (host, address) in self.route.resolve().await? {
             let open = async { self.open(host, address).await.map_err(|it| it.to_string()) };
             match within(TIMEOUT / 3, open).await {
                 Ok(connection) => return Ok(connection),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The names that rules and listeners may select. MinIO's clients ask for events about
 /// replication, tiers and its scanner by default, so those are accepted and never occur.
-const FAMILIES: [(&str, &str); 10] = [
+const FAMILIES: [(&str, &str); 11] = [
     (
         "s3:ObjectCreated",
         "Put Post Copy CompleteMultipartUpload PutTagging DeleteTagging PutRetention PutLegalHold",
@@ -14,6 +14,7 @@ const FAMILIES: [(&str, &str); 10] = [
     ("s3:ObjectTagging", "Put Delete"),
     ("s3:ObjectAcl", "Put"),
     ("s3:LifecycleExpiration", "Delete DeleteMarkerCreated"),
+    ("s3:LifecycleDelMarkerExpiration", "Delete"),
     ("s3:ObjectRestore", "Post Completed Delete"),
     ("s3:ObjectTransition", "Failed Complete"),
     ("s3:Scanner", "ManyVersions LargeVersions BigPrefix"),
@@ -51,6 +52,10 @@ pub fn is_event_name(pattern: &str) -> bool {
     SINGLES.contains(&pattern) || pattern.rsplit_once(':').is_some_and(in_family)
 }
 
+pub(crate) fn is_lock_event(name: &str) -> bool {
+    name.ends_with(":PutRetention") || name.ends_with(":PutLegalHold")
+}
+
 /// The two vocabularies of event names, and the JSON that goes with each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EventFormat {
@@ -74,7 +79,7 @@ impl EventFormat {
             pattern.strip_suffix('*').map_or(pattern == name, |family| name.starts_with(family))
         };
         // In S3, a wildcard for creations never means a change to an existing version.
-        let is_lock = name.ends_with(":PutRetention") || name.ends_with(":PutLegalHold");
+        let is_lock = is_lock_event(name);
         match self {
             Self::Minio => matches(name) || matches(self.name(name)),
             Self::Aws if is_lock => pattern == name,
@@ -99,10 +104,42 @@ impl EventFilter {
     /// Whether the filter selects an event, for a receiver with this format.
     #[must_use]
     pub fn selects(&self, format: EventFormat, name: &str, key: &[u8]) -> bool {
-        key.starts_with(self.prefix.as_bytes())
-            && key.ends_with(self.suffix.as_bytes())
-            && self.events.iter().any(|pattern| format.selects(pattern, name))
+        self.events.iter().any(|pattern| format.selects(pattern, name))
+            && self.selects_key(format, key)
     }
+
+    /// S3 takes `*` and `?` literally. MinIO matches the key with the pattern `PREFIX*SUFFIX`.
+    fn selects_key(&self, format: EventFormat, key: &[u8]) -> bool {
+        let Self { prefix, suffix, .. } = self;
+        if key.starts_with(prefix.as_bytes()) && key.ends_with(suffix.as_bytes()) {
+            return true;
+        }
+        format == EventFormat::Minio
+            && [prefix, suffix].iter().any(|text| text.contains(['*', '?']))
+            && has_pieces(key, prefix.split('*').chain(suffix.split('*')))
+    }
+}
+
+/// Whether a key starts with the first piece, ends with the last, and has the others in between
+/// in their order. In a piece, `?` stands for any byte.
+fn has_pieces<'a>(key: &[u8], mut pieces: impl DoubleEndedIterator<Item = &'a str>) -> bool {
+    let fits = |piece: &str, text: &[u8]| {
+        piece.bytes().zip(text).all(|(wanted, byte)| wanted == b'?' || wanted == *byte)
+    };
+    let first = pieces.next().unwrap_or_default();
+    let last = pieces.next_back().unwrap_or_default();
+    let Some(between) = key.len().checked_sub(first.len() + last.len()) else { return false };
+    let (mut rest, end) = key[first.len()..].split_at(between);
+    if !fits(first, key) || !fits(last, end) {
+        return false;
+    }
+    for piece in pieces.filter(|piece| !piece.is_empty()) {
+        let Some(at) = rest.windows(piece.len()).position(|it| fits(piece, it)) else {
+            return false;
+        };
+        rest = &rest[at + piece.len()..];
+    }
+    true
 }
 
 /// The element that a rule was written as. All of them name targets.
@@ -137,6 +174,36 @@ pub struct NotificationRule {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Goal: filters mean `PREFIX*SUFFIX`. Method: all short texts, against a recursive matcher.
+    #[test]
+    fn key_filters_have_wildcards_only_in_minios_format() {
+        fn matches(pattern: &[u8], key: &[u8]) -> bool {
+            match (pattern, key) {
+                ([b'*', rest @ ..], _) => (0..=key.len()).any(|at| matches(rest, &key[at..])),
+                ([wanted, rest @ ..], [byte, key @ ..]) => {
+                    (*wanted == b'?' || wanted == byte) && matches(rest, key)
+                }
+                _ => pattern.is_empty() && key.is_empty(),
+            }
+        }
+        let text = |number: usize| -> String {
+            (0..3).map(|at| ["", "a", "b", "*", "?"][number / 5_usize.pow(at) % 5]).collect()
+        };
+        for number in 0..125 * 125 {
+            let filter =
+                EventFilter { events: vec![], prefix: text(number), suffix: text(number / 125) };
+            let pattern = format!("{}*{}", filter.prefix, filter.suffix);
+            for key in ["", "a", "ab", "aab", "abba", "babab"] {
+                let is_literal = key.starts_with(&filter.prefix) && key.ends_with(&filter.suffix);
+                let expected =
+                    [is_literal, is_literal || matches(pattern.as_bytes(), key.as_bytes())];
+                let formats = [EventFormat::Aws, EventFormat::Minio];
+                let selected = formats.map(|format| filter.selects_key(format, key.as_bytes()));
+                assert_eq!(selected, expected, "{pattern} {key}");
+            }
+        }
+    }
 
     #[test]
     fn wildcards_follow_the_format_of_the_target() {

@@ -6,7 +6,7 @@ use holdfast_remote::OutboundGuard;
 use http::{HeaderValue, Uri};
 use serde::{Deserialize, Serialize};
 
-use crate::rules::EventFormat;
+use crate::{rules::EventFormat, spellings::normalize};
 
 const ID_BYTES_MAX: usize = 64;
 
@@ -45,6 +45,9 @@ pub(crate) type KeyRow = (&'static str, KeyRole, &'static str);
 
 const NO_SKIP: &str = "certificates are always verified; add the CA to the nodes' trusted CAs";
 
+const SKIP_VERIFY: KeyRow =
+    ("tls_skip_verify", KeyRole::Switch, "on to accept any certificate, which is not secure");
+
 const COMMON_KEYS: &[KeyRow] = &[
     ("enable", KeyRole::Switch, "off pauses the target, and its events wait"),
     ("format", KeyRole::Optional, "the JSON format: minio (default) or aws"),
@@ -53,7 +56,6 @@ const COMMON_KEYS: &[KeyRow] = &[
     ("cert_authority", KeyRole::File, ""),
     ("client_cert", KeyRole::File, ""),
     ("client_key", KeyRole::File, ""),
-    ("tls_skip_verify", KeyRole::Unsupported, NO_SKIP),
     ("queue_dir", KeyRole::Ignored, ""),
     ("queue_limit", KeyRole::Ignored, ""),
 ];
@@ -61,12 +63,14 @@ const COMMON_KEYS: &[KeyRow] = &[
 const WEBHOOK_KEYS: &[KeyRow] = &[
     ("endpoint", KeyRole::Address, "the URL that receives a POST for each event"),
     ("auth_token", KeyRole::Secret, "a bearer token, or a whole Authorization header"),
+    ("tls_skip_verify", KeyRole::Unsupported, NO_SKIP),
 ];
 
 const KAFKA_KEYS: &[KeyRow] = &[
     ("brokers", KeyRole::Address, "HOST:PORT of one or more brokers, separated by commas"),
     ("topic", KeyRole::Required, "the topic"),
     ("tls", KeyRole::Switch, "on to connect with TLS"),
+    SKIP_VERIFY,
     ("sasl", KeyRole::Switch, "on to authenticate with SASL"),
     ("sasl_mechanism", KeyRole::Optional, "plain (default), sha256 or sha512"),
     ("sasl_username", KeyRole::Optional, "the SASL user"),
@@ -86,6 +90,7 @@ const NATS_KEYS: &[KeyRow] = &[
     ("subject", KeyRole::Required, "the subject"),
     ("jetstream", KeyRole::Switch, "on to wait until a JetStream stream has stored each event"),
     ("tls", KeyRole::Switch, "on to require TLS"),
+    SKIP_VERIFY,
     ("tls_handshake_first", KeyRole::Switch, "on to start TLS before the server's greeting"),
     ("username", KeyRole::Optional, "the user"),
     ("password", KeyRole::Secret, "the password"),
@@ -211,6 +216,19 @@ impl TargetSettings {
             || self.is_on("tls_handshake_first")
     }
 
+    /// Whether the server's certificate is not verified. Earlier releases refuse this setting.
+    #[must_use]
+    pub fn skips_verification(&self) -> bool {
+        self.is_on(SKIP_VERIFY.0)
+    }
+
+    /// Whether these are MinIO's placeholder for a target: switched off, and without an address.
+    #[must_use]
+    pub fn is_placeholder(&self, kind: TargetKind) -> bool {
+        self.switch("enable") == Some(false)
+            && kind.keys().all(|row| row.1 != KeyRole::Address || self.text(row.0).is_empty())
+    }
+
     pub(crate) fn event_format(&self) -> EventFormat {
         if self.text("format") == "aws" { EventFormat::Aws } else { EventFormat::Minio }
     }
@@ -251,7 +269,7 @@ impl TargetSettings {
         };
         let servers = self.text(key).split(|it| it == ',' && kind != TargetKind::Webhook);
         let servers: Option<Vec<_>> = servers.map(server).collect();
-        servers.ok_or_else(|| format!("{key} must be {form}, without a user or password"))
+        servers.ok_or_else(|| format!("{key} must be {form}"))
     }
 
     /// Checks everything that needs no I/O.
@@ -301,6 +319,7 @@ impl TargetSettings {
         changes: &Self,
         guard: &OutboundGuard,
     ) -> Result<Self, String> {
+        let changes = normalize(changes.clone());
         let mut changed = self.clone();
         for (key, value) in &changes.0 {
             match kind.role(key) {
@@ -319,6 +338,8 @@ impl TargetSettings {
         }
         let places = kind.keys().filter(|row| row.1 == KeyRole::Address || row.0 == "tls");
         let moved = places.map(|row| row.0).find(|key| self.text(key) != changed.text(key));
+        let is_exposed = changed.skips_verification() && !self.skips_verification();
+        let moved = moved.or(is_exposed.then_some(SKIP_VERIFY.0));
         let is_secret = |key: &&String| kind.role(key) == Some(KeyRole::Secret);
         let kept = self.0.keys().filter(is_secret).find(|key| !changes.0.contains_key(*key));
         if let (Some(moved), Some(kept)) = (moved, kept) {
@@ -350,7 +371,6 @@ mod tests {
         for (text, reason) in [
             ("endpoint=https://other.example/", "needs auth_token again"),
             ("endpoint=http://169.254.169.254/ auth_token=", "link-local"),
-            ("endpoint=http://user:pass@a/ auth_token=", "without a user"),
             ("endpoint=http://a:99999/ auth_token=", "must be an http"),
             ("endpoint=file:///a auth_token=", "must be an http"),
             ("endpoint= auth_token=", "endpoint is missing"),

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::settings::{KeyRole, TargetKind, TargetName, TargetSettings};
+use crate::{
+    settings::{KeyRole, TargetKind, TargetName, TargetSettings},
+    spellings::normalize,
+};
 
 /// The ID of a target that was given none.
 const UNNAMED: &str = "_";
@@ -32,8 +35,14 @@ pub fn parse_config_line(line: &str) -> Result<(TargetName, TargetSettings), Str
             let open = value.chars().next().filter(|first| quotes.contains(first));
             open.is_some_and(|quote| !value[1..].trim_end().ends_with(quote))
         });
+        // Elsewhere an unknown key is a typing error, and must be reported.
+        let is_free_text = pairs.last().is_some_and(|(key, value)| {
+            let is_scheme = !value.is_empty() && value.bytes().all(|it| it.is_ascii_alphabetic());
+            key == "comment" || (key == "auth_token" && is_scheme)
+        });
         let is_key = |key: &str| {
-            !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+            let is_word = key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+            name.kind.role(key).is_some() || (is_word && !key.is_empty() && !is_free_text)
         };
         match (word.split_once('='), pairs.last_mut()) {
             (Some((key, value)), _) if is_key(key) && !is_quoted => {
@@ -98,7 +107,7 @@ impl EnvironmentTargets {
                     }
                 }
                 if let (Ok(name), true) = (name, settings.is_on("enable")) {
-                    found.targets.insert(name, settings);
+                    found.targets.insert(name, normalize(settings));
                     found.used.append(&mut used);
                 }
             }
@@ -120,6 +129,9 @@ mod tests {
         assert_eq!(settings.text("auth_token"), "Basic dXM=");
         let shown = "notify_webhook:a comment=\"x y=z\" endpoint=http://h/?b=c\n";
         assert_eq!(config_line(&name, &settings), shown);
+        let line = "notify_webhook auth_token=Token token=a endpont=b";
+        let (_, settings) = parse_config_line(line).expect("valid");
+        assert_eq!([settings.text("auth_token"), settings.text("endpont")], ["Token token=a", "b"]);
     }
 
     /// Goal: no text makes the parser panic. Method: every sequence of six awkward pieces.

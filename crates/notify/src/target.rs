@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TargetRoute},
-    event::ObjectEvent,
+    event::{EventSite, ObjectEvent},
     jetstream::JetStreamClient,
     kafka::KafkaClient,
     nats::NatsClient,
@@ -40,8 +40,8 @@ pub struct TargetContext {
     pub guard: OutboundGuard,
     /// The way to them.
     pub connector: Connector,
-    /// The region that events name.
-    pub region: String,
+    /// What events say about the cluster.
+    pub site: EventSite,
     /// The clock.
     pub clock: Arc<dyn Clock>,
 }
@@ -86,6 +86,9 @@ impl EventTarget {
     ) -> Self {
         let client = settings.clone().and_then(|settings| client_of(name.kind, settings, context));
         let settings = settings.unwrap_or_default();
+        if client.is_ok() && settings.skips_verification() {
+            tracing::warn!("target {name} has tls_skip_verify=on, so it accepts any certificate");
+        }
         let servers = settings.servers(name.kind).unwrap_or_default();
         let servers: Vec<_> = servers.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         let state = EventTargetView {
@@ -164,14 +167,14 @@ impl EventTarget {
     async fn send(&self, events: &[ObjectEvent]) -> Vec<Option<DeliveryResult>> {
         let outgoing = |event: &ObjectEvent| OutgoingEvent {
             path: event.path(),
-            json: event.message(self.format, &self.context.region),
+            json: event.message(self.format, &self.context.site),
             time_micros: event.time_micros,
         };
         let events: Vec<OutgoingEvent> = events.iter().map(outgoing).collect();
         let sent = match &self.client {
             Ok(TargetClient::Webhook(client)) => Ok(client.send(&events).await),
             Ok(TargetClient::Kafka(client)) => {
-                Box::pin(client.send(&events, self.context.clock.monotonic_micros())).await
+                Ok(Box::pin(client.send(&events, self.context.clock.monotonic_micros())).await)
             }
             Ok(TargetClient::Nats(client)) => Ok(Box::pin(client.send(&events)).await),
             Ok(TargetClient::JetStream(client)) => Box::pin(client.send(&events)).await,
@@ -219,6 +222,7 @@ fn tls_of(settings: &TargetSettings) -> TlsSettings {
     TlsSettings {
         ca_file: file(&["cert_authority"]),
         client_certificate: certificate.zip(key),
+        skips_verification: settings.skips_verification(),
         ..TlsSettings::default()
     }
 }

@@ -1,24 +1,42 @@
 //! Posts each event to an HTTP server, over connections that stay open. Follows no redirect, and
 //! never shows a response's body.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_remote::{HttpClient, HttpError};
 use http::{HeaderValue, Request, StatusCode, header};
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
-use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
+use crate::delivery::{
+    DeliveryError, DeliveryResult, OutgoingEvent, RESPONSE_TIMEOUT, TargetRoute,
+};
 
 /// Requests that one node has in flight to one target.
 const CONNECTIONS_MAX: usize = 16;
+
+/// A batch starts no request after this time. The feed then records what was delivered, so that a
+/// restart repeats little, and a change of the target takes effect.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// How many times a request waits for `RESPONSE_TIMEOUT`, if the server responds to others.
+const WAITS_MAX: u32 = 5;
 
 pub(crate) struct WebhookClient {
     http: HttpClient,
     /// A POST with its headers and no body.
     template: Request<Bytes>,
     slots: Semaphore,
+    /// The number of responses so far.
+    responses: AtomicU64,
 }
 
 impl WebhookClient {
@@ -32,7 +50,12 @@ impl WebhookClient {
         }
         let template = request.body(Bytes::new())?;
         let http = HttpClient::new(route.connector);
-        Ok(Self { http, template, slots: Semaphore::new(CONNECTIONS_MAX) })
+        Ok(Self {
+            http,
+            template,
+            slots: Semaphore::new(CONNECTIONS_MAX),
+            responses: AtomicU64::new(0),
+        })
     }
 
     /// Starts no more requests once the server is unavailable.
@@ -43,17 +66,34 @@ impl WebhookClient {
             if is_down.load(Relaxed) {
                 return (at, None);
             }
-            let posted = within(TIMEOUT, self.post(&events[at].json)).await;
+            let posted = self.post_with_timeout(&events[at].json).await;
             let result = posted.unwrap_or_else(|why| Err(DeliveryError::Unavailable(why)));
             is_down.fetch_or(matches!(result, Err(DeliveryError::Unavailable(_))), Relaxed);
             (at, Some(result))
         };
         let mut results = vec![None; events.len()];
-        let mut sending = stream::iter(0..events.len()).map(send).buffer_unordered(CONNECTIONS_MAX);
+        let indices = stream::iter(0..events.len()).take_until(Box::pin(sleep(BATCH_TIME_MAX)));
+        let mut sending = indices.map(send).buffer_unordered(CONNECTIONS_MAX);
         while let Some((at, result)) = sending.next().await {
             results[at] = result;
         }
         results
+    }
+
+    /// A server with few workers queues requests, and would still process one that timed out.
+    async fn post_with_timeout(&self, json: &Bytes) -> Result<DeliveryResult, String> {
+        let mut posting = pin!(self.post(json));
+        for _ in 0..WAITS_MAX {
+            let responses = self.responses.load(Relaxed);
+            if let Ok(posted) = timeout(RESPONSE_TIMEOUT, &mut posting).await {
+                self.responses.fetch_add(posted.is_ok().into(), Relaxed);
+                return posted;
+            }
+            if self.responses.load(Relaxed) == responses {
+                break;
+            }
+        }
+        Err(format!("no response within {RESPONSE_TIMEOUT:?}"))
     }
 
     /// The outer error says why there is no connection.

@@ -93,14 +93,6 @@ impl Connector {
         self.permitted(self.look_up(host, port).await?, false)
     }
 
-    /// As [`Self::resolve`], for a client that looks the host up again and may use any address.
-    ///
-    /// # Errors
-    /// Also if only some of the addresses are refused.
-    pub async fn resolve_all(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-        self.permitted(self.look_up(host, port).await?, true)
-    }
-
     /// Connects to the server of an HTTP or HTTPS URL. For plain HTTP through a proxy, the
     /// connection may end at the proxy, which [`crate::HttpClient`] allows for.
     ///

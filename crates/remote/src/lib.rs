@@ -9,6 +9,7 @@
 //! | `guard` | the addresses that must not be used |
 //! | `proxy` | `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` |
 //! | `trust` | the CAs and the client certificate |
+//! | `unverified` | TLS that accepts any certificate |
 //! | `origin` | the scheme, host and port of a URL |
 //! | `connector` | opening a connection with all of the above |
 //! | `pool`, `client` | the HTTP client |
@@ -23,6 +24,7 @@ mod pool;
 mod proxy;
 pub mod s3;
 mod trust;
+mod unverified;
 
 pub use self::{
     client::{BoxError, HttpClient, HttpError, HttpResponse, StreamedBody},

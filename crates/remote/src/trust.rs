@@ -8,6 +8,8 @@ use std::{
 use holdfast_tls::{TlsError, roots};
 use rustls::ClientConfig;
 
+use crate::unverified::unverified_config;
+
 /// The CAs that are trusted in addition to the system's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustedCas(Vec<PathBuf>);
@@ -32,6 +34,8 @@ pub struct TlsSettings {
     pub ca_hint: Option<&'static str>,
     /// The files of a client certificate and of its key.
     pub client_certificate: Option<(PathBuf, PathBuf)>,
+    /// Whether any certificate is accepted. Only an operator's explicit setting turns this on.
+    pub skips_verification: bool,
     /// The protocols to offer.
     pub alpn: &'static [&'static [u8]],
     /// A complete configuration, which replaces the files and protocols above.
@@ -42,6 +46,7 @@ impl TlsSettings {
     pub(crate) fn load(&self, cas: &TrustedCas) -> Result<Arc<ClientConfig>, TlsError> {
         let config = match (&self.config, &self.ca_file) {
             (Some(config), _) => return Ok(config.clone()),
+            _ if self.skips_verification => unverified_config(self.alpn),
             (None, Some(file)) => roots::client_config(Some(file), self.alpn)?,
             (None, None) => roots::client_config_with_system(&cas.0, self.alpn)?,
         };

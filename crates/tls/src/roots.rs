@@ -147,7 +147,9 @@ pub fn client_config_of(pem: &[u8], alpn: &[&[u8]]) -> Result<Arc<ClientConfig>,
     Ok(trusting(store, alpn))
 }
 
-pub(crate) fn trusting(store: RootCertStore, alpn: &[&[u8]]) -> Arc<ClientConfig> {
+/// The configuration of a client that trusts only these CAs.
+#[must_use]
+pub fn trusting(store: RootCertStore, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has suites for TLS 1.2 and 1.3")

@@ -77,6 +77,17 @@ impl Process {
         config
     }
 
+    /// Sets what events say about the cluster.
+    fn describe_site(&self, config: &mut GatewayConfig, engine: &Engine, node: &str) {
+        let cluster = engine.membership.current_layout().cluster.to_string();
+        config.deployment_id = holdfast_admin::uuid(&cluster);
+        // A gateway has no URL of its own, so it names a node.
+        let own = node.contains("://").then(|| node.to_owned());
+        let url = self.config.console.public_url.clone().or(own);
+        let of_node = || self.config.node_urls().into_iter().next();
+        config.origin_endpoint = url.or_else(of_node).unwrap_or_default();
+    }
+
     /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
     fn start_encryption(&self, engine: &Engine) -> EncryptionConfig {
         engine.keys.configure(self.root_keys.clone());
@@ -143,6 +154,7 @@ impl Process {
     ) -> Arc<LocalReports> {
         let others = &pools.nodes.others;
         let mut config = self.gateway_config(&sizes.current());
+        self.describe_site(&mut config, engine, &sizes.view().node);
         config.encryption = self.start_encryption(engine);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
         let node = sizes.view().node;

@@ -17,12 +17,12 @@ use futures::{
 };
 use holdfast_engine::{
     api::Deleted,
-    events::{Event, EventNote, EventRecipient, EventSink},
+    events::{Event, EventNote, EventRecipient, EventSink, sequencer_at},
     settings::{BucketSettings, NOTIFICATION},
 };
 use holdfast_macros::dyn_async;
 use holdfast_notify::{
-    event::{EventOrigin, ObjectEvent},
+    event::{EventOrigin, EventSite, ObjectEvent},
     rules::NotificationRule,
 };
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -90,6 +90,10 @@ impl Notifier {
         is_wanted.then(|| EventNote { name: name.into(), recipients, context: origin().encode() })
     }
 
+    pub(crate) const fn site(&self) -> &EventSite {
+        &self.targets.context.site
+    }
+
     pub(crate) fn has_listeners(&self) -> bool {
         Arc::strong_count(&self.listening) > 1
     }
@@ -97,6 +101,9 @@ impl Notifier {
     /// Passes an event to listeners, and to `recipients` without storing it.
     pub(crate) fn announce(&self, mut event: ObjectEvent, recipients: Vec<EventRecipient>) {
         event.time_micros = self.targets.context.clock.wall_micros();
+        if event.sequencer.is_empty() {
+            event.sequencer = sequencer_at(event.time_micros);
+        }
         for EventRecipient { target, rule } in recipients {
             if let Some(target) = self.targets.get(&target) {
                 target.offer(ObjectEvent { rule, ..event.clone() });
@@ -178,6 +185,8 @@ fn from_feed(event: &Event) -> ObjectEvent {
         etag: event.etag.clone(),
         content_type: content_type.to_owned(),
         metadata: event.user_metadata.clone(),
+        headers: event.headers.clone(),
         origin: EventOrigin::decode(&event.context),
+        ..ObjectEvent::default()
     }
 }

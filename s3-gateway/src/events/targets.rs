@@ -17,6 +17,7 @@ use holdfast_engine::{
 };
 use holdfast_iam::directory::SealingKeys;
 use holdfast_notify::{
+    event::EventSite,
     settings::{TargetName, TargetSettings},
     target::{EventTarget, TargetContext},
 };
@@ -60,7 +61,11 @@ impl TargetRegistry {
         let context = TargetContext {
             guard: config.outbound.clone(),
             connector: config.connector.clone(),
-            region: config.region.clone(),
+            site: EventSite {
+                region: config.region.clone(),
+                deployment_id: config.deployment_id.clone(),
+                endpoint: config.origin_endpoint.clone(),
+            },
             clock: config.clock.clone(),
         };
         let targets = config.event_targets.iter().map(|(name, settings)| {
@@ -142,6 +147,9 @@ impl TargetRegistry {
         let text = name.to_string();
         let invalid =
             |why: String| StoreError::InvalidArgument { message: format!("target {text}: {why}") };
+        if changes.is_some_and(TargetSettings::skips_verification) {
+            self.store.require_level(ClusterLevel::RECOVERY, "tls_skip_verify").await?;
+        }
         if self.get(&text).is_some_and(|target| target.is_from_environment) {
             return Err(invalid("MINIO_NOTIFY_* variables define it; change it there".to_owned()));
         }

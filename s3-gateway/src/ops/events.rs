@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_engine::{
     api::{Deleted, ObjectInfo},
-    events::{EventNote, ObjectChange},
+    events::{EventNote, ObjectChange, event_headers, sequencer_at},
     settings::{BucketSettings, Versioning},
 };
 use holdfast_notify::event::{EventOrigin, ObjectEvent};
@@ -40,14 +40,25 @@ impl RequestEvents {
     }
 
     /// Passes a finished read or write of the request's object to listeners, and a read to its
-    /// targets too. A write reaches its targets through the feed.
-    pub(super) async fn announce(&self, authority: &Authority, info: &ObjectInfo) {
+    /// targets too. A write reaches its targets through the feed. `response_bytes` is the length
+    /// of what a GET or HEAD selects.
+    pub(super) async fn announce(
+        &self,
+        authority: &Authority,
+        info: &ObjectInfo,
+        response_bytes: Option<u64>,
+    ) {
         if self.notifier.has_listeners() || self.notifier.targets.has_any() {
-            Box::pin(self.announce_object(authority, info)).await;
+            Box::pin(self.announce_object(authority, info, response_bytes)).await;
         }
     }
 
-    async fn announce_object(&self, authority: &Authority, info: &ObjectInfo) -> Option<()> {
+    async fn announce_object(
+        &self,
+        authority: &Authority,
+        info: &ObjectInfo,
+        response_bytes: Option<u64>,
+    ) -> Option<()> {
         let name = self.name(authority)?;
         let is_read = name.starts_with("s3:ObjectAccessed");
         let has_listeners = self.notifier.has_listeners();
@@ -59,6 +70,7 @@ impl RequestEvents {
         if settings.is_importing() || (readers.is_empty() && !has_listeners) {
             return None;
         }
+        let range = authority.facts.headers.get(header::RANGE);
         let has_versions = settings.versioning() != Versioning::Unversioned;
         let event = ObjectEvent {
             name: name.to_owned(),
@@ -69,6 +81,10 @@ impl RequestEvents {
             etag: info.meta.etag.clone(),
             content_type: object_metadata::content_type(&info.meta),
             metadata: info.meta.user.clone().into_iter().collect(),
+            headers: event_headers(&info.meta),
+            sequencer: sequencer_at(info.meta.modified_micros),
+            range: range.and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned(),
+            response_bytes,
             origin: self.origin(authority),
             ..ObjectEvent::default()
         };

@@ -104,7 +104,7 @@ impl Gateway {
 
     /// Reports that the request has read or written its object.
     async fn announce(&self, info: &ObjectInfo) {
-        self.events.announce(&self.authority, info).await;
+        self.events.announce(&self.authority, info, None).await;
     }
 
     /// When a lifecycle rule will abort an upload, and the id of that rule.

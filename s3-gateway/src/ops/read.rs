@@ -135,7 +135,8 @@ where
     match read_as_it_is(gateway, get, validator, read).await {
         Ok(found) => {
             gateway.authority.check_read(&found.0.info.meta).await.map_err(s3_error)?;
-            gateway.announce(&found.0.info).await;
+            let bytes = found.0.range.end - found.0.range.start;
+            gateway.events.announce(&gateway.authority, &found.0.info, Some(bytes)).await;
             Ok(found)
         }
         Err(error) => Err(read_error(Box::pin(gateway.authority.absent(error)).await)),

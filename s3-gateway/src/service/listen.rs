@@ -160,7 +160,7 @@ impl EventListener {
                 return None;
             }
             if self.filter.selects(EventFormat::Minio, &event.name, event.key.as_bytes()) {
-                return Some(event.listener_line(&self.permission.gateway.authorizer.region));
+                return Some(event.listener_line(self.permission.gateway.notifier.site()));
             }
         }
     }

@@ -37,8 +37,8 @@ const RULES: &str = "<NotificationConfiguration><QueueConfiguration>\
 const OUTAGE_PERCENT: Range<u32> = 30..70;
 
 /// A missing event is lost when none has arrived for this long: more than one node's turn at the
-/// backlog, after an event has become due.
-const QUIET: Duration = Duration::from_secs(60);
+/// backlog, after a request has timed out.
+const QUIET: Duration = Duration::from_secs(120);
 
 /// The events of one key by sequencer: the size that was written, or `None` for a delete.
 type KeyEvents = BTreeMap<String, Option<u64>>;

@@ -163,7 +163,8 @@ fn pools_with_sets(view: &ClusterView) -> Value {
 }
 
 /// An id in the form of a UUID, which MinIO's clients expect.
-pub(super) fn uuid(id: &str) -> String {
+#[must_use]
+pub fn uuid(id: &str) -> String {
     let piece = |from: usize, to: usize| id.get(from..to).unwrap_or_default();
     [piece(0, 8), piece(8, 12), piece(12, 16), piece(16, 20), piece(20, 32)].join("-")
 }

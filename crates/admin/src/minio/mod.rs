@@ -24,7 +24,7 @@
 //! here and at all other nodes.
 
 mod buckets;
-mod cluster;
+pub(crate) mod cluster;
 mod heal;
 mod identity;
 mod kms;

@@ -57,6 +57,13 @@ pub(super) async fn get(admin: &Admin, key: Option<&str>) -> AdminResult<String>
 /// Carries out one line of `set`.
 pub(super) async fn set(admin: &Admin, line: &str) -> AdminResult<()> {
     let (name, changes) = parse_config_line(line).map_err(wrong)?;
+    // MinIO's exported settings have such a line for each kind.
+    if changes.is_placeholder(name.kind) {
+        admin.notifier.targets.refresh().await?;
+        if admin.notifier.targets.get(&name.to_string()).is_none() {
+            return Ok(());
+        }
+    }
     events::change(admin, &name, Some(&changes)).await.map(drop)
 }
 

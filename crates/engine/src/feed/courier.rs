@@ -14,6 +14,7 @@ use crate::{
 };
 
 use super::{
+    claims::while_claimed,
     format::{RecordName, decode_events, encode_events},
     lanes::BatchLanes,
     records::{FeedRecord, RECORDS_AT_ONCE, all_of, remove, store},
@@ -22,7 +23,8 @@ use super::{
 /// From this age on, a record is the sweeper's.
 pub(super) const DUE_MICROS: u64 = 10_000_000;
 
-/// The courier begins no delivery after this age, so that the two rarely send the same event.
+/// The courier begins no delivery after this age, so that a slow one has its claim in time:
+/// `FRESH_MICROS` + `CLAIMED_MICROS` < `DUE_MICROS`.
 const FRESH_MICROS: u64 = DUE_MICROS / 2;
 
 /// Bytes that wait in memory for one target, beside as many that are being delivered.
@@ -73,6 +75,16 @@ impl Courier {
 /// Sends the events of records to their target, and removes the delivered ones from the feed.
 /// Returns whether there were any.
 pub(super) async fn deliver(
+    sets: &Sets,
+    sink: &dyn EventSink,
+    target: &str,
+    records: &[FeedRecord],
+) -> bool {
+    let delivery = Box::pin(send_and_remove(sets, sink, target, records));
+    while_claimed(sets, target, records, delivery).await
+}
+
+async fn send_and_remove(
     sets: &Sets,
     sink: &dyn EventSink,
     target: &str,

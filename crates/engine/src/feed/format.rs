@@ -11,9 +11,13 @@ use holdfast_types::{
 use prost::Message;
 
 use crate::{
-    events::{Event, EventRecipient, StoredNote},
+    events::{Event, EventRecipient, StoredNote, event_headers},
     meta::ObjectMeta,
 };
+
+/// Is added to the time in the name of a claim, which therefore sorts behind its target's records
+/// and is never due, not even for a release that does not know claims.
+pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
 
 /// Names sort by target, and then by age.
 ///
@@ -94,6 +98,8 @@ struct StoredEvent {
     content_type: String,
     #[prost(btree_map = "string, string", tag = "12")]
     user_metadata: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "13")]
+    headers: BTreeMap<String, String>,
 }
 
 impl From<Event> for StoredEvent {
@@ -111,6 +117,7 @@ impl From<Event> for StoredEvent {
             etag: event.etag,
             content_type: event.content_type,
             user_metadata: event.user_metadata,
+            headers: event.headers,
         }
     }
 }
@@ -130,6 +137,7 @@ impl From<StoredEvent> for Event {
             etag: stored.etag,
             content_type: stored.content_type,
             user_metadata: stored.user_metadata,
+            headers: stored.headers,
         }
     }
 }
@@ -162,6 +170,7 @@ pub(super) fn events_of(
         version: note.has_versions.then_some(version),
         sequencer: sequencer(entry.order),
         time_micros: note.time_micros,
+        headers: event_headers(&meta),
         size: meta.size,
         etag: meta.etag,
         content_type: meta.headers.remove("content-type").unwrap_or_default(),

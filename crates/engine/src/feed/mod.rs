@@ -11,10 +11,12 @@
 //! | `outbox` | the events of concurrent writes, stored as one record |
 //! | `courier` | delivery from the writer's memory |
 //! | `sweeper` | delivery of what is left in a set |
+//! | `claims` | the marks on records whose delivery takes long |
 //! | `records` | the records on the drives |
 //! | `format` | the stored form of events and of the names of records |
 //! | `lanes` | queues that each have one task while they are not empty |
 
+mod claims;
 mod courier;
 mod format;
 mod lanes;
@@ -37,7 +39,7 @@ pub(crate) use self::records::evacuate;
 
 use self::{
     courier::Courier,
-    format::RecordName,
+    format::{CLAIM_TIME_BASE, RecordName},
     outbox::Outbox,
     records::{RecordRange, oldest_of_each_target, remove_all},
     sweeper::Sweeper,
@@ -114,7 +116,7 @@ impl Feed {
 async fn backlog_in(set: &Set) -> Result<Vec<TargetBacklog>, StoreError> {
     let mut backlogs = Vec::new();
     for RecordName { target, stored_micros, .. } in oldest_of_each_target(set).await? {
-        let mut next = Some(RecordRange::of(&target, u64::MAX));
+        let mut next = Some(RecordRange::of(&target, CLAIM_TIME_BASE));
         let mut records = 0;
         let mut events = 0;
         while let Some(range) = next.take_if(|_| records < COUNTED_RECORDS_MAX) {

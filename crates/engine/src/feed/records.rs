@@ -14,7 +14,7 @@ use crate::{
     set::{Set, draft::Draft, scan::OpenOnes, sets::Sets},
 };
 
-use super::format::RecordName;
+use super::format::{CLAIM_TIME_BASE, RecordName};
 
 /// Records belong to no bucket, and outlive the bucket of their events.
 const SCOPE: BucketStamp = BucketStamp::UNFENCED;
@@ -46,6 +46,11 @@ impl RecordRange {
     pub(super) fn of(target: &str, before_micros: u64) -> Self {
         let end = Some(RecordName::bound(target, before_micros));
         Self { start: RecordName::bound(target, 0), end }
+    }
+
+    /// The claims on the records of `target`.
+    pub(super) fn claims_of(target: &str) -> Self {
+        Self { start: RecordName::bound(target, CLAIM_TIME_BASE), ..Self::of(target, u64::MAX) }
     }
 
     /// The first records, oldest first, and the rest of the range. A page may be empty although

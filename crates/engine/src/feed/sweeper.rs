@@ -1,7 +1,7 @@
 //! [`Sweeper`]: delivers the records of one set that their writers did not, oldest first.
 //!
 //! The set's nodes take turns by the clock, so a node that cannot reach a target holds nothing up
-//! for long. If two nodes sweep at once, some events are sent twice.
+//! for long. Records that another task is still delivering are claimed, and skipped.
 
 use std::{
     collections::HashMap,
@@ -25,7 +25,9 @@ use crate::{
 };
 
 use super::{
+    claims::{CLAIMED_MICROS, read_claims},
     courier::{DUE_MICROS, deliver},
+    format::CLAIM_TIME_BASE,
     records::{RecordRange, oldest_of_each_target},
 };
 
@@ -62,7 +64,8 @@ impl Sweeper {
     /// Starts a task for each target that has due records and no task yet.
     async fn sweep(&mut self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
         let mut due = oldest_of_each_target(set).await?;
-        due.retain(|oldest| oldest.stored_micros < due_before(sets));
+        // A target that has only claims gets a task too, which deletes the expired ones.
+        due.retain(|oldest| !(due_before(sets)..CLAIM_TIME_BASE).contains(&oldest.stored_micros));
         self.probes.retain(|target, _| due.iter().any(|oldest| oldest.target == *target));
         for target in due.into_iter().map(|oldest| oldest.target) {
             let cursor = self.probes.entry(target.clone()).or_default().clone();
@@ -111,9 +114,13 @@ async fn drain(
     let mut limit = FIRST_PAGE_RECORDS;
     let mut has_failed = false;
     while let Some(range) = next.filter(|_| is_own_turn(set)) {
-        let (records, rest) = range.records(set, limit).await?;
+        // Claims are deleted after their records, so they are read before them.
+        let claimed = read_claims(sets, set, target).await?;
+        let (mut records, rest) = range.records(set, limit).await?;
+        records.retain(|record| !claimed.contains(&record.name.nonce));
         next = rest;
         if records.is_empty() {
+            limit = limit.max(claimed.len()).min(PAGE_RECORDS_MAX);
             continue;
         }
         if deliver(sets, sink, target, &records).await {
@@ -135,7 +142,8 @@ fn due_before(sets: &Sets) -> u64 {
     sets.now_micros().saturating_sub(DUE_MICROS)
 }
 
-/// Whether it is this node's turn among those that have a drive of the set that is up.
+/// Whether it is this node's turn among those that have a drive of the set that is up. A turn
+/// ends early enough for its last delivery to be claimed before the next node begins.
 fn is_own_turn(set: &Set) -> bool {
     let drives = &set.drives;
     let roll = drives.members.now();
@@ -143,7 +151,10 @@ fn is_own_turn(set: &Set) -> bool {
     let mut nodes: Vec<NodeIndex> = up.map(|(_, slot)| slot.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let turn = (drives.clock.wall_micros() / TURN_MICROS) as usize + set.index().get();
-    let owner = turn.checked_rem(nodes.len()).map(|at| nodes[at]);
-    drives.is_active() && owner.is_some() && owner == drives.local
+    let is_owner_at = |micros: u64| {
+        let turn = (micros / TURN_MICROS) as usize + set.index().get();
+        turn.checked_rem(nodes.len()).is_some_and(|at| Some(nodes[at]) == drives.local)
+    };
+    let now = drives.clock.wall_micros();
+    drives.is_active() && is_owner_at(now) && is_owner_at(now + CLAIMED_MICROS)
 }

@@ -53,7 +53,7 @@ impl Terms for EveryChange {
 }
 
 /// The target `hook` takes all events but those of keys that begin with `bad`. The target `hung`
-/// never responds, and all others are unreachable.
+/// never responds, `slow` responds after 40 s, and all others are unreachable.
 #[derive(Default)]
 struct Targets(Mutex<Vec<Event>>);
 
@@ -62,6 +62,7 @@ impl EventSink for Targets {
     async fn deliver(&self, target: &str, events: &[Event]) -> Vec<bool> {
         match target {
             "hook" => {}
+            "slow" => sleep(Duration::from_secs(40)).await,
             "hung" => std::future::pending().await,
             _ => return Vec::new(),
         }
@@ -378,7 +379,8 @@ async fn dead_targets_delay_nothing_and_keep_their_backlog_until_it_is_dropped()
     assert_eq!(engine.feed.drop_backlog("down").await, Ok(50));
     assert_eq!(waiting(&engine).await, [("hung".to_owned(), 50)]);
     assert_eq!(engine.feed.drop_backlog("hung").await, Ok(50));
-    sleep(SWEPT).await;
+    // The deliveries that hang give up their claims in this time.
+    sleep(6 * SWEPT).await;
     work_off(&engine).await;
     let feed = holdfast_types::BucketStamp::UNFENCED.id;
     let left = cluster.nodes[0].with_drive(DriveId(101), |drive| drive.registers_of(feed));
@@ -401,6 +403,20 @@ async fn a_backlog_of_a_day_is_delivered_in_order_without_its_bucket_and_a_node(
     let events = Targets::of(&other).take(SWEPT).await;
     assert!(events.iter().map(|event| event.size).eq((0..100).chain([0])), "{events:?}");
     assert_eq!(waiting(&other).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_is_slower_than_a_turn_gets_each_event_once() {
+    let (cluster, engine) = notifying("slow").await;
+    let other = cluster.engine(Some(NodeIndex(1)), 2, quiet());
+    let targets = Targets::of(&engine);
+    other.feed.start(targets.clone());
+    for at in 0..20 {
+        upload(&engine, &format!("k{at}"), 5).await.unwrap();
+    }
+    let events = targets.take(4 * SWEPT).await;
+    assert_eq!([events.len(), keys_of(&events).len()], [20, 20]);
+    assert_eq!(waiting(&engine).await, []);
 }
 
 #[tokio::test(start_paused = true)]

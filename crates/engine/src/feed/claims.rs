@@ -1,0 +1,119 @@
+//! Claims: they keep the sweepers of all nodes away from records that a slow target is receiving.
+//!
+//! A claim is a record without events, whose metadata has the nonces of the claimed records. It
+//! only prevents duplicates, so one that is lost, late or left behind loses no event.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
+
+use futures::future::{join, join_all};
+use holdfast_types::SetIndex;
+use tokio::{sync::oneshot, time::timeout};
+
+use crate::{
+    error::StoreError,
+    set::{Set, sets::Sets},
+};
+
+use super::{
+    format::{CLAIM_TIME_BASE, RecordName},
+    records::{FeedRecord, RECORDS_AT_ONCE, RecordRange, remove, store},
+};
+
+/// A delivery that ends sooner costs no claim.
+const CLAIM_AFTER: Duration = Duration::from_secs(1);
+
+/// A delivery has its claim by this time: `CLAIM_AFTER` + one write + clock skew.
+pub(super) const CLAIMED_MICROS: u64 = 4_000_000;
+
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+
+/// After ten minutes a delivery is taken to hang, and other nodes may try.
+const RENEWALS_MAX: u32 = 120;
+
+/// More than 2 * `RENEW_EVERY`, so that one renewal may fail.
+const VALID_MICROS: u64 = 15_000_000;
+
+/// Runs the delivery of records, and keeps them claimed for as long as it takes.
+pub(super) async fn while_claimed<T>(
+    sets: &Sets,
+    target: &str,
+    records: &[FeedRecord],
+    delivery: impl Future<Output = T>,
+) -> T {
+    let mut delivery = pin!(delivery);
+    if let Ok(outcome) = timeout(CLAIM_AFTER, &mut delivery).await {
+        return outcome;
+    }
+    let mut nonces = BTreeMap::<SetIndex, Vec<u8>>::new();
+    for record in records {
+        nonces.entry(record.set).or_default().extend(record.name.nonce.to_be_bytes());
+    }
+    let mut running = Vec::new();
+    let mut claims = Vec::new();
+    for (set, nonces) in nonces {
+        let (sender, ended) = oneshot::channel();
+        let name = RecordName { target: target.to_owned(), stored_micros: 0, events: 0, nonce: 0 };
+        running.push(sender);
+        claims.push(hold(sets, FeedRecord { set, name, metadata: nonces.into() }, ended));
+    }
+    let delivery = async move {
+        let outcome = delivery.await;
+        drop(running);
+        outcome
+    };
+    join(delivery, join_all(claims)).await.0
+}
+
+/// Stores a claim, renews it until `ended` is closed, and then deletes it.
+async fn hold(sets: &Sets, mut claim: FeedRecord, mut ended: oneshot::Receiver<()>) {
+    let mut held = None;
+    for _ in 0..RENEWALS_MAX {
+        claim.name.stored_micros = CLAIM_TIME_BASE + sets.now_micros();
+        match store(sets, claim.clone()).await {
+            Ok(renewed) => release(sets, held.replace(renewed)).await,
+            Err(error) => tracing::debug!(%error, "cannot claim events, which may be sent twice"),
+        }
+        if timeout(RENEW_EVERY, &mut ended).await.is_ok() {
+            break;
+        }
+    }
+    release(sets, held).await;
+}
+
+async fn release(sets: &Sets, claim: Option<FeedRecord>) {
+    if let Some(claim) = claim
+        && let Ok(set) = sets.at(claim.set)
+        && let Err(error) = remove(set, &claim.name).await
+    {
+        tracing::debug!(%error, "a claim stays in the feed until it expires");
+    }
+}
+
+/// The nonces of a target's claimed records in a set. Deletes the claims that have expired.
+pub(super) async fn read_claims(
+    sets: &Sets,
+    set: &Set,
+    target: &str,
+) -> Result<BTreeSet<u64>, StoreError> {
+    let mut claimed = BTreeSet::new();
+    let mut next = Some(RecordRange::claims_of(target));
+    while let Some(range) = next {
+        let (claims, rest) = range.records(set, RECORDS_AT_ONCE).await?;
+        next = rest;
+        for claim in claims {
+            // A clock that was far ahead must not block records until that time comes.
+            let age = claim.name.stored_micros.abs_diff(CLAIM_TIME_BASE + sets.now_micros());
+            if age < VALID_MICROS {
+                let (nonces, _) = claim.metadata.as_chunks::<8>();
+                claimed.extend(nonces.iter().copied().map(u64::from_be_bytes));
+            } else {
+                release(sets, Some(claim)).await;
+            }
+        }
+    }
+    Ok(claimed)
+}
