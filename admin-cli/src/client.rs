@@ -60,6 +60,8 @@ pub(crate) enum ClientError {
     Forgotten(String),
     #[error("{0}")]
     Wrong(String),
+    #[error("{0}")]
+    InvalidFile(String),
     #[error("nothing was changed, because {0}")]
     KeyInUse(String),
     #[error("cannot raise the cluster level:\n{0}")]
@@ -132,6 +134,7 @@ impl ClientError {
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
+            Self::InvalidFile(_) => "nothing was changed; correct the file and apply it again",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",
             Self::NotWritten { .. } => "choose another file with --out FILE",

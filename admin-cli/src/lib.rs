@@ -5,6 +5,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `apply` | buckets and users from a provisioning file |
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
@@ -34,6 +35,7 @@
 //! | `volumes` | volumes on the command line |
 //! | `wipe` | removes a cluster's files from this machine |
 
+mod apply;
 mod buckets;
 mod client;
 mod confirm;
@@ -163,6 +165,11 @@ enum AdminCommand {
     /// shards are kept.
     #[command(subcommand)]
     Quarantine(QuarantineCommand),
+    /// Create or update the buckets, policies, users, groups and access keys that a file lists.
+    ///
+    /// Validates the whole file first, and never deletes anything that the file omits. Needs the
+    /// root credentials. See docs/provisioning.md for the format.
+    Apply(apply::ApplyArgs),
     /// Show how much each bucket contains, and set quotas.
     #[command(subcommand)]
     Bucket(buckets::BucketSubcommand),
@@ -454,6 +461,7 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
+        AdminCommand::Apply(args) => (apply::run(client, &args, json).await?, true),
         AdminCommand::Kms(command) => kms::run(&client, &command, json).await?,
         AdminCommand::Import(command) => Box::pin(import::run(client, &command, json)).await?,
         AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
@@ -478,6 +486,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         }
         AdminCommand::Top(what) => top::run(client, &what, json).await,
         AdminCommand::Status(_)
+        | AdminCommand::Apply(_)
         | AdminCommand::Import(_)
         | AdminCommand::Kms(_)
         | AdminCommand::Perf(_)

@@ -9,6 +9,7 @@ use holdfast_daemon::{
         environment::Environment,
         generated_secrets,
         minio::{self, Translated},
+        provision::ProvisionSettings,
         settings_files::{self, SettingsFiles},
     },
     drives::handover,
@@ -107,7 +108,8 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
         std::env::current_dir().map_err(|e| machine("cannot read the working directory", e))?;
     let is_folder = |name: &str| Path::new(name).is_dir();
     let config = Config::read(cli, &settled.settings, &base.to_string_lossy(), &is_folder)?;
-    Ok((settled, Config { is_for_minio: translated.is_used(), ..config }))
+    let provision = ProvisionSettings::load(&settled.settings);
+    Ok((settled, Config { is_for_minio: translated.is_used(), provision, ..config }))
 }
 
 fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {

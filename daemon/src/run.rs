@@ -6,6 +6,7 @@
 mod asked_buckets;
 mod gateway;
 mod opening;
+mod provisioning;
 mod readiness;
 
 use std::{

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use holdfast_preflight::text::decode;
 use holdfast_types::view::SecretText;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
@@ -57,22 +58,6 @@ pub(crate) fn text(path: &Path) -> Result<String, ClientError> {
         fs::read(path)
     };
     read.and_then(|bytes| decode(&bytes)).map_err(|error| unreadable(path, &error))
-}
-
-/// Decodes UTF-8 and drops a byte order mark. Windows PowerShell writes UTF-16 with such a mark.
-fn decode(bytes: &[u8]) -> io::Result<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| odd.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    text.ok_or_else(|| io::Error::other("the file is not valid text; save it as UTF-8"))
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> ClientError {

@@ -14,6 +14,9 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 /// An exported key ring with the most versions that it can have, indented.
 const KEY_RING_BYTES_MAX: usize = 8 << 20;
 
+/// A provisioning file with thousands of buckets and policies.
+const MANIFEST_BYTES_MAX: usize = 8 << 20;
+
 /// A body is held this many times: as it came, as it was sealed in, and as what it says.
 const COPIES: usize = 3;
 
@@ -26,6 +29,7 @@ pub(crate) async fn read(incoming: &mut AdminRequestBody, call: &str) -> AdminRe
     let (bytes_max, copies) = match takes_archive(call) {
         true => (ARCHIVE_BYTES_MAX, 1),
         false if call == "kms/import" => (KEY_RING_BYTES_MAX, COPIES),
+        false if call == "apply" => (MANIFEST_BYTES_MAX, COPIES),
         false => (BODY_BYTES_MAX, COPIES),
     };
     let body = incoming.collect(bytes_max, copies).await?;

@@ -23,6 +23,7 @@
 //! | `kms` | the key ring for encryption at rest |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
 //! | `events` | the targets of bucket notifications |
+//! | [`provision`] | making buckets and users match a provisioning file |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `restart` | restarting and stopping all nodes |
@@ -45,6 +46,7 @@ mod minio;
 mod operations;
 mod permissions;
 mod pools;
+pub mod provision;
 mod quota;
 mod replay_guard;
 pub mod reports;

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
-    admin::error::{AdminResult, invalid, not_implemented},
+    admin::{
+        error::{AdminResult, invalid, not_implemented},
+        settings_editor::SettingsEditor,
+    },
     events::Notifier,
     usage::UsageCounter,
 };
@@ -100,6 +103,7 @@ pub struct Admin {
     pub(crate) feed: Option<Arc<Feed>>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) sizes: SizesSource,
+    pub(crate) settings_editor: SettingsEditor,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) users: UserAdmin,
     pub(crate) clock: Arc<dyn Clock>,
@@ -141,6 +145,7 @@ impl Admin {
             feed: config.feed,
             notifier: gateway.notifier().clone(),
             sizes: config.sizes,
+            settings_editor: gateway.settings_editor(),
             replay_guard,
             users,
             clock: config.clock,

@@ -70,6 +70,7 @@ const CALLS: &[(&str, &str)] = &[
     ("kms*", "admin:KMSKeyStatus"),
     ("v1/kms/import", "admin:KMSRestore"),
     ("v1/events/set", "admin:ConfigUpdate"),
+    ("v1/apply", "admin:ImportIAM"),
     ("add-user", "admin:CreateUser"),
     ("list-users", "admin:ListUsers"),
     ("user-info", "admin:GetUser"),

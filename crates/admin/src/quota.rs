@@ -1,5 +1,7 @@
 //! The usage and quotas of buckets.
 
+use std::collections::BTreeMap;
+
 use holdfast_engine::{StoreError, api::BucketReport, settings::QUOTA};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::{ClusterLevel, view::BucketUsageView};
@@ -31,16 +33,26 @@ pub(crate) async fn bucket_usage(
 
 /// Sets a bucket's quota; 0 removes it.
 pub(crate) async fn set_quota(admin: &Admin, bucket: &str, bytes: u64) -> AdminResult<()> {
-    if bytes > 0 {
-        // Older nodes would keep the setting, but not enforce it.
-        admin.store.require_level(ClusterLevel::VERSIONS, "a bucket quota").await?;
-    }
-    let edit = |texts: &mut std::collections::BTreeMap<String, String>| {
-        match bytes {
-            0 => texts.remove(QUOTA),
-            _ => texts.insert(QUOTA.to_owned(), bytes.to_string()),
-        };
+    check_level(admin, bytes).await?;
+    let change = |texts: &mut BTreeMap<String, String>| {
+        edit(texts, bytes);
         Ok(())
     };
-    Ok(admin.store.configure(bucket, &edit).await?)
+    Ok(admin.store.configure(bucket, &change).await?)
+}
+
+/// Refuses a quota while older nodes would keep the setting, but not enforce it.
+pub(crate) async fn check_level(admin: &Admin, bytes: u64) -> AdminResult<()> {
+    if bytes > 0 {
+        admin.store.require_level(ClusterLevel::VERSIONS, "a bucket quota").await?;
+    }
+    Ok(())
+}
+
+/// Sets the quota in a bucket's settings; 0 removes it.
+pub(crate) fn edit(texts: &mut BTreeMap<String, String>, bytes: u64) {
+    match bytes {
+        0 => texts.remove(QUOTA),
+        _ => texts.insert(QUOTA.to_owned(), bytes.to_string()),
+    };
 }

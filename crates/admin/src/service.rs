@@ -63,6 +63,9 @@ impl Administration for AdminService {
             if routes::kms::serves(path) {
                 return routes::kms::answer(&self.admin, request, path, &bytes).await;
             }
+            if path == "apply" {
+                return Box::pin(routes::apply::answer(&self.admin, request, &bytes)).await;
+            }
             if path == "events/set" {
                 return routes::events::answer(&self.admin, request, path, &bytes).await;
             }

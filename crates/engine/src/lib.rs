@@ -10,6 +10,7 @@
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`events`] | the notes of writes, their events, and the way to their targets |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`settings_check`] | the rules for changes of those settings |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `latest` | values that are rarely replaced |
@@ -62,6 +63,7 @@ mod replica;
 mod seams;
 mod set;
 pub mod settings;
+pub mod settings_check;
 mod task;
 pub mod wait_queue;
 pub mod waits;

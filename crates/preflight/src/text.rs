@@ -1,6 +1,8 @@
 //! Labels, host names and what devices call themselves are other people's text. On a terminal they must not move the
 //! cursor, and in a command to copy they must stay one word.
 
+use std::io;
+
 /// The longest text of a single fact that is printed.
 const CHARS_MAX: usize = 400;
 
@@ -21,6 +23,25 @@ pub fn printable(text: &str) -> String {
 fn is_safe(c: char) -> bool {
     let turns = matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
     c == '\n' || !(c.is_control() || turns)
+}
+
+/// Decodes UTF-8 and drops a byte order mark. Windows PowerShell writes UTF-16 with such a mark.
+///
+/// # Errors
+/// When the bytes are in another encoding.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = rest.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| odd.is_empty())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    text.ok_or_else(|| io::Error::other("the file is not valid text; save it as UTF-8"))
 }
 
 /// One word for a shell. Quoted only where it has to be.

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 53] = [
+const KNOWN: [&str; 55] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -29,6 +29,7 @@ const KNOWN: [&str; 53] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",
     "CORS_ALLOW_ORIGIN",
+    "DEFAULT_BUCKETS",
     "DOMAIN",
     "ENCRYPTION",
     "ENDPOINT",
@@ -57,6 +58,7 @@ const KNOWN: [&str; 53] = [
     "OPENID_ROLE_POLICY",
     "OPENID_SCOPES",
     "OUTBOUND_ALLOW",
+    "PROVISION_FILE",
     "PUBLIC_ACCESS",
     "PUBLIC_URL",
     "READ_CACHE",

@@ -38,9 +38,10 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 18] = [
+const SAME: [(&str, &[&str]); 19] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
+    ("DEFAULT_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
     ("REGION", &["MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"]),
     ("CERTS_DIR", &["MINIO_CERTS_DIR"]),
@@ -60,9 +61,10 @@ const SAME: [(&str, &[&str]); 18] = [
 ];
 
 /// Settings that alone do not make a node look for MinIO's certificates and buckets.
-const INCIDENTAL: [&str; 6] = [
+const INCIDENTAL: [&str; 7] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",
+    "DEFAULT_BUCKETS",
     "PUBLIC_URL",
     "OPENID_CLIENT_SECRET",
     "OPENID_SCOPES",

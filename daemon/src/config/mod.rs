@@ -16,6 +16,7 @@ mod names;
 pub(crate) mod numbers;
 pub mod openid;
 pub mod own_addresses;
+pub mod provision;
 mod proxies;
 mod public;
 pub mod redacted;
@@ -128,6 +129,8 @@ pub struct Config {
     pub allows_public: bool,
     /// Origins whose scripts may use buckets without CORS rules; `None` when it is not set.
     pub cors_origins: Option<Vec<String>>,
+    /// The buckets and users to create at startup. The caller loads them, because they need files.
+    pub provision: provision::ProvisionSettings,
     /// Proxies that say who their clients are.
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
@@ -205,6 +208,7 @@ impl Config {
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),
             allows_public: env("HOLDFAST_PUBLIC_ACCESS").map_or(Ok(true), public::parse_access)?,
             cors_origins: env("HOLDFAST_CORS_ALLOW_ORIGIN").map(cors::parse).transpose()?,
+            provision: provision::ProvisionSettings::default(),
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid: OpenIdSettings::read(env)?,
             audit: AuditSettings::read(env, base)?,

@@ -40,6 +40,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_CERTS_DIR", certs_dir.as_ref().map(|dir| dir.display().to_string())),
         ("HOLDFAST_DOMAIN", (!domains.is_empty()).then(|| domains.join(","))),
         ("HOLDFAST_CORS_ALLOW_ORIGIN", config.cors_origins.as_ref().map(|all| all.join(","))),
+        ("HOLDFAST_PROVISION_FILE", config.provision.file.as_ref().map(|(path, _)| path.clone())),
         ("HOLDFAST_REGION", region.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
         ("HOLDFAST_RUNTIMES", config.runtimes.map(|count| count.to_string())),

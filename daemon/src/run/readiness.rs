@@ -4,7 +4,7 @@ use std::{collections::HashMap, path::Path, time::Duration};
 
 use holdfast_engine::Knobs;
 
-use super::{Process, Running};
+use super::{Process, Running, provisioning::provision};
 use crate::{
     cluster::layout_discovery::{Reports, check_clocks},
     config::{DEFAULT_DATA, generated_secrets},
@@ -25,7 +25,8 @@ impl Process {
     /// Waits until the cluster takes writes, then reports it to the log, to systemd and to health checks.
     ///
     /// # Errors
-    /// [`FatalError`] when waiting does not help, because this node's clock is wrong.
+    /// [`FatalError`] when waiting does not help, because this node's clock is wrong, or a new
+    /// cluster's provisioning is invalid.
     pub(super) async fn become_ready(&self, running: &Running) -> Result<(), FatalError> {
         let mut reports = Reports::new(self.clock.as_ref());
         // An open link is not enough, for the first request must not be refused.
@@ -43,6 +44,7 @@ impl Process {
             tokio::time::sleep(2 * Knobs::default().probe_every).await;
         }
         running.level.catch_up_at_startup().await;
+        provision(self, running).await?;
         running.make_asked_buckets().await;
         running.router.set_ready(true);
         self.tell("READY=1");

@@ -142,6 +142,11 @@ impl RequestRouter {
         assert!(self.gateway.set(gateway).is_ok(), "S3 is opened once");
     }
 
+    /// The administration, once S3 is open.
+    pub(crate) fn admin(&self) -> Option<Arc<Admin>> {
+        self.admin.get().cloned()
+    }
+
     /// Notes that a connection, or a request on one, was refused because all are busy.
     pub(crate) fn note_refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);

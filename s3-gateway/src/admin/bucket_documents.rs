@@ -39,7 +39,12 @@ pub struct KeptSetting {
     pub field: Option<&'static str>,
 }
 
-/// All of them. What closes a bucket is set before what opens it. MinIO passes over the files that it does not know.
+/// The bucket policy.
+pub const POLICY: KeptSetting =
+    KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") };
+
+/// All settings. Those that restrict access come before those that grant it. MinIO ignores the
+/// files that it does not know.
 pub const KEPT: &[KeptSetting] = &[
     KeptSetting {
         setting: names::PUBLIC_ACCESS_BLOCK,
@@ -49,7 +54,7 @@ pub const KEPT: &[KeptSetting] = &[
     KeptSetting { setting: names::OWNERSHIP, file: "ownership-controls.xml", field: None },
     KeptSetting { setting: sse::SETTING, file: "bucket-encryption.xml", field: Some("sse") },
     KeptSetting { setting: names::ACL, file: "acl.xml", field: None },
-    KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") },
+    POLICY,
     KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
     KeptSetting { setting: names::CORS, file: "cors.xml", field: Some("cors") },
     KeptSetting { setting: VERSIONING, file: "versioning.xml", field: Some("versioning") },

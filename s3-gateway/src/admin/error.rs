@@ -20,6 +20,12 @@ impl AdminError {
         self.0.code().as_str()
     }
 
+    /// Whether the same request may succeed later.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.0.status_code() == Some(StatusCode::SERVICE_UNAVAILABLE)
+    }
+
     /// The message, or the code if there is none.
     #[must_use]
     pub fn message(&self) -> &str {

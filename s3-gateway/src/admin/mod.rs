@@ -7,11 +7,13 @@
 //! | `permissions` | [`Permissions`], what the sender of a request may do |
 //! | `reach` | [`UserReach`], the buckets and prefixes in which the sender can work |
 //! | [`bucket_documents`] | bucket settings as the documents of their S3 operations |
+//! | [`settings_editor`] | validating such documents without storing them |
 
 pub mod bucket_documents;
 pub mod error;
 mod permissions;
 mod reach;
+pub mod settings_editor;
 
 use std::borrow::Cow;
 

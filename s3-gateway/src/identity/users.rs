@@ -284,7 +284,8 @@ impl CredentialSource for Users {
     }
 }
 
-pub(crate) fn fill(random: &dyn Random, room: &mut [u8]) {
+/// Fills a buffer with random bytes.
+pub fn fill(random: &dyn Random, room: &mut [u8]) {
     for piece in room.chunks_mut(16) {
         piece.copy_from_slice(&random.next_u128().to_le_bytes()[..piece.len()]);
     }

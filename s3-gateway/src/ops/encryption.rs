@@ -25,7 +25,7 @@ pub(crate) async fn put(
     let input = request.input;
     let default = bucket_default(input.server_side_encryption_configuration)?;
     // Authorization comes first, because the next errors tell which keys exist.
-    gateway.store.bucket(&input.bucket).await.map_err(s3_error)?;
+    gateway.rules(&input.bucket).await?;
     gateway.store.require_level(ClusterLevel::VERSIONS, "encryption").await.map_err(s3_error)?;
     if let Some(keys) = &gateway.names.encryption.keys {
         let name = default.key_id.clone().unwrap_or_else(|| keys.default_key());

@@ -30,7 +30,7 @@ mod terms;
 mod unconfigured;
 mod versioning;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_engine::{
@@ -68,7 +68,11 @@ pub(crate) struct Gateway {
     pub(crate) names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
     events: RequestEvents,
+    draft: Option<SettingsDraft>,
 }
+
+/// A copy of a bucket's settings, which operations change instead of the stored ones.
+type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 
 /// How the store is called, and its defaults.
 pub(crate) struct StoreNames {
@@ -169,11 +173,13 @@ impl Gateway {
 }
 
 /// The table of operations. None has a store but the one that goes by its request's authority.
+#[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
     names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
     notifier: Arc<Notifier>,
+    draft: Option<SettingsDraft>,
 }
 
 impl Operations {
@@ -193,18 +199,26 @@ impl Operations {
             names: Arc::new(names),
             expiries: Arc::new(expiries),
             notifier: notifier.clone(),
+            draft: None,
         }
+    }
+
+    /// The same operations, with those that set a bucket setting redirected to `draft`.
+    pub(crate) fn with_draft(&self, draft: SettingsDraft) -> Self {
+        Self { draft: Some(draft), ..self.clone() }
     }
 
     /// What an operation needs for one request. [`crate::request::access`] has left the authority there.
     fn gateway(&self, extensions: &Extensions) -> S3Result<Gateway> {
         let authority = extensions.get::<Arc<Authority>>().cloned();
         let authority = authority.ok_or_else(|| denied("AccessDenied", None, &[]))?;
-        let Self { store, names, expiries, notifier } = self;
+        let Self { store, names, expiries, notifier, draft } = self;
+        let draft = draft.clone();
         let request = extensions.get::<Arc<RequestInfo>>().cloned();
         let events = RequestEvents { notifier: notifier.clone(), request };
         let (store, names, expiries) = (store.clone(), names.clone(), expiries.clone());
-        let gateway = Gateway { store, authority: authority.clone(), names, expiries, events };
+        let gateway =
+            Gateway { store, authority: authority.clone(), names, expiries, events, draft };
         Ok(gateway.under(authority, None))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketNotificationConfigurationOutput>> {
     let input = request.input;
     // This authorizes the request, before it can learn which targets exist.
-    gateway.store.settings(&input.bucket).await.map_err(s3_error)?;
+    gateway.rules(&input.bucket).await?;
     let rules = rules_of(input.notification_configuration)?;
     let mut text = None;
     if !rules.is_empty() {

@@ -28,6 +28,9 @@ impl Gateway {
 
     /// What a bucket's settings say, as they were set last.
     pub(crate) async fn rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
+        if let Some(draft) = &self.draft {
+            return Ok(Arc::new(BucketRules::of(&draft.lock())));
+        }
         let settings = self.store.settings(bucket).await.map_err(s3_error)?;
         Ok(self.authority.authorizer.rules.of(&settings))
     }
@@ -44,11 +47,6 @@ impl Gateway {
             let detail = "anonymous requests cannot change bucket settings";
             return Err(denied("AccessDenied", None, &[("Detail", detail)]));
         }
-        let known = self.store.settings(bucket).await.map_err(s3_error)?;
-        if text.is_none() && known.id == OperationId::NIL {
-            // Nothing was ever set, so that no node can go by anything.
-            return Ok(());
-        }
         let edit = |texts: &mut BTreeMap<String, String>| {
             check(&BucketRules::of(texts))?;
             let stored = texts.get(name).map(String::as_str);
@@ -59,6 +57,14 @@ impl Gateway {
             };
             Ok(())
         };
+        if let Some(draft) = &self.draft {
+            return edit(&mut draft.lock()).map_err(s3_error);
+        }
+        let known = self.store.settings(bucket).await.map_err(s3_error)?;
+        if text.is_none() && known.id == OperationId::NIL {
+            // Nothing was ever set, so that no node can go by anything.
+            return Ok(());
+        }
         self.store.configure(bucket, &edit).await.map_err(s3_error)
     }
 }

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use http::{Response, request::Parts};
+use http::{Request, Response, request::Parts};
 use s3s::S3Result;
 
 use super::GatewayService;
 use crate::{
-    activity,
-    admin::{AdminRequest, AdminRequestBody, Administration, Permissions},
+    activity::{self, judgement::Witness},
+    admin::{
+        AdminRequest, AdminRequestBody, Administration, Permissions,
+        settings_editor::SettingsEditor,
+    },
     body::request_body::RequestBody,
     context::{RequestInfo, Resource},
     error::not_implemented,
-    identity::Authority,
+    identity::{Authority, Caller},
     query::Pair,
     request::authentication::VerifiedRequest,
 };
@@ -24,6 +27,15 @@ impl GatewayService {
     /// When it is called twice.
     pub fn install_administration(&self, administration: Arc<dyn Administration>) {
         assert!(self.inner.admin.set(administration).is_ok(), "a gateway has one administration");
+    }
+
+    /// An editor that validates bucket settings as this gateway does.
+    #[must_use]
+    pub fn settings_editor(&self) -> SettingsEditor {
+        let facts = self.facts(&Request::new(()).into_parts().0, None, false);
+        let authorizer = self.inner.authorizer.clone();
+        let root = Authority::new(authorizer, Caller::Root, Vec::new(), facts, Witness::default());
+        SettingsEditor { operations: self.inner.operations.clone(), permissions: Permissions(root) }
     }
 
     /// Answers an admin request. Nothing of its body has been read.

@@ -40,6 +40,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/notify", &["types", "iam", "remote"]),
     ("crates/preflight", &[]),
     ("crates/diagnosis", &["types"]),
+    ("crates/provision", &["types"]),
     ("crates/minio-drives", &["types"]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
@@ -62,12 +63,23 @@ const EDGES: &[(&str, &[&str])] = &[
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"]),
     (
         "crates/admin",
-        &["types", "sigv4", "iam", "notify", "drive-api", "fabric", "engine", "s3-gateway"],
+        &[
+            "provision",
+            "types",
+            "sigv4",
+            "iam",
+            "notify",
+            "drive-api",
+            "fabric",
+            "engine",
+            "s3-gateway",
+        ],
     ),
     ("crates/console", &["types", "sigv4", "iam", "diagnosis", "engine", "s3-gateway", "admin"]),
     (
         "daemon",
         &[
+            "provision",
             "admin",
             "console",
             "notify",
@@ -90,7 +102,17 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "admin-cli",
-        &["types", "placement", "preflight", "diagnosis", "tls", "sigv4", "remote", "proto"],
+        &[
+            "provision",
+            "types",
+            "placement",
+            "preflight",
+            "diagnosis",
+            "tls",
+            "sigv4",
+            "remote",
+            "proto",
+        ],
     ),
     ("testbed/model", &["types", "register"]),
     (

@@ -37,6 +37,7 @@
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
 //! ask every node, and `pools` has those of pool management.
 
+pub(crate) mod apply;
 pub(crate) mod events;
 mod import;
 pub(crate) mod kms;

@@ -1,6 +1,6 @@
 //! The administration of users, groups, policies and access keys, for adminctl and for clients made for MinIO.
 //!
-//! [`UserAdmin`] has the operations that both APIs call. Nothing else changes the user directory.
+//! [`UserAdmin`] has the operations that both APIs call. Provisioning changes users, too.
 //!
 //! | module | holds |
 //! |---|---|

@@ -18,14 +18,14 @@ use holdfast_types::{
 
 use crate::{
     api::{BucketInfo, BucketPage},
-    bucket_lock,
     error::StoreError,
     set::{
         Set,
         draft::{Draft, DraftDecision},
         scan::prefix_end,
     },
-    settings::{Edit, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
+    settings::{Edit, VERSIONING},
+    settings_check::check_change,
 };
 
 use super::{
@@ -70,12 +70,9 @@ impl RegistryWrites<'_> {
             Self::Kept | Self::Deleted | Self::Edited(_) => met.unwrap_or_default(),
         };
         if let (true, Self::Edited(edit)) = (is_edit, self) {
-            let before = Versioning::of(&record.settings);
-            let had_lock = record.settings.contains_key(OBJECT_LOCK);
+            let before = record.settings.clone();
             edit(&mut record.settings)?;
-            bucket_lock::check_settings(had_lock, &record.settings)?;
-            check_transition(before, &record.settings, level)?;
-            check_size(&record)?;
+            check_change(&before, &record.settings, level)?;
         }
         Ok(record)
     }
@@ -89,40 +86,6 @@ fn unenforced(error: StoreError) -> StoreError {
     StoreError::BelowQuorum { set, need, have, detail: format!("{consequence}; {detail}") }
 }
 
-/// Fails unless a bucket's versioning may change from `before` to what `settings` say.
-fn check_transition(
-    before: Versioning,
-    settings: &BTreeMap<String, String>,
-    level: ClusterLevel,
-) -> Result<(), StoreError> {
-    let needed = ClusterLevel::VERSIONS;
-    match (before, Versioning::of(settings)) {
-        (Versioning::Unversioned, Versioning::Unversioned)
-            if !settings.contains_key(VERSIONING) =>
-        {
-            Ok(())
-        }
-        (_, Versioning::Unversioned) => Err(StoreError::InvalidArgument {
-            message: "a bucket's versioning can only be set to Enabled or Suspended".to_owned(),
-        }),
-        (Versioning::Unversioned, _) if level < needed => {
-            Err(StoreError::LevelTooLow { feature: VERSIONING, needed, current: level })
-        }
-        _ => Ok(()),
-    }
-}
-
-fn check_size(record: &BucketRecord) -> Result<(), StoreError> {
-    let bytes = record.settings().bytes();
-    if bytes <= SETTINGS_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "the bucket's settings would take {bytes} bytes, but the limit is {SETTINGS_BYTES_MAX}"
-    );
-    Err(StoreError::InvalidRequest { message })
-}
-
 impl Buckets {
     /// S3: CreateBucket.
     pub(crate) async fn create_with(
@@ -133,12 +96,10 @@ impl Buckets {
     ) -> Result<BucketInfo, StoreError> {
         let (id, now) = (BucketId::draw(self.sets.seams.random.as_ref()), self.sets.now_micros());
         let fresh = BucketRecord { settings, ..BucketRecord::creating(id, location, now) };
-        check_size(&fresh)?;
-        bucket_lock::check_settings(false, &fresh.settings)?;
         if fresh.settings.contains_key(VERSIONING) {
             self.sets.require_level(ClusterLevel::VERSIONS, VERSIONING).await?;
-            check_transition(Versioning::Unversioned, &fresh.settings, self.sets.level())?;
         }
+        check_change(&BTreeMap::new(), &fresh.settings, self.sets.level())?;
         let contents = RegistryWrites::Fresh(&fresh);
         self.change(name, BucketChange::create(id, now), &contents).await?;
         Ok(fresh.info(name))

@@ -26,6 +26,15 @@ impl Directory {
         }
     }
 
+    /// Whether a user or an access key has this secret key. It is not for authentication, because
+    /// its time depends on the secret.
+    #[must_use]
+    pub fn has_secret(&self, access_key: &str, secret: &str) -> bool {
+        let of_user = self.user(access_key).map(|user| &user.secret);
+        let stored = of_user.or_else(|| self.key(access_key).map(|key| &key.secret));
+        stored.is_some_and(|stored| stored.reveal() == secret)
+    }
+
     /// The group with this name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Group> {

@@ -157,6 +157,12 @@ impl Policy {
         self.statements.iter().any(public::is_public)
     }
 
+    /// Whether it has a Deny statement.
+    #[must_use]
+    pub fn has_deny(&self) -> bool {
+        self.statements.iter().any(|statement| statement.denies)
+    }
+
     /// Whether a bucket's policy names this user, to let him in or to keep him out.
     #[must_use]
     pub fn names(&self, user: &str) -> bool {

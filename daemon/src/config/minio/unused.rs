@@ -1,7 +1,7 @@
 //! Settings of MinIO that have no effect here, and what that means for whoever set them.
 
 /// What becomes of settings that begin so. The first that fits counts.
-const OTHERS: [(&str, &str); 35] = [
+const OTHERS: [(&str, &str); 34] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
     ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
@@ -34,7 +34,6 @@ const OTHERS: [(&str, &str); 35] = [
     ("SSE", OWN_ENCRYPTION),
     ("COMPRESS", AS_THEY_CAME),
     ("CACHE", "there is no cache to configure"),
-    ("DEFAULT_BUCKETS", "buckets are not created at startup; create them with an S3 client"),
     ("HEAL", NO_UPKEEP),
     ("SCANNER", NO_UPKEEP),
     ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),

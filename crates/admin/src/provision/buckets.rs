@@ -1,0 +1,186 @@
+//! The differences between a bucket and its entry in a manifest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    bucket_lock::BucketLock,
+    settings::{OBJECT_LOCK, VERSIONING, Versioning},
+    settings_check::check_change,
+};
+use holdfast_iam::Policy;
+use holdfast_provision::{
+    AnonymousAccess, BucketSpec, Difference, LineError, Located, SettingSpec,
+};
+use holdfast_s3_gateway::{
+    admin::{
+        bucket_documents::POLICY,
+        error::{AdminResult, invalid},
+    },
+    is_bucket_name, is_new_bucket_name,
+};
+
+use super::error::ProvisionError;
+use crate::{operations::Admin, quota};
+
+type StoredSettings = BTreeMap<String, String>;
+
+/// A bucket's stored settings, and the validated ones that replace them.
+pub(super) struct BucketPlan<'m> {
+    name: &'m str,
+    is_new: bool,
+    old: StoredSettings,
+    new: StoredSettings,
+}
+
+/// The settings of a bucket; `None` if it does not exist and may be created.
+pub(super) async fn stored_settings(
+    admin: &Admin,
+    Located { line, value: name }: &Located<String>,
+) -> Result<Option<StoredSettings>, ProvisionError> {
+    let why = if is_bucket_name(name) {
+        match admin.store.settings(name).await {
+            Ok(settings) => return Ok(Some(settings.texts.clone())),
+            Err(StoreError::NoSuchBucket { .. }) if is_new_bucket_name(name) => return Ok(None),
+            Err(StoreError::NoSuchBucket { .. }) => "the name is reserved; choose another one",
+            Err(error) => return Err(error.into()),
+        }
+    } else {
+        "use 3 to 63 lowercase letters, digits, dots and hyphens"
+    };
+    let cause = format!("invalid bucket name {name:?}: {why}");
+    Err(ProvisionError::Invalid(LineError { line: *line, cause }))
+}
+
+impl<'m> BucketPlan<'m> {
+    pub(super) async fn new(admin: &Admin, spec: &'m BucketSpec) -> Result<Self, ProvisionError> {
+        Self::from_stored(admin, spec, stored_settings(admin, &spec.name).await?).await
+    }
+
+    pub(super) async fn from_stored(
+        admin: &Admin,
+        spec: &'m BucketSpec,
+        stored: Option<StoredSettings>,
+    ) -> Result<Self, ProvisionError> {
+        let name = spec.name.value.as_str();
+        let is_new = stored.is_none();
+        let old = stored.unwrap_or_default();
+        let mut plan = Self { name, is_new, new: old.clone(), old };
+        for setting in &spec.settings {
+            match plan.set(admin, &setting.value).await {
+                Err(error) if !error.is_temporary() => {
+                    let cause = format!("bucket {name}: {}", error.message());
+                    return Err(ProvisionError::Invalid(LineError { line: setting.line, cause }));
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn set(&mut self, admin: &Admin, setting: &SettingSpec) -> AdminResult<()> {
+        match setting {
+            SettingSpec::Xml { file, text } => {
+                admin.settings_editor.set(self.name, &mut self.new, file, text.as_deref()).await?;
+            }
+            SettingSpec::Policy(json) => self.set_policy(admin, Some(json)).await?,
+            SettingSpec::Anonymous(access) => self.set_anonymous(admin, *access).await?,
+            SettingSpec::Versioning(false) if !self.new.contains_key(VERSIONING) => {}
+            SettingSpec::Versioning(is_on) => {
+                let state = if *is_on { Versioning::Enabled } else { Versioning::Suspended };
+                self.new.extend(state.status().map(|it| (VERSIONING.to_owned(), it.to_owned())));
+            }
+            SettingSpec::ObjectLock(true) => {
+                let lock = self.new.entry(OBJECT_LOCK.to_owned());
+                lock.or_insert_with(|| BucketLock::default().to_string());
+            }
+            SettingSpec::ObjectLock(false) => {
+                self.new.remove(OBJECT_LOCK);
+            }
+            SettingSpec::Quota(bytes) => {
+                quota::check_level(admin, *bytes).await?;
+                quota::edit(&mut self.new, *bytes);
+            }
+        }
+        Ok(check_change(&self.old, &self.new, admin.store.level())?)
+    }
+
+    async fn set_anonymous(&mut self, admin: &Admin, access: AnonymousAccess) -> AdminResult<()> {
+        match policy_in(&self.old) {
+            // Values of MinIO's chart usually say `none`, which is only about anonymous clients.
+            Some(old) if access == AnonymousAccess::None && !old.is_public() => Ok(()),
+            Some(old) if old.has_deny() => Err(invalid(
+                "InvalidArgument",
+                "this would remove the Deny statements of its policy; write the whole policy \
+                 document here, or remove the field",
+            )),
+            _ => self.set_policy(admin, access.policy(self.name).as_deref()).await,
+        }
+    }
+
+    async fn set_policy(&mut self, admin: &Admin, json: Option<&str>) -> AdminResult<()> {
+        if policy_in(&self.old).zip(json).is_some_and(|(old, json)| old.has_document(json)) {
+            return Ok(());
+        }
+        admin.settings_editor.set(self.name, &mut self.new, POLICY.file, json).await
+    }
+
+    /// The names of the settings that differ.
+    fn changed(&self) -> BTreeSet<&String> {
+        let names = self.old.keys().chain(self.new.keys());
+        names.filter(|name| self.old.get(*name) != self.new.get(*name)).collect()
+    }
+
+    /// Stores all differences at once. Concurrent changes to other settings are kept.
+    pub(super) async fn write(&self, store: &dyn ObjectStore) -> Result<(), StoreError> {
+        if self.is_new {
+            return store.create_bucket_with(self.name, "", self.new.clone()).await.map(drop);
+        }
+        if self.old == self.new {
+            return Ok(());
+        }
+        let edit = |texts: &mut StoredSettings| {
+            for name in self.changed() {
+                match self.new.get(name) {
+                    Some(text) => texts.insert(name.clone(), text.clone()),
+                    None => texts.remove(name),
+                };
+            }
+            Ok(())
+        };
+        store.configure(self.name, &edit).await
+    }
+
+    pub(super) fn differences(&self) -> Vec<Difference> {
+        let subject = format!("bucket {}", self.name);
+        let difference =
+            |action, old, new| Difference { subject: subject.clone(), action, old, new };
+        let creation = self.is_new.then(|| difference("create".to_owned(), None, None));
+        let settings = self.changed().into_iter().map(|name| {
+            let shown = |texts: &StoredSettings| texts.get(name).map(|text| text.trim().to_owned());
+            let verb = if self.new.contains_key(name) { "set" } else { "remove" };
+            difference(format!("{verb} {name}"), shown(&self.old), shown(&self.new))
+        });
+        creation.into_iter().chain(settings).collect()
+    }
+
+    /// A sentence for the operator if the bucket gets a public policy.
+    pub(super) fn warning(&self) -> Option<String> {
+        let is_changed = self.old.get(POLICY.setting) != self.new.get(POLICY.setting);
+        let policy = policy_in(&self.new).filter(|policy| is_changed && policy.is_public())?;
+        let meanings = [
+            (AnonymousAccess::Download, "list and read"),
+            (AnonymousAccess::Upload, "write and delete"),
+            (AnonymousAccess::Public, "list, read, write and delete"),
+        ];
+        let predefined = meanings.into_iter().find(|(access, _)| {
+            access.policy(self.name).is_some_and(|json| policy.has_document(&json))
+        });
+        let verbs = predefined.map_or("access", |(_, verbs)| verbs);
+        Some(format!("the policy of bucket {} lets anonymous clients {verbs} objects", self.name))
+    }
+}
+
+fn policy_in(texts: &StoredSettings) -> Option<Policy> {
+    Policy::stored(texts.get(POLICY.setting)?).ok()
+}

@@ -1,0 +1,228 @@
+//! Edits a copy of the user directory until it matches a manifest.
+
+use std::collections::BTreeSet;
+
+use holdfast_iam::{
+    Dialect, Policy,
+    directory::{Change, ChangeError, Directory, Holder, KeyUpdate, NewKey, Secret, SortedNames},
+};
+use holdfast_provision::{
+    AccessKeySpec, Difference, GroupSpec, LineError, Located, Manifest, PolicySpec, PolicyText,
+    UserSpec,
+};
+use holdfast_types::view::SecretText;
+
+use super::error::ProvisionError;
+
+/// A change that the directory refused, and the entry that asked for it.
+pub(super) struct RefusedEntry {
+    subject: Located<String>,
+    pub(super) error: ChangeError,
+}
+
+impl From<RefusedEntry> for ProvisionError {
+    fn from(RefusedEntry { subject, error }: RefusedEntry) -> Self {
+        let cause = format!("{}: {error}", subject.value);
+        Self::Invalid(LineError { line: subject.line, cause })
+    }
+}
+
+/// Returns the differences, and whether they take permissions away from somebody.
+pub(super) fn edit(
+    directory: &mut Directory,
+    manifest: &Manifest,
+    now_micros: u64,
+) -> Result<(Vec<Difference>, bool), RefusedEntry> {
+    let mut editor = IdentityEditor {
+        directory,
+        now_micros,
+        subject: Located { line: 0, value: String::new() },
+        differences: Vec::new(),
+        takes_rights: false,
+    };
+    match editor.match_all(manifest) {
+        Ok(()) => Ok((editor.differences, editor.takes_rights)),
+        Err(error) => Err(RefusedEntry { subject: editor.subject, error }),
+    }
+}
+
+struct IdentityEditor<'d> {
+    directory: &'d mut Directory,
+    now_micros: u64,
+    /// The entry that is being compared.
+    subject: Located<String>,
+    differences: Vec<Difference>,
+    takes_rights: bool,
+}
+
+impl IdentityEditor<'_> {
+    fn match_all(&mut self, manifest: &Manifest) -> Result<(), ChangeError> {
+        manifest.policies.iter().try_for_each(|policy| self.match_policy(policy))?;
+        manifest.users.iter().try_for_each(|user| self.match_user(user))?;
+        manifest.groups.iter().try_for_each(|group| self.match_group(group))?;
+        manifest.access_keys.iter().try_for_each(|key| self.match_key(key))
+    }
+
+    fn match_policy(&mut self, spec: &PolicySpec) -> Result<(), ChangeError> {
+        let name = self.start("policy", &spec.name);
+        let old = self.directory.policy(name).map(|named| named.policy.clone());
+        let action = if old.is_some() { "replace" } else { "create" };
+        let change = Change::PutPolicy { policy: name.to_owned(), text: spec.policy.json.clone() };
+        self.change_document(action, change, old.as_deref(), &spec.policy)
+    }
+
+    fn match_user(&mut self, spec: &UserSpec) -> Result<(), ChangeError> {
+        let name = self.start("user", &spec.name);
+        let old = self.directory.user(name).cloned();
+        let secret = self.new_secret(name, spec.secret.as_ref(), old.is_some());
+        if old.is_none() || secret.is_some() {
+            let action = if old.is_some() { "set the secret key" } else { "create" };
+            let user = name.to_owned();
+            self.change(action, Change::PutUser { user, secret, is_enabled: None })?;
+        }
+        let enable = |is_enabled| Change::EnableUser { user: name.to_owned(), is_enabled };
+        self.match_state(old.as_ref().is_none_or(|it| it.is_enabled), spec.is_enabled, enable)?;
+        let attached = old.map(|user| user.policies).unwrap_or_default();
+        self.match_attached(&Holder::User(name.to_owned()), &attached, spec.policies.as_ref())
+    }
+
+    fn match_group(&mut self, spec: &GroupSpec) -> Result<(), ChangeError> {
+        let name = self.start("group", &spec.name);
+        let old = self.directory.group(name).cloned();
+        let add = |users| Change::AddMembers { group: name.to_owned(), users };
+        let remove = |users| Change::RemoveMembers { group: name.to_owned(), users };
+        if old.is_none() {
+            self.change("create", add(Vec::new()))?;
+        }
+        let enable = |is_enabled| Change::EnableGroup { group: name.to_owned(), is_enabled };
+        self.match_state(old.as_ref().is_none_or(|it| it.is_enabled), spec.is_enabled, enable)?;
+        if let Some(wanted) = &spec.members {
+            self.subject.line = wanted.line;
+            let members = self.directory.members().remove(name).unwrap_or_default();
+            let members: BTreeSet<String> = members.into_iter().map(str::to_owned).collect();
+            self.change_names("add", &wanted.value - &members, add)?;
+            self.change_names("remove", &members - &wanted.value, remove)?;
+        }
+        let attached = old.map(|group| group.policies).unwrap_or_default();
+        self.match_attached(&Holder::Group(name.to_owned()), &attached, spec.policies.as_ref())
+    }
+
+    fn match_key(&mut self, spec: &AccessKeySpec) -> Result<(), ChangeError> {
+        let name = self.start("access key", &spec.name);
+        let parent = self.directory.parent(&spec.user);
+        // Another user's key counts as missing, and its creation is then refused.
+        let old = self.directory.key(name).filter(|key| key.parent == parent).cloned();
+        let secret = self.new_secret(name, spec.secret.as_ref(), old.is_some());
+        let update = |update| Change::UpdateKey { access_key: name.to_owned(), update };
+        let json = spec.policy.as_ref().map(|policy| policy.json.clone());
+        let Some(old) = old else {
+            let why = "a new access key needs a secret key";
+            let creation = Change::AddKey(NewKey {
+                parent,
+                access_key: name.to_owned(),
+                secret: secret.ok_or(ChangeError::InvalidSecretKey { why })?,
+                policy: json,
+                name: String::new(),
+                description: String::new(),
+                expires_micros: 0,
+                is_enabled: spec.is_enabled.unwrap_or(true),
+            });
+            let action = format!("create for {}", spec.user);
+            return match &spec.policy {
+                Some(policy) => self.change_document(&action, creation, None, policy),
+                None => self.change(&action, creation),
+            };
+        };
+        if secret.is_some() {
+            self.change("set the secret key", update(KeyUpdate { secret, ..Default::default() }))?;
+        }
+        if let Some(policy) = &spec.policy {
+            let change = update(KeyUpdate { policy: json, ..Default::default() });
+            self.change_document("set policy", change, old.policy.as_deref(), policy)?;
+        }
+        let enable = |is_on| update(KeyUpdate { is_enabled: Some(is_on), ..Default::default() });
+        self.match_state(old.is_enabled, spec.is_enabled, enable)
+    }
+
+    fn match_state(
+        &mut self,
+        is_enabled: bool,
+        wanted: Option<bool>,
+        enable: impl FnOnce(bool) -> Change,
+    ) -> Result<(), ChangeError> {
+        match (is_enabled, wanted) {
+            (false, Some(true)) => self.change("enable", enable(true)),
+            (true, Some(false)) => self.change("disable", enable(false)),
+            _ => Ok(()),
+        }
+    }
+
+    fn match_attached(
+        &mut self,
+        holder: &Holder,
+        attached: &SortedNames,
+        wanted: Option<&Located<BTreeSet<String>>>,
+    ) -> Result<(), ChangeError> {
+        let Some(wanted) = wanted else { return Ok(()) };
+        self.subject.line = wanted.line;
+        let attached: BTreeSet<String> = attached.iter().map(ToString::to_string).collect();
+        let attach = |policies| Change::Attach { holder: holder.clone(), policies };
+        let detach = |policies| Change::Detach { holder: holder.clone(), policies };
+        self.change_names("attach", &wanted.value - &attached, attach)?;
+        self.change_names("detach", &attached - &wanted.value, detach)
+    }
+
+    fn start<'n>(&mut self, kind: &str, name: &'n Located<String>) -> &'n str {
+        self.subject = Located { line: name.line, value: format!("{kind} {}", name.value) };
+        &name.value
+    }
+
+    /// The secret to store. Storing the same one again would end the user's sessions.
+    fn new_secret(&self, name: &str, wanted: Option<&SecretText>, exists: bool) -> Option<Secret> {
+        let secret = wanted?.0.as_str();
+        let is_stored = exists && self.directory.has_secret(name, secret);
+        (!is_stored).then(|| Secret::new(secret))
+    }
+
+    fn change_names(
+        &mut self,
+        verb: &str,
+        names: BTreeSet<String>,
+        change: impl FnOnce(Vec<String>) -> Change,
+    ) -> Result<(), ChangeError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(names);
+        self.change(&format!("{verb} {}", names.join(", ")), change(names))
+    }
+
+    /// Makes a change that replaces the policy `old`, unless `new` means the same.
+    fn change_document(
+        &mut self,
+        action: &str,
+        change: Change,
+        old: Option<&Policy>,
+        new: &PolicyText,
+    ) -> Result<(), ChangeError> {
+        let dialect = if new.is_minio { Dialect::Minio } else { Dialect::Aws };
+        if old.is_some_and(|old| old.dialect() == dialect && old.has_document(&new.json)) {
+            return Ok(());
+        }
+        let changed = self.directory.change_as(dialect, change, self.now_micros)?;
+        self.takes_rights |= changed.takes_rights;
+        self.report(action, old.map(|old| old.text().to_owned()), Some(new.json.clone()));
+        Ok(())
+    }
+
+    fn change(&mut self, action: &str, change: Change) -> Result<(), ChangeError> {
+        self.takes_rights |= self.directory.change(change, self.now_micros)?.takes_rights;
+        self.report(action, None, None);
+        Ok(())
+    }
+
+    fn report(&mut self, action: &str, old: Option<String>, new: Option<String>) {
+        let subject = self.subject.value.clone();
+        self.differences.push(Difference { subject, action: action.to_owned(), old, new });
+    }
+}

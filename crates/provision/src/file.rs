@@ -1,0 +1,141 @@
+//! The top level of a provisioning file, and its users, groups and access keys.
+
+use std::{collections::BTreeMap, io, path::Path};
+
+use holdfast_types::view::SecretText;
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    buckets,
+    manifest::{AccessKeySpec, GroupSpec, Manifest, UserSpec},
+    policies,
+    value::{FileValue, LineError, Parsed, ValueContent},
+    yaml,
+};
+
+const SECRET_FIELDS: [&str; 3] = ["secretKey", "secretKeyEnv", "secretKeyFile"];
+
+/// Access to the secrets that a file refers to.
+pub struct SecretSources<'a> {
+    /// The path of the provisioning file. Relative paths start in its directory.
+    pub path: &'a Path,
+    /// Returns an environment variable.
+    pub variable: &'a dyn Fn(&str) -> Option<String>,
+    /// Returns the text of a file.
+    pub file: &'a dyn Fn(&Path) -> io::Result<String>,
+}
+
+/// Reads a provisioning file in YAML or JSON, and its secrets.
+///
+/// # Errors
+/// The first mistake that can be found without a cluster.
+pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, LineError> {
+    let text = text.replace("\r\n", "\n");
+    let mut root = yaml::parse(&text)?;
+    if let ValueContent::Map(fields) = &mut root.content {
+        // As in Compose files, these only hold anchors.
+        fields.retain(|name, _| !name.starts_with("x-"));
+    }
+    root.check_fields(&["buckets", "policies", "users", "groups", "svcaccts"])?;
+    let buckets = section(&root, "buckets", "name", buckets::read)?;
+    let policies = section(&root, "policies", "name", policies::read_named)?;
+    let users = section(&root, "users", "accessKey", |entry| read_user(entry, sources))?;
+    let groups = section(&root, "groups", "name", read_group)?;
+    let access_keys = section(&root, "svcaccts", "accessKey", |entry| read_key(entry, sources))?;
+    let secrets = users.iter().map(|user| &user.secret);
+    let secrets = secrets.chain(access_keys.iter().map(|key| &key.secret));
+    let digest = digest(&text, secrets.flatten());
+    Ok(Manifest { digest, buckets, policies, users, groups, access_keys })
+}
+
+/// Clusters store this hash. If a release computed another one, an upgrade would apply old files
+/// again, so it depends on the text and not on how this release represents it.
+fn digest<'a>(text: &str, secrets: impl Iterator<Item = &'a SecretText>) -> SecretText {
+    let mut hash = Sha256::new_with_prefix(text);
+    for secret in secrets {
+        hash.update(b"\0");
+        hash.update(&secret.0);
+    }
+    SecretText(hex::encode(&hash.finalize()[..16]))
+}
+
+/// Reads a list whose entries differ in the field `key`.
+fn section<T>(
+    root: &FileValue,
+    name: &str,
+    key: &str,
+    read: impl Fn(&FileValue) -> Parsed<T>,
+) -> Parsed<Vec<T>> {
+    let mut lines = BTreeMap::new();
+    let mut entries = Vec::new();
+    for entry in root.get(name).map(FileValue::list).transpose()?.unwrap_or_default() {
+        entries.push(read(entry)?);
+        let id = entry.required(key)?.text()?;
+        if let Some(line) = lines.insert(id, entry.line) {
+            return Err(entry.error(format!("{id:?} is already listed in line {line}")));
+        }
+    }
+    Ok(entries)
+}
+
+fn read_user(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<UserSpec> {
+    entry.check_fields(&[["accessKey", "policy", "enabled"], SECRET_FIELDS].concat())?;
+    Ok(UserSpec {
+        name: entry.required_text("accessKey")?,
+        secret: read_secret(entry, sources)?,
+        policies: entry.get("policy").map(FileValue::names).transpose()?,
+        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+    })
+}
+
+fn read_group(entry: &FileValue) -> Parsed<GroupSpec> {
+    entry.check_fields(&["name", "members", "policy", "enabled"])?;
+    Ok(GroupSpec {
+        name: entry.required_text("name")?,
+        members: entry.get("members").map(FileValue::names).transpose()?,
+        policies: entry.get("policy").map(FileValue::names).transpose()?,
+        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+    })
+}
+
+fn read_key(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<AccessKeySpec> {
+    let fields = ["accessKey", "user", "policy", "enabled"];
+    entry.check_fields(&[&fields[..], &SECRET_FIELDS[..]].concat())?;
+    Ok(AccessKeySpec {
+        name: entry.required_text("accessKey")?,
+        secret: read_secret(entry, sources)?,
+        user: entry.required_text("user")?.value,
+        policy: entry.get("policy").map(policies::read_inline).transpose()?,
+        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+    })
+}
+
+fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<SecretText>> {
+    // A field without a value is an error here: YAML reads `#password` as a comment.
+    let mut given = entry.map()?.iter().filter(|(name, _)| SECRET_FIELDS.contains(&name.as_str()));
+    let Some((name, field)) = given.next() else { return Ok(None) };
+    if let Some((other, second)) = given.next() {
+        return Err(second.error(format!("{name} and {other} are both set; remove one of them")));
+    }
+    let text = field.text()?;
+    let secret = match name.as_str() {
+        "secretKeyEnv" => (sources.variable)(text)
+            .ok_or_else(|| field.error(format!("the environment variable {text} is not set")))?,
+        "secretKeyFile" => {
+            let path = sources.path.parent().unwrap_or(Path::new("")).join(text);
+            (sources.file)(&path)
+                .map_err(|error| field.error(format!("cannot read {}: {error}", path.display())))?
+        }
+        _ if text.starts_with("${") && text.ends_with('}') => {
+            return Err(field.error("variables are not expanded; write `secretKeyEnv: NAME`"));
+        }
+        _ => text.to_owned(),
+    };
+    // Editors and `echo` add a line ending.
+    let secret = secret.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() || secret.contains(char::is_control) || secret.trim() != secret {
+        let cause = "the secret key must be one non-empty line, without spaces at either end";
+        return Err(field.error(cause));
+    }
+    Ok(Some(SecretText(secret.to_owned())))
+}

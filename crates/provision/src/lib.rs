@@ -1,0 +1,31 @@
+//! Provisioning files: the buckets, policies, users, groups and access keys that should exist.
+//!
+//! Owns the file format, and the [`Manifest`] that a file becomes once its secrets are read. Never
+//! does I/O and never sees a cluster: `holdfast-admin` validates a manifest against the cluster's
+//! state, and applies it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `manifest` | [`Manifest`], and the [`ApplyReport`] that a node returns for it |
+//! | `file` | the top level of a file, and its users, groups, access keys and secrets |
+//! | `buckets` | a file's buckets, and the list in `HOLDFAST_DEFAULT_BUCKETS` |
+//! | `policies` | policies as documents, and as the statements of MinIO's Helm chart |
+//! | `settings` | the conversion of bucket settings from aws-cli's JSON to S3's XML |
+//! | `value` | values that know their line, and [`LineError`] |
+//! | `yaml` | YAML and JSON text as such values |
+
+mod buckets;
+mod file;
+mod manifest;
+mod policies;
+mod settings;
+mod value;
+mod yaml;
+
+pub use buckets::parse_default_buckets;
+pub use file::{SecretSources, parse_file};
+pub use manifest::{
+    AccessKeySpec, AnonymousAccess, ApplyReport, BucketSpec, Difference, GroupSpec, Located,
+    Manifest, PolicySpec, PolicyText, SettingSpec, UserSpec,
+};
+pub use value::LineError;

@@ -1,0 +1,135 @@
+//! Builds a [`FileValue`] from the YAML parser's events. JSON is read as YAML.
+
+use std::collections::BTreeMap;
+
+use granit_parser::{Event, Parser, ScalarStyle, StrInput};
+
+use crate::value::{FileValue, LineError, Parsed, ValueContent};
+
+/// Three times the depth of a policy's conditions. It limits the stack of all recursive readers.
+const DEPTH_MAX: usize = 32;
+
+/// The memory for copies of anchored values, which nested aliases multiply.
+const COPIED_BYTES_MAX: usize = 16 << 20;
+
+/// Reads a text with one document.
+pub(crate) fn parse(text: &str) -> Parsed<FileValue> {
+    let parser = Parser::new_from_str(text);
+    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut root = None;
+    while let Some(document) = reader.next_value(0)? {
+        match document.content {
+            ValueContent::Null => {}
+            _ if root.is_none() => root = Some(document),
+            _ => return Err(document.error("a second YAML document starts here; remove its `---`")),
+        }
+    }
+    root.ok_or_else(|| LineError { line: 1, cause: "the document is empty".to_owned() })
+}
+
+struct YamlReader<'t> {
+    parser: Parser<'t, StrInput<'t>>,
+    anchors: BTreeMap<usize, FileValue>,
+    copied_bytes: usize,
+}
+
+impl<'t> YamlReader<'t> {
+    /// The next event that starts a value, and its line; `None` at the end of a collection.
+    fn next_start(&mut self) -> Parsed<Option<(Event<'t>, usize)>> {
+        for result in self.parser.by_ref() {
+            let (event, span) = result.map_err(|error| LineError {
+                line: error.marker().line(),
+                cause: format!("invalid YAML: {}", error.info()),
+            })?;
+            match event {
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
+                _ if event.is_node() => return Ok(Some((event, span.start.line()))),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_value(&mut self, depth: usize) -> Parsed<Option<FileValue>> {
+        let Some((event, line)) = self.next_start()? else { return Ok(None) };
+        let error = |cause: &str| LineError { line, cause: cause.to_owned() };
+        if depth > DEPTH_MAX {
+            return Err(error("the values are nested too deeply"));
+        }
+        if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
+            return Err(error("YAML tags are not supported; quote a value that starts with `!`"));
+        }
+        let content = match &event {
+            Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. }
+                if matches!(&**value, "" | "~" | "null" | "Null" | "NULL") =>
+            {
+                ValueContent::Null
+            }
+            Event::Scalar { value, .. } => ValueContent::Text(String::from(&**value)),
+            Event::SequenceStart { .. } => {
+                let items = std::iter::from_fn(|| self.next_value(depth + 1).transpose());
+                ValueContent::List(items.collect::<Parsed<_>>()?)
+            }
+            Event::MappingStart { .. } => ValueContent::Map(self.read_map(depth + 1)?),
+            _ => {
+                let anchored = event.alias_id().and_then(|id| self.anchors.get(&id));
+                anchored.ok_or_else(|| error("the alias refers to itself"))?.content.clone()
+            }
+        };
+        let value = FileValue { line, content };
+        if (event.is_alias() || event.anchor_id().is_some()) && !self.admit_copy(&value, depth) {
+            return Err(error("the aliases expand to too much data; write the values out"));
+        }
+        self.anchors.extend(event.anchor_id().map(|id| (id, value.clone())));
+        Ok(Some(value))
+    }
+
+    fn read_map(&mut self, depth: usize) -> Parsed<BTreeMap<String, FileValue>> {
+        let mut fields = BTreeMap::new();
+        while let Some(key) = self.next_value(depth)? {
+            let name = key.text()?;
+            let content = self.next_value(depth)?.map_or(ValueContent::Null, |value| value.content);
+            let value = FileValue { line: key.line, content };
+            if let Some(FileValue { line, .. }) = fields.insert(name.to_owned(), value) {
+                return Err(key.error(format!("the field {name:?} is already set in line {line}")));
+            }
+        }
+        // A merge key adds the fields of other maps, unless they are already set.
+        if let Some(merged) = fields.remove("<<") {
+            for other in merged.list().unwrap_or(std::slice::from_ref(&merged)) {
+                for (name, value) in other.map()? {
+                    fields.entry(name.clone()).or_insert_with(|| value.clone());
+                }
+            }
+        }
+        Ok(fields)
+    }
+
+    /// Counts a copy of `value`, and returns whether it is within the limits.
+    fn admit_copy(&mut self, value: &FileValue, depth: usize) -> bool {
+        self.copied_bytes += size_of::<FileValue>() + value.text().map_or(0, str::len);
+        if depth > DEPTH_MAX || self.copied_bytes > COPIED_BYTES_MAX {
+            return false;
+        }
+        match &value.content {
+            ValueContent::Null | ValueContent::Text(_) => true,
+            ValueContent::List(items) => items.iter().all(|item| self.admit_copy(item, depth + 1)),
+            ValueContent::Map(fields) => fields.iter().all(|(name, field)| {
+                self.copied_bytes += name.len();
+                self.admit_copy(field, depth + 1)
+            }),
+        }
+    }
+}
+
+/// A map, which may also be written as a string of JSON.
+pub(crate) fn embedded(value: &FileValue) -> Parsed<FileValue> {
+    match value.text() {
+        Ok(text) if text.trim_start().starts_with('{') => {
+            // The string usually is a block that starts on the next line.
+            let lines_before = value.line - usize::from(!text.contains('\n'));
+            parse(&("\n".repeat(lines_before) + text))
+        }
+        _ => Ok(value.clone()),
+    }
+}

@@ -1,0 +1,48 @@
+//! Edits a copy of a bucket's settings through the S3 operations, which validate each document.
+//! Nothing is stored or authorized, and the bucket does not have to exist.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use holdfast_iam::Dialect;
+use parking_lot::Mutex;
+
+use super::{
+    Permissions,
+    bucket_documents::{BucketDocuments, KEPT},
+    error::{AdminResult, not_implemented},
+};
+use crate::ops::Operations;
+
+/// Converts the documents of bucket settings to their stored form.
+pub struct SettingsEditor {
+    pub(crate) operations: Operations,
+    /// Those of root.
+    pub(crate) permissions: Permissions,
+}
+
+impl SettingsEditor {
+    /// Sets the setting that archives call `file` in `texts`, or removes it.
+    ///
+    /// # Errors
+    /// Those of the setting's PUT operation.
+    pub async fn set(
+        &self,
+        bucket: &str,
+        texts: &mut BTreeMap<String, String>,
+        file: &str,
+        document: Option<&str>,
+    ) -> AdminResult<()> {
+        let kept = KEPT.iter().find(|kept| kept.file == file);
+        let kept = kept.ok_or_else(|| not_implemented(file))?;
+        let Some(document) = document else {
+            texts.remove(kept.setting);
+            return Ok(());
+        };
+        let draft = Arc::new(Mutex::new(texts.clone()));
+        let operations = self.operations.with_draft(draft.clone());
+        let documents = BucketDocuments { operations: &operations, permissions: &self.permissions };
+        documents.write(bucket, kept, document.as_bytes(), Dialect::Aws).await?;
+        texts.clone_from(&draft.lock());
+        Ok(())
+    }
+}
