@@ -19,7 +19,7 @@ use holdfast_iam::directory::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    OperationId,
+    ClusterLevel, OperationId,
     seam::{Clock, Random},
 };
 use tokio::sync::OnceCell;
@@ -272,6 +272,10 @@ impl DocumentOwner<Arc<Directory>> for Users {
     }
 
     async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {
+        if !directory.external().is_empty() {
+            let feature = "storing LDAP and OpenID users";
+            self.store.require_level(ClusterLevel::RECOVERY, feature).await?;
+        }
         let keys = self.keys().await?;
         Ok(directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer)))
     }

@@ -177,14 +177,10 @@ impl Directory {
         now_micros: u64,
     ) -> Result<(), ChangeError> {
         self.edit(now_micros, false, |edit| {
-            let owners = edit.directory.unsorted_keys().filter_map(|(_, key)| match &key.parent {
-                Parent::Federated(name) => Some(name.clone()),
-                _ => None,
-            });
-            let owners: HashSet<_> = owners.collect();
+            let in_use = edit.directory.external_in_use(now_micros).into_iter();
+            let in_use: HashSet<String> = in_use.map(|(name, _)| name.to_owned()).collect();
             let external = edit.external();
-            let records = &mut external.records;
-            records.retain(|name, it| it.sessions_end_micros > now_micros || owners.contains(name));
+            external.records.retain(|name, _| in_use.contains(&**name));
             for (name, user) in users {
                 external.put(name, user.clone(), sessions_end_micros);
             }

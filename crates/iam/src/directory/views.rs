@@ -1,9 +1,9 @@
 //! Lists and look-ups for administrators. Lists are in the order of names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::{
-    Account, Directory, ExternalUsers,
+    Account, Directory, ExternalUser, ExternalUsers,
     records::{AccessKey, Group, Holder, NamedPolicy, Parent, User},
 };
 
@@ -69,7 +69,7 @@ impl Directory {
         sorted(self.unsorted_keys().filter(|(_, key)| key.parent == *parent))
     }
 
-    pub(super) fn unsorted_keys(&self) -> impl Iterator<Item = (&str, &AccessKey)> {
+    fn unsorted_keys(&self) -> impl Iterator<Item = (&str, &AccessKey)> {
         self.accounts.iter().filter_map(|(name, account)| match account {
             Account::User(_) => None,
             Account::Key(key) => Some((&**name, &**key)),
@@ -80,6 +80,17 @@ impl Directory {
     #[must_use]
     pub fn external(&self) -> &ExternalUsers {
         &self.external
+    }
+
+    /// The external users who have access keys, or may have sessions.
+    #[must_use]
+    pub fn external_in_use(&self, now_micros: u64) -> Vec<(&str, &ExternalUser)> {
+        let owners: HashSet<_> =
+            self.unsorted_keys().map(|(_, key)| self.name_of(&key.parent)).collect();
+        let in_use = self.external.users().filter(|(name, _)| {
+            owners.contains(name) || self.external.sessions_end_micros(name) > now_micros
+        });
+        in_use.collect()
     }
 
     /// All groups.

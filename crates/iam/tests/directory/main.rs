@@ -3,6 +3,7 @@
 
 mod changes;
 mod exchange;
+mod external;
 mod model;
 mod sessions;
 mod stored;

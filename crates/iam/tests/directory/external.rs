@@ -1,0 +1,131 @@
+//! LDAP and OpenID users: their names, records, access keys and import.
+
+use holdfast_iam::directory::{
+    Change, ChangeError, Directory, DistinguishedName, ExternalUser, Import, KeyUpdate, LdapUser,
+    NewKey,
+    exchange::{ImportUpdate, export},
+    limits::OPENID_KEY_MICROS_MAX,
+};
+
+use crate::support::*;
+
+const ZOE: &str = r"cn=doe\, zoé,dc=org";
+const STAFF: &str = "cn=Staff,dc=org";
+
+fn dn(text: &str) -> DistinguishedName {
+    DistinguishedName::parse(text).expect(text)
+}
+
+fn zoe() -> ExternalUser {
+    ExternalUser::of_ldap(&LdapUser {
+        dn: dn(ZOE),
+        username: "zoe".into(),
+        groups: vec![dn(STAFF)],
+    })
+}
+
+/// Zoé of LDAP and Eve of OpenID have one key each.
+fn with_external_users() -> Directory {
+    let mut directory = cluster();
+    let eve = ExternalUser::of_openid(&strings(&["pictures"]), &Default::default());
+    let users = [(ZOE.into(), zoe()), ("idp/eve".into(), eve)];
+    directory.put_external(&users, 0, NOW).expect("stored");
+    let of_eve = key(directory.parent("idp/eve"), "eve-key", None);
+    for change in [
+        attach(user(r"CN=Doe\2C Zo\c3\a9, DC=org"), &["spare"]),
+        attach(group("CN=STAFF,DC=ORG"), &["readonly"]),
+        Change::AddKey(key(directory.parent(ZOE), "zoe-key", None)),
+        Change::AddKey(NewKey { expires_micros: NOW + OPENID_KEY_MICROS_MAX, ..of_eve }),
+    ] {
+        directory.change(change, NOW).expect("a valid change");
+    }
+    directory
+}
+
+#[test]
+fn only_spellings_of_one_dn_share_a_key() {
+    for (one, other, is_same) in [
+        (ZOE, r" CN = DOE\2c ZOÉ , DC=Org ", true),
+        ("cn=a+sn=b,dc=org", "SN=B+cn=a,dc=org", true),
+        (r"cn=a\ ,dc=org", r"cn=a\20,dc=org", true),
+        (r"cn=a\,ou=b,dc=org", "cn=a,ou=b,dc=org", false),
+        (r"cn=a\\,ou=b,dc=org", r"cn=a\\\,ou=b,dc=org", false),
+        (r"cn=a\+sn=b,dc=org", "cn=a+sn=b,dc=org", false),
+        ("cn=\u{212a}im,dc=org", "cn=kim,dc=org", false),
+    ] {
+        assert_eq!(dn(one).key() == dn(other).key(), is_same, "{one} and {other}");
+    }
+    for text in ["", "ann", "cn=a", "cn=a,", "idp/cn=a,dc=b", r"cn=\ff,dc=b", r"cn=a,dc=b\"] {
+        assert!(DistinguishedName::parse(text).is_none(), "{text}");
+    }
+    assert!(dn(ZOE).is_within("DC=Org") && !dn(r"cn=a\,ou=b,dc=org").is_within("ou=b,dc=org"));
+}
+
+/// Stored DNs are parsed again, and are the lines of a claim.
+#[test]
+fn random_dns_normalise_to_one_stable_line() {
+    let pieces =
+        ["a", "É", "İ", "2", "c", " ", "\\", ",", "+", "=", "#", "\n", "\\0d", "+o=", ",o="];
+    let mut fill = random(7);
+    let mut valid = 0;
+    for _ in 0..20_000 {
+        let mut picks = [0; 7];
+        fill(&mut picks);
+        let middle = picks.map(|pick| pieces[usize::from(pick) % pieces.len()]).concat();
+        let Some(parsed) = DistinguishedName::parse(&format!("cn={middle},dc=x")) else { continue };
+        assert_eq!(dn(parsed.as_str()).as_str(), parsed.as_str());
+        assert_eq!(dn(&parsed.key()).key(), parsed.key());
+        assert!(!parsed.as_str().contains(['\n', '\r']));
+        valid += 1;
+    }
+    assert!(valid > 1_000, "{valid}");
+}
+
+#[test]
+fn external_keys_survive_storage_and_export() {
+    let directory = with_external_users();
+    assert_eq!([to_bytes(&cluster())[7], to_bytes(&directory)[7]], [1, 2]);
+    let stored = Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect("read");
+    let mut imported = Directory::new(&[ROOT]);
+    imported.import(&Import { files: export(&directory), roots: vec![] }, NOW).expect("imported");
+    for mut copy in [stored, imported] {
+        assert_eq!(caller(&copy, "zoe-key", NOW), Some(format!("{ZOE}: readonly spare")));
+        assert_eq!(caller(&copy, "eve-key", NOW).as_deref(), Some("idp/eve: pictures"));
+        let removal = copy.change(Change::RemovePolicy { policy: "spare".into() }, NOW);
+        assert!(matches!(removal, Err(ChangeError::PolicyInUse { .. })));
+    }
+}
+
+#[test]
+fn an_openid_key_cannot_outlive_its_limit() {
+    for expires in [0, NOW + 2 * OPENID_KEY_MICROS_MAX] {
+        let later = KeyUpdate { expires_micros: Some(expires), ..KeyUpdate::default() };
+        let changed = with_external_users().change(update("eve-key", later), NOW);
+        assert_eq!(changed, Err(ChangeError::ExpiresTooLate));
+    }
+}
+
+#[test]
+fn a_record_is_dropped_after_its_last_key_and_session() {
+    let mut directory = with_external_users();
+    directory.put_external(&[(ZOE.into(), zoe())], NOW + SECOND, NOW).expect("stored");
+    directory.change(Change::RemoveKey { access_key: "zoe-key".into() }, NOW).expect("removed");
+    for (now, count) in [(NOW, 2), (NOW + SECOND, 1)] {
+        directory.put_external(&[], 0, now).expect("stored");
+        assert_eq!(directory.external().users().count(), count);
+    }
+}
+
+#[test]
+fn a_repeated_import_follows_ldap_policies() {
+    let mut directory = with_external_users();
+    let mut import = Import { files: export(&directory), roots: vec![] };
+    import.files.federated_policies.clear();
+    import.files.group_policies.get_mut("cn=STAFF,dc=ORG").expect("exported").policy =
+        "pictures".into();
+    for (prunes, expected) in [(false, "pictures spare"), (true, "pictures")] {
+        let update = ImportUpdate { since_micros: NOW, prunes };
+        directory.import_again(&import, update, NOW).expect("imported");
+        assert_eq!(caller(&directory, "zoe-key", NOW), Some(format!("{ZOE}: {expected}")));
+    }
+}
