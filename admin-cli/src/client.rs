@@ -170,6 +170,7 @@ fn fix_for_code(code: &str) -> &'static str {
         "KMS.NotFoundException" | "KMS.AlreadyExistsException" => {
             "run `adminctl kms status` to see all keys"
         }
+        "ExpiredToken" => "request new temporary credentials, or unset HOLDFAST_SESSION_TOKEN",
         "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
         "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
             "check the bucket name and the object key"
@@ -220,6 +221,12 @@ impl Client {
         Self { timeout, ..self }
     }
 
+    /// This client, with the token of temporary credentials.
+    pub(crate) fn with_session_token(mut self, token: Option<String>) -> Self {
+        self.signer.session_token = token.filter(|token| !token.is_empty());
+        self
+    }
+
     /// Its endpoint.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
@@ -233,7 +240,8 @@ impl Client {
     /// As this client, for another endpoint.
     pub(crate) fn at(&self, endpoint: &str) -> Result<Self, ClientError> {
         let keys = self.signer.credentials.clone();
-        Self::new(endpoint, self.ca.as_deref(), keys.access_key, keys.secret_key)
+        let client = Self::new(endpoint, self.ca.as_deref(), keys.access_key, keys.secret_key)?;
+        Ok(client.with_session_token(self.signer.session_token.clone()))
     }
 
     /// The body of a successful response.

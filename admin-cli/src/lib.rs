@@ -112,6 +112,9 @@ struct Arguments {
         allow_hyphen_values = true
     )]
     password: Option<String>,
+    /// Session token, if the access key and secret key are temporary credentials (STS).
+    #[arg(long, global = true, env = "HOLDFAST_SESSION_TOKEN", hide_env_values = true)]
+    session_token: Option<String>,
     #[command(subcommand)]
     subject: AdminCommand,
 }
@@ -457,7 +460,8 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     if let AdminCommand::Metrics(MetricsCommand::Token { days }) = arguments.subject {
         return Ok((metrics::token(&user, &password, days), ExitCode::SUCCESS));
     }
-    let client = Client::new(&arguments.endpoint, arguments.ca.as_deref(), user, password)?;
+    let client = Client::new(&arguments.endpoint, arguments.ca.as_deref(), user, password)?
+        .with_session_token(arguments.session_token);
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,

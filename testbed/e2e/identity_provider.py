@@ -25,13 +25,16 @@ def openssl(*args: str | Path, data: bytes = b"") -> bytes:
 
 class Provider:
     """An identity provider on loopback with an RSA key and a P-521 key. Its sign-in page accepts everybody at once,
-    with `claims`. Its token endpoint requires PKCE and the client `store` with `client_secret`."""
+    with `claims`. Its token endpoint requires PKCE and the client `store` with `client_secret`. `userinfo` has
+    the claims of its UserInfo endpoint, whose access token is the user's name."""
 
     client_secret = "s3cret+of:the/client"
 
     def __init__(self, folder: Path) -> None:
         self.key = folder / "key.pem"
         self.claims: dict[str, Any] = {}
+        self.userinfo: dict[str, Any] = {}
+        self.sign_outs: list[dict[str, str]] = []
         self.codes: dict[str, dict[str, str]] = {}
         run("openssl", "genpkey", "-algorithm", "RSA", "-out", self.key)
         modulus = run("openssl", "rsa", "-in", self.key, "-noout", "-modulus").stdout.strip().partition("=")[2]
@@ -48,6 +51,12 @@ class Provider:
                 url = urlsplit(self.path)
                 if url.path == "/authorize":
                     self.respond(302, {}, Location=provider.authorize(dict(parse_qsl(url.query))))
+                elif url.path == "/sign-out":
+                    provider.sign_outs.append(dict(parse_qsl(url.query)))
+                    self.respond(302, {}, Location=provider.sign_outs[-1]["post_logout_redirect_uri"])
+                elif url.path == "/userinfo":
+                    user = self.headers["Authorization"].removeprefix("Bearer ")
+                    self.respond(200 if user.isalpha() else 401, {"sub": user} | provider.userinfo)
                 else:
                     self.respond(200, documents.get(url.path))
 
@@ -69,12 +78,15 @@ class Provider:
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.issuer = f"http://127.0.0.1:{self.server.server_port}"
         self.url = f"{self.issuer}/.well-known/openid-configuration"
-        documents["/.well-known/openid-configuration"] = {
+        self.discovery: dict[str, Any] = {
             "issuer": self.issuer,
             "jwks_uri": f"{self.issuer}/keys",
             "authorization_endpoint": f"{self.issuer}/authorize",
             "token_endpoint": f"{self.issuer}/token",
+            "userinfo_endpoint": f"{self.issuer}/userinfo",
+            "end_session_endpoint": f"{self.issuer}/sign-out",
         }
+        documents["/.well-known/openid-configuration"] = self.discovery
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     def token(self, algorithm: str = "RS256", **claims: Any) -> str:
@@ -100,10 +112,15 @@ class Provider:
 
     def redeem(self, form: dict[str, str], authorization: str) -> tuple[int, dict[str, str]]:
         client = urlencode({"store": self.client_secret}).replace("=", ":")
-        if authorization != f"Basic {base64.b64encode(client.encode()).decode()}":
+        if self.discovery.get("token_endpoint_auth_methods_supported") == ["client_secret_post"]:
+            is_client = form.get("client_secret") == self.client_secret
+        else:
+            is_client = authorization == f"Basic {base64.b64encode(client.encode()).decode()}"
+        if not is_client:
             return 401, {"error": "invalid_client"}
         request = self.codes.pop(form["code"], {})
         challenge = encode(hashlib.sha256(form["code_verifier"].encode()).digest())
         if (request.get("code_challenge"), request.get("redirect_uri")) != (challenge, form["redirect_uri"]):
             return 400, {"error": "invalid_grant"}
-        return 200, {"id_token": self.token(**{"nonce": request["nonce"]} | self.claims)}
+        claims = {"sub": "eve", "nonce": request["nonce"]} | self.claims
+        return 200, {"id_token": self.token(**claims), "access_token": claims["sub"]}

@@ -247,7 +247,8 @@ def test_openid_sign_in(tabs, provider, urls):
     link = tab.field("Link").input_value()
     assert send(link.replace("store.test", "127.0.0.1"), headers={"Host": link.split("/")[2]}).data == b"me"
     tab.submit("Close")
-    tab.click("Sign out")
+    with tab.page.expect_event("load"):
+        tab.click("Sign out")
     expect(tab.button("Sign in")).to_be_visible()
 
 

@@ -20,8 +20,10 @@ pub struct ConsoleConfig {
     pub reports: Arc<dyn NodeReports>,
     /// Takes admin requests that concern another node.
     pub peers: Arc<dyn PeerGateways>,
-    /// The OpenID Connect provider, if one is configured.
-    pub provider: Option<Arc<dyn LoginProvider>>,
+    /// The OpenID Connect providers.
+    pub providers: Vec<Arc<dyn LoginProvider>>,
+    /// The longest that a session lasts, if the operator limits it.
+    pub session_seconds: Option<u64>,
     /// The time.
     pub clock: Arc<dyn Clock>,
     /// Must be unpredictable: nonces and CSRF tokens come from it.
@@ -77,18 +79,39 @@ pub struct CodeExchange<'a> {
     pub redirect_uri: &'a str,
 }
 
+/// The tokens that a provider issues for a code. They are not verified yet.
+pub struct ProviderTokens {
+    /// The ID token.
+    pub id_token: String,
+    /// The access token, if it is needed for the UserInfo endpoint.
+    pub access_token: Option<String>,
+}
+
 /// An OpenID Connect provider's side of the authorization code flow.
 #[dyn_async]
 pub trait LoginProvider: Send + Sync + 'static {
+    /// Identifies the provider on every node.
+    fn id(&self) -> &str;
+
+    /// Its name on the sign-in page; `None` if it is known to have no sign-in for people.
+    fn label(&self) -> Option<&str>;
+
+    /// The URL that ends the user's session at the provider, with `parameters` and the client id.
+    /// `None` if the provider has no such page.
+    ///
+    /// # Errors
+    /// Why the provider cannot be used.
+    async fn sign_out_url(&self, parameters: &[(&str, &str)]) -> Result<Option<String>, String>;
+
     /// The URL of the provider's sign-in page, with `parameters`, client id and scopes.
     ///
     /// # Errors
     /// Why the provider cannot be used, for an unauthenticated user.
     async fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, String>;
 
-    /// Exchanges a code for an ID token, which is not verified yet.
+    /// Exchanges a code for tokens.
     ///
     /// # Errors
     /// Why there is no token, for an unauthenticated user.
-    async fn redeem(&self, exchange: CodeExchange<'_>) -> Result<String, String>;
+    async fn redeem(&self, exchange: CodeExchange<'_>) -> Result<ProviderTokens, String>;
 }

@@ -46,6 +46,11 @@ impl EncryptedCookie {
             all.find_map(|cookie| cookie.trim_ascii().strip_prefix(start.as_bytes()))
         };
         let value: Vec<u8> = (0..PIECES_MAX).map_while(piece).flatten().copied().collect();
+        self.decrypt(&value)
+    }
+
+    /// The content of a value from [`Self::encrypt`].
+    pub(crate) fn decrypt<T: DeserializeOwned>(&self, value: &[u8]) -> Option<T> {
         let mut bytes = URL_SAFE_NO_PAD.decode(value).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -61,6 +66,11 @@ impl EncryptedCookie {
         is_secure: bool,
         random: &dyn Random,
     ) {
+        self.set(response, &self.encrypt(content, random), is_secure);
+    }
+
+    /// The cookie's value for `content`.
+    pub(crate) fn encrypt<T: Serialize>(&self, content: &T, random: &dyn Random) -> String {
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&random.next_u128().to_le_bytes()[..NONCE_LEN]);
         let mut sealed = serde_json::to_vec(content).expect("cookies hold strings and numbers");
@@ -68,8 +78,7 @@ impl EncryptedCookie {
         self.key
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .expect("AES-GCM takes 64 GiB");
-        let value = URL_SAFE_NO_PAD.encode([&nonce[..], &sealed[..]].concat());
-        self.set(response, &value, is_secure);
+        URL_SAFE_NO_PAD.encode([&nonce[..], &sealed[..]].concat())
     }
 
     pub(crate) fn clear(&self, response: &mut HeaderMap) {

@@ -17,6 +17,7 @@
 //! | `message` | request bodies, responses, errors and security headers |
 //! | `cookie` | encrypted cookies |
 //! | `session`, `sign_outs` | who is signed in, on every node |
+//! | `stored_tokens` | tokens that are too long for a cookie |
 //! | `sign_in`, `openid` | sign-in with keys or by OpenID Connect |
 //! | `client` | requests to the gateway, signed with a session's key |
 //! | `bridge` | a page's S3 or admin request, passed on |
@@ -43,8 +44,9 @@ mod service;
 mod session;
 mod sign_in;
 mod sign_outs;
+mod stored_tokens;
 mod zip;
 
-pub use config::{CodeExchange, ConsoleConfig, LoginProvider, PeerGateways};
+pub use config::{CodeExchange, ConsoleConfig, LoginProvider, PeerGateways, ProviderTokens};
 pub use message::ConsoleBody;
 pub use service::Console;

@@ -6,30 +6,32 @@
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use holdfast_sigv4::text;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
+use http::{HeaderMap, StatusCode, request::Parts};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    client::{StoreRequest, UserClient, UserKeys},
-    config::{CodeExchange, ConsoleConfig, LoginProvider},
+    client::{UserClient, UserKeys},
+    config::{CodeExchange, ConsoleConfig, LoginProvider, ProviderTokens},
     cookie::EncryptedCookie,
-    message::{ConsoleError, ConsoleResult, json_response, xml_text},
-    session::{IDLE_SECONDS_MAX, uses_https},
+    message::{ConsoleError, ConsoleResult, json_response},
+    session::{ProviderSession, credential_seconds, uses_https},
 };
 
 /// The time that a user has at the provider's sign-in page.
 const ATTEMPT_SECONDS: u64 = 900;
 
-/// The cookie of a longer session token would exceed the 16 KiB that HTTP/2 headers may have.
-const TOKEN_BYTES_MAX: usize = 9_000;
+/// A longer ID token is left out of the sign-out URL, because many servers accept only 8 KiB of
+/// URL and headers. The provider then asks the user to confirm.
+const ID_TOKEN_HINT_BYTES_MAX: usize = 4_096;
 
 /// The start of an attempt. Only the browser knows the console's URL behind a proxy; the provider
 /// checks it against the registered ones.
 #[derive(Deserialize)]
 pub(crate) struct OpenIdStart {
+    #[serde(default)]
+    provider: String,
     redirect_uri: String,
 }
 
@@ -42,6 +44,8 @@ pub(crate) struct OpenIdCallback {
 
 #[derive(Serialize, Deserialize)]
 struct OpenIdAttempt {
+    #[serde(default)]
+    provider: String,
     state: String,
     nonce: String,
     verifier: String,
@@ -63,6 +67,7 @@ impl OpenIdFlow {
     /// Responds with the URL of the provider's sign-in page.
     pub(crate) async fn start(&self, request: &Parts, start: OpenIdStart) -> ConsoleResult {
         let attempt = OpenIdAttempt {
+            provider: start.provider,
             state: self.config.draw_token(),
             nonce: self.config.draw_token(),
             verifier: self.config.draw_token(),
@@ -78,7 +83,7 @@ impl OpenIdFlow {
             ("code_challenge", challenge.as_str()),
             ("code_challenge_method", "S256"),
         ];
-        let url = self.provider()?.authorization_url(&parameters).await;
+        let url = self.provider(&attempt.provider)?.authorization_url(&parameters).await;
         let url = url.map_err(ConsoleError::unavailable)?;
         let mut response = json_response(&json!({ "url": url }));
         let is_secure = uses_https(&self.config, &request.headers);
@@ -86,12 +91,12 @@ impl OpenIdFlow {
         Ok(response)
     }
 
-    /// Returns temporary credentials, and the user's name.
+    /// Returns temporary credentials, the user's subject, and the session at the provider.
     pub(crate) async fn finish(
         &self,
         request: &Parts,
         callback: OpenIdCallback,
-    ) -> ConsoleResult<(UserKeys, String)> {
+    ) -> ConsoleResult<(UserKeys, String, ProviderSession)> {
         let now = self.config.now_seconds();
         let attempt = self.cookie.read::<OpenIdAttempt>(&request.headers);
         let attempt = attempt.filter(|it| it.state == callback.state && now < it.expires_at);
@@ -103,47 +108,65 @@ impl OpenIdFlow {
             verifier: &attempt.verifier,
             redirect_uri: &attempt.redirect_uri,
         };
-        let token = self.provider()?.redeem(exchange).await.map_err(failed)?;
-        let claims = unverified_claims(&token).unwrap_or_default();
+        let tokens = self.provider(&attempt.provider)?.redeem(exchange).await.map_err(failed)?;
+        let claims = unverified_claims(&tokens.id_token).unwrap_or_default();
         if claims["nonce"].as_str() != Some(attempt.nonce.as_str()) {
             return Err(failed("the ID token belongs to another sign-in; start it again"));
         }
-        let keys = self.assume_role(request, &token).await?;
-        let names = ["preferred_username", "email", "sub"];
-        let user = names.into_iter().find_map(|name| claims[name].as_str()).unwrap_or_default();
-        Ok((keys, user.chars().take(255).collect()))
+        let keys = self.assume_role(request, &tokens).await?;
+        let session = ProviderSession {
+            provider: attempt.provider,
+            redirect_uri: attempt.redirect_uri,
+            id_token: Some(tokens.id_token).filter(|it| it.len() <= ID_TOKEN_HINT_BYTES_MAX),
+        };
+        Ok((keys, claims["sub"].as_str().unwrap_or_default().to_owned(), session))
+    }
+
+    /// The provider's page that ends its own session (OpenID Connect RP-Initiated Logout 1.0).
+    pub(crate) async fn sign_out_url(
+        &self,
+        session: &ProviderSession,
+    ) -> ConsoleResult<Option<String>> {
+        let Ok(provider) = self.provider(&session.provider) else { return Ok(None) };
+        // Some providers accept a client's redirect URIs here without a second registration.
+        let mut parameters = vec![("post_logout_redirect_uri", session.redirect_uri.as_str())];
+        parameters.extend(session.id_token.as_deref().map(|token| ("id_token_hint", token)));
+        provider.sign_out_url(&parameters).await.map_err(|why| {
+            ConsoleError::unavailable(format!("you are signed out of the console, but {why}"))
+        })
+    }
+
+    /// The providers that get a button on the sign-in page.
+    pub(crate) fn buttons(&self) -> Vec<Value> {
+        let all = self.config.providers.iter();
+        all.filter_map(|it| it.label().map(|label| json!({ "id": it.id(), "label": label })))
+            .collect()
     }
 
     pub(crate) fn clear_cookie(&self, response: &mut HeaderMap) {
         self.cookie.clear(response);
     }
 
-    async fn assume_role(&self, browser: &Parts, token: &str) -> ConsoleResult<UserKeys> {
-        let seconds = IDLE_SECONDS_MAX.to_string();
-        let form = text::query(&[
+    async fn assume_role(
+        &self,
+        browser: &Parts,
+        tokens: &ProviderTokens,
+    ) -> ConsoleResult<UserKeys> {
+        let seconds = credential_seconds(&self.config).to_string();
+        let form = [
             ("Action", "AssumeRoleWithWebIdentity"),
-            ("DurationSeconds", seconds.as_str()),
-            ("WebIdentityToken", token),
-        ]);
-        let mut request = StoreRequest::new(Method::POST, "/", &[]);
-        let form_type = HeaderValue::from_static("application/x-www-form-urlencoded");
-        request.headers.insert(header::CONTENT_TYPE, form_type);
-        let anonymous = UserClient::new(&self.config, UserKeys::default(), browser);
-        let xml = anonymous.fetch(request, form.into()).await?;
-        let token = xml_text(&xml, "SessionToken");
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(failed("the ID token is too large for a cookie; remove claims or groups"));
-        }
-        Ok(UserKeys {
-            access_key: xml_text(&xml, "AccessKeyId"),
-            secret_key: xml_text(&xml, "SecretAccessKey"),
-            token: Some(token),
-        })
+            ("MaxDurationSeconds", seconds.as_str()),
+            ("WebIdentityAccessToken", tokens.access_token.as_deref().unwrap_or_default()),
+            ("WebIdentityToken", tokens.id_token.as_str()),
+        ];
+        UserClient::new(&self.config, UserKeys::default(), browser).assume_role(&form).await
     }
 
-    fn provider(&self) -> ConsoleResult<&dyn LoginProvider> {
-        self.config.provider.as_deref().ok_or_else(|| {
-            ConsoleError::invalid("OpenID Connect is off; set HOLDFAST_OPENID_CONFIG_URL")
+    fn provider(&self, id: &str) -> ConsoleResult<&Arc<dyn LoginProvider>> {
+        self.config.providers.iter().find(|provider| provider.id() == id).ok_or_else(|| {
+            ConsoleError::invalid(
+                "this node has no such provider; give all nodes the same HOLDFAST_OPENID_* settings",
+            )
         })
     }
 }

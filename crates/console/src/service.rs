@@ -21,11 +21,11 @@ use holdfast_s3_gateway::identity::SignInThrottle;
 use holdfast_types::view::DecisionQuestion;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use hyper::body::Incoming;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     archive, assets, bridge,
-    client::{UserClient, UserKeys},
+    client::UserClient,
     config::ConsoleConfig,
     history::TrafficHistory,
     interrupt,
@@ -109,10 +109,12 @@ impl Console {
             return Err(wrong_csrf_token());
         }
         let bytes_max = ANONYMOUS_BODY_BYTES_MAX;
-        let (keys, user) = match route {
+        let (keys, user, openid) = match route {
             "sign-in" => {
                 let form = read_json(body, bytes_max).await?;
-                sign_in::with_keys(&self.config, &self.throttle, parts, form).await?
+                let (keys, user) =
+                    sign_in::with_keys(&self.config, &self.throttle, parts, form).await?;
+                (keys, user, None)
             }
             "openid-start" => {
                 let start = read_json(body, bytes_max).await?;
@@ -121,12 +123,18 @@ impl Console {
             _ => {
                 let callback = read_json(body, bytes_max).await?;
                 let address = sign_in::admit(&self.config, &self.throttle, parts, "")?;
-                let signed_in = self.openid.finish(parts, callback).await?;
+                let (keys, user, openid) = self.openid.finish(parts, callback).await?;
                 self.throttle.refund(address, "");
-                signed_in
+                (keys, user, Some(openid))
             }
         };
-        Ok(self.begin_session(keys, user, parts).await)
+        let session = self.sessions.begin(keys, user, openid, &parts.headers).await?;
+        let mut response = self.session_response(Some(&session));
+        self.sessions.save(&session, response.headers_mut());
+        if session.openid.is_some() {
+            self.openid.clear_cookie(response.headers_mut());
+        }
+        Ok(response)
     }
 
     async fn route_session(
@@ -167,16 +175,6 @@ impl Console {
         }
     }
 
-    async fn begin_session(&self, keys: UserKeys, user: String, parts: &Parts) -> ConsoleResponse {
-        let session = self.sessions.begin(keys, user, &parts.headers).await;
-        let mut response = self.session_response(Some(&session));
-        self.sessions.save(&session, response.headers_mut());
-        if session.keys.token.is_some() {
-            self.openid.clear_cookie(response.headers_mut());
-        }
-        response
-    }
-
     /// Describes the request's session, after checking that its key is still valid.
     async fn describe_session(&self, parts: &Parts) -> ConsoleResponse {
         let Ok(session) = self.sessions.find(&parts.headers).await else {
@@ -192,10 +190,16 @@ impl Console {
     }
 
     fn session_response(&self, session: Option<&BrowserSession>) -> ConsoleResponse {
+        json_response(&self.session_state(session))
+    }
+
+    fn session_state(&self, session: Option<&BrowserSession>) -> Value {
         let config = &self.config;
         let session = session.map(|session| {
             json!({
                 "user": session.user,
+                "account": session.account.as_ref().unwrap_or(&session.user),
+                "is_sso": session.openid.is_some(),
                 "access_key": session.keys.access_key,
                 "is_root": session.keys.access_key == config.gateway.users().root(),
                 "is_temporary": session.keys.token.is_some(),
@@ -207,11 +211,13 @@ impl Console {
                 "version": env!("CARGO_PKG_VERSION"),
             })
         });
-        json_response(&json!({
+        let providers = self.openid.buttons();
+        json!({
             "session": session,
             "has_ldap": config.gateway.ldap().is_some(),
-            "has_openid": config.provider.is_some(),
-        }))
+            "has_openid": !providers.is_empty(),
+            "providers": providers,
+        })
     }
 
     async fn sign_out(&self, parts: &Parts) -> ConsoleResult {
@@ -220,8 +226,12 @@ impl Console {
         if !has_csrf_header(&session, parts) {
             return Err(wrong_csrf_token());
         }
-        let mut response = match self.sessions.end(&session).await {
-            Ok(()) => self.session_response(None),
+        let mut response = match self.end_session(&session).await {
+            Ok(url) => {
+                let mut state = self.session_state(None);
+                state["sign_out_url"] = url.into();
+                json_response(&state)
+            }
             Err(error) => {
                 tracing::warn!(user = session.user, "console sign-out: {}", error.message);
                 error.into_response()
@@ -229,6 +239,15 @@ impl Console {
         };
         self.sessions.clear_cookie(response.headers_mut());
         Ok(response)
+    }
+
+    /// Ends a session, and returns the URL that also ends it at its identity provider.
+    async fn end_session(&self, session: &BrowserSession) -> ConsoleResult<Option<String>> {
+        self.sessions.end(session).await?;
+        match self.sessions.load_tokens(session.clone()).await?.openid {
+            Some(openid) => self.openid.sign_out_url(&openid).await,
+            None => Ok(None),
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     client::{StoreRequest, UserClient, UserKeys},
     config::ConsoleConfig,
     message::{ConsoleError, ConsoleResult, xml_text},
-    session::IDLE_SECONDS_MAX,
+    session::credential_seconds,
 };
 
 /// The sign-in form.
@@ -69,10 +69,10 @@ async fn with_ldap(
     name: &str,
     password: &str,
 ) -> ConsoleResult<UserKeys> {
-    let seconds = IDLE_SECONDS_MAX.to_string();
+    let seconds = credential_seconds(config).to_string();
     let form = [
         ("Action", "AssumeRoleWithLDAPIdentity"),
-        ("DurationSeconds", seconds.as_str()),
+        ("MaxDurationSeconds", seconds.as_str()),
         ("LDAPUsername", name),
         ("LDAPPassword", password),
     ];

@@ -11,18 +11,18 @@ const brand = () => [h("img", { src: "icon.svg", alt: "", width: 24, height: 24 
 
 /**
  * Shows what fits a response of the session routes.
- * @param {{session?: Session, has_openid?: boolean}} state @param {Content} [problem]
+ * @param {{session?: Session, providers?: SignInProvider[]}} state @param {Content} [problem]
  */
 function enter(state, problem) {
   leavePage();
   for (const dialog of document.querySelectorAll("dialog")) dialog.close();
   Object.assign(session, state.session ?? { csrf_token: "none" });
   if (state.session) showShell();
-  else showSignIn(Boolean(state.has_openid), problem);
+  else showSignIn(state.providers ?? [], problem);
 }
 
-/** @param {boolean} hasOpenId @param {Content} problem */
-function showSignIn(hasOpenId, problem) {
+/** @param {SignInProvider[]} providers @param {Content} problem */
+function showSignIn(providers, problem) {
   const access = input({ required: true, autocomplete: "username" });
   const secret = input({ required: true, autocomplete: "current-password", type: "password" });
   const problems = h("div", {}, problem);
@@ -35,10 +35,11 @@ function showSignIn(hasOpenId, problem) {
       fail,
     );
   }
-  function startOpenId() {
+  /** @param {string} provider */
+  function startOpenId(provider) {
     sessionStorage.setItem("page", location.hash);
     const redirect_uri = new URL("oauth_callback", location.href).href;
-    call("openid-start", { redirect_uri }).then(({ url }) => location.assign(url), fail);
+    call("openid-start", { provider, redirect_uri }).then(({ url }) => location.assign(url), fail);
   }
   const form = h(
     "form",
@@ -48,7 +49,7 @@ function showSignIn(hasOpenId, problem) {
     field("Secret key", secret),
     problems,
     h("button", { class: "primary" }, "Sign in"),
-    hasOpenId && button("Sign in with SSO", startOpenId),
+    providers.map(({ id, label }) => button(`Sign in with ${label}`, () => startOpenId(id))),
   );
   fill(app, h("main", { class: "sign-in" }, form));
   document.title = "Sign in · Holdfast";
@@ -105,7 +106,9 @@ function switchTheme() {
 async function signOut() {
   dispatchEvent(new Event("signout"));
   try {
-    enter(await call("sign-out", {}));
+    const state = await call("sign-out", {});
+    enter(state);
+    if (state.sign_out_url) location.assign(state.sign_out_url);
   } catch (error) {
     enter(await call("session").catch(() => ({})), errorBox("Sign-out is incomplete", error));
   }
@@ -153,12 +156,16 @@ function onKey(event) {
   next.focus();
 }
 
-/** Completes a sign-in after the identity provider has sent the browser back. */
+/** Completes a sign-in or sign-out after the identity provider has sent the browser back. */
 function finishOpenId() {
   const params = new URLSearchParams(location.search);
   history.replaceState(null, "", `./${sessionStorage.getItem("page") ?? ""}`);
-  if (!params.has("code"))
-    throw new Error(`The identity provider reported: ${params.get("error")}`);
+  sessionStorage.removeItem("page");
+  if (params.has("error")) {
+    const report = [params.get("error"), params.get("error_description")].filter(Boolean);
+    throw new Error(`The identity provider reported: ${report.join(": ")}`);
+  }
+  if (!params.has("code")) return call("session");
   return call("openid-finish", { code: params.get("code"), state: params.get("state") });
 }
 

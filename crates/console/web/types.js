@@ -20,9 +20,13 @@
  * @property {AbortSignal} signal Aborts when the user leaves the page.
  */
 
+/** @typedef {{id: string, label: string}} SignInProvider */
+
 /**
  * @typedef {object} Session
  * @property {string} user
+ * @property {string} account The name in policies and on access keys.
+ * @property {boolean} is_sso
  * @property {string} access_key
  * @property {boolean} is_root
  * @property {boolean} is_temporary

@@ -1,6 +1,8 @@
 //! The settings of the web console.
 
-use super::{Listen, NodeSecret, address, web_url::web_url};
+use holdfast_types::amount::parse_duration;
+
+use super::{Listen, address, web_url::web_url};
 use crate::failure::FatalError;
 
 /// The port of a node that is started without arguments, as in MinIO's examples.
@@ -9,8 +11,8 @@ const DEFAULT_PORT: u16 = 9001;
 /// The S3 port that goes with it.
 const DEFAULT_S3_PORT: u16 = 9000;
 
-/// Requested from an OpenID Connect provider unless others are set.
-const DEFAULT_SCOPES: &str = "openid profile email";
+/// STS issues no shorter credentials.
+const SESSION_SECONDS_MIN: u64 = 900;
 
 /// Values of `MINIO_BROWSER` and `MINIO_BROWSER_REDIRECT` that mean off.
 const OFF: [&str; 5] = ["off", "false", "0", "f", "disabled"];
@@ -29,7 +31,7 @@ pub enum ConsoleAddress {
     Preferred(Listen),
 }
 
-/// The console's address and URLs, and its side of OpenID Connect.
+/// The console's address, URLs and session limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleSettings {
     /// Where it listens.
@@ -40,10 +42,8 @@ pub struct ConsoleSettings {
     pub redirects: bool,
     /// The S3 URL for share links, without a slash at the end.
     pub public_url: Option<String>,
-    /// The OpenID Connect client secret; `None` for a public client.
-    pub client_secret: Option<NodeSecret>,
-    /// The OpenID Connect scopes, with spaces between them.
-    pub scopes: String,
+    /// The longest that a session lasts, if the operator limits it.
+    pub session_seconds: Option<u64>,
 }
 
 impl ConsoleSettings {
@@ -69,19 +69,17 @@ impl ConsoleSettings {
             }
             _ => ConsoleAddress::Preferred(Listen { port: 0, ..s3 }),
         };
-        let scopes = env("HOLDFAST_OPENID_SCOPES").unwrap_or(DEFAULT_SCOPES).split([',', ' ']);
-        let scopes = scopes.filter(|scope| !scope.is_empty() && *scope != "openid");
+        let session = env("HOLDFAST_CONSOLE_SESSION_DURATION");
         Ok(Self {
             address,
             url: env("HOLDFAST_CONSOLE_URL").map(parse_console_url).transpose()?,
             redirects: !is_off("MINIO_BROWSER_REDIRECT"),
             public_url: env("HOLDFAST_PUBLIC_URL").map(parse_public_url).transpose()?,
-            client_secret: env("HOLDFAST_OPENID_CLIENT_SECRET").map(|it| NodeSecret(it.to_owned())),
-            scopes: std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "),
+            session_seconds: session.map(parse_session_seconds).transpose()?,
         })
     }
 
-    /// The settings by their names, without the client secret.
+    /// The settings by their names.
     pub(super) fn redacted(&self) -> [(&'static str, Option<String>); 4] {
         let address = match self.address {
             ConsoleAddress::Off | ConsoleAddress::Invalid => Some("off".to_owned()),
@@ -92,7 +90,7 @@ impl ConsoleSettings {
             ("HOLDFAST_CONSOLE_ADDRESS", address),
             ("HOLDFAST_CONSOLE_URL", self.url.clone()),
             ("HOLDFAST_PUBLIC_URL", self.public_url.clone()),
-            ("HOLDFAST_OPENID_SCOPES", Some(self.scopes.clone()).filter(|it| it != DEFAULT_SCOPES)),
+            ("HOLDFAST_CONSOLE_SESSION_DURATION", self.session_seconds.map(|it| format!("{it}s"))),
         ]
     }
 }
@@ -107,15 +105,28 @@ fn parse_address(text: &str, s3: Listen) -> Option<ConsoleAddress> {
     (listen.port != s3.port || !shares_ip).then_some(ConsoleAddress::Fixed(listen))
 }
 
-/// The form that a URL setting, named without its prefix, needs and `text` does not have.
-pub(super) fn missing_url_form(setting: &str, text: &str) -> Option<&'static str> {
+/// The form that a setting, named without its prefix, needs and `text` does not have.
+pub(super) fn missing_form(setting: &str, text: &str) -> Option<&'static str> {
     match setting {
         "CONSOLE_URL" => parse_console_url(text).err().map(|_| "an http:// or https:// URL"),
         "PUBLIC_URL" => {
             parse_public_url(text).err().map(|_| "an http:// or https:// URL without a path")
         }
+        "CONSOLE_SESSION_DURATION" => {
+            parse_session_seconds(text).err().map(|_| "a duration of at least 15m")
+        }
         _ => None,
     }
+}
+
+fn parse_session_seconds(text: &str) -> Result<u64, FatalError> {
+    let seconds = parse_duration(text.trim()).map(|duration| duration.as_secs());
+    seconds.filter(|seconds| *seconds >= SESSION_SECONDS_MIN).ok_or_else(|| {
+        FatalError::new(
+            format!("invalid settings: HOLDFAST_CONSOLE_SESSION_DURATION is {text}"),
+            "use a duration of at least 15m, such as 8h",
+        )
+    })
 }
 
 fn parse_console_url(text: &str) -> Result<String, FatalError> {

@@ -9,6 +9,7 @@ use std::{collections::HashMap, io};
 use super::{
     minio,
     names::{SLIPS_MAX, is_service_link, slips},
+    openid,
 };
 use crate::failure::FatalError;
 
@@ -16,7 +17,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 55] = [
+const KNOWN: [&str; 60] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -27,6 +28,7 @@ const KNOWN: [&str; 55] = [
     "CLUSTER_SECRET",
     "CLUSTER_SECRET_OLD",
     "CONSOLE_ADDRESS",
+    "CONSOLE_SESSION_DURATION",
     "CONSOLE_URL",
     "CORS_ALLOW_ORIGIN",
     "DEFAULT_BUCKETS",
@@ -52,11 +54,14 @@ const KNOWN: [&str; 55] = [
     "METRICS",
     "NODES",
     "OPENID_CLAIM_NAME",
+    "OPENID_CLAIM_USERINFO",
     "OPENID_CLIENT_ID",
     "OPENID_CLIENT_SECRET",
     "OPENID_CONFIG_URL",
+    "OPENID_DISPLAY_NAME",
     "OPENID_ROLE_POLICY",
     "OPENID_SCOPES",
+    "OPENID_SIGN_OUT",
     "OUTBOUND_ALLOW",
     "PROVISION_FILE",
     "PUBLIC_ACCESS",
@@ -69,6 +74,7 @@ const KNOWN: [&str; 55] = [
     "RUNTIMES",
     "SABOTAGE",
     "SCALE",
+    "SESSION_TOKEN",
     "STALE_UPLOADS_EXPIRY",
     "TRUSTED_PROXIES",
     "VOLUMES",
@@ -135,7 +141,8 @@ impl Environment {
         let mut settled = Self { settings: variables, notes: Vec::new(), strangers: Vec::new() };
         let mut names: Vec<String> = settled.settings.keys().cloned().collect();
         names.sort_unstable();
-        for name in &names {
+        let of_providers = settled.settle_named_providers(&read)?;
+        for name in names.iter().filter(|name| !of_providers.contains(name)) {
             settled.check_name(name, &is_open)?;
         }
         for secret in SECRETS {
@@ -198,6 +205,24 @@ impl Environment {
                  ./holdfast-data instead, unset the MinIO variables",
             ))
         })
+    }
+
+    /// Checks the settings of OpenID providers that have a suffix, and returns their names.
+    fn settle_named_providers(
+        &mut self,
+        read: &impl Fn(&str) -> io::Result<String>,
+    ) -> Result<Vec<String>, FatalError> {
+        let mut names = Vec::new();
+        for suffix in openid::suffixes(&self.settings).iter().filter(|it| !it.is_empty()) {
+            let known = KNOWN.iter().filter(|known| known.starts_with("OPENID_"));
+            let secret_file = format!("OPENID_CLIENT_SECRET{suffix}{IN_FILE}");
+            for setting in known.map(|known| format!("{known}{suffix}")).chain([secret_file]) {
+                self.check_value(&setting)?;
+                names.push(format!("{PREFIX}{setting}"));
+            }
+            self.read_file(&format!("{}{suffix}", openid::CLIENT_SECRET), read)?;
+        }
+        Ok(names)
     }
 
     fn check_name(&mut self, name: &str, is_open: impl Fn(&str) -> bool) -> Result<(), FatalError> {
@@ -315,7 +340,8 @@ impl Environment {
         let quoted = ['"', '\''].into_iter().find_map(|quote| {
             value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.is_empty())
         });
-        let is_secret = SECRETS.contains(&known);
+        let is_secret = SECRETS.contains(&known)
+            || (name.starts_with(openid::CLIENT_SECRET) && !name.ends_with(IN_FILE));
         let comment = value.contains(" #");
         if let Some((filter, _)) =
             value.split_once(" #").filter(|_| known == "LOG" || known.ends_with(IN_FILE))

@@ -21,9 +21,10 @@ pub use self::flags::take_out;
 use self::{keys::KEYS, unused::meaning_of};
 use crate::{
     config::{
-        console::missing_url_form,
+        console::missing_form,
         env_file::{self, Assignment},
         names::{SLIPS_MAX, is_service_link, slips},
+        openid::suffixes_of,
     },
     failure::FatalError,
 };
@@ -38,7 +39,7 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 19] = [
+const SAME: [(&str, &[&str]); 22] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DEFAULT_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
@@ -54,6 +55,9 @@ const SAME: [(&str, &[&str]); 19] = [
     ("OPENID_ROLE_POLICY", &["MINIO_IDENTITY_OPENID_ROLE_POLICY"]),
     ("OPENID_CLIENT_SECRET", &["MINIO_IDENTITY_OPENID_CLIENT_SECRET"]),
     ("OPENID_SCOPES", &["MINIO_IDENTITY_OPENID_SCOPES"]),
+    ("OPENID_CLAIM_USERINFO", &["MINIO_IDENTITY_OPENID_CLAIM_USERINFO"]),
+    ("OPENID_DISPLAY_NAME", &["MINIO_IDENTITY_OPENID_DISPLAY_NAME"]),
+    ("CONSOLE_SESSION_DURATION", &["MINIO_BROWSER_SESSION_DURATION", "MINIO_STS_DURATION"]),
     ("CONSOLE_ADDRESS", &["MINIO_CONSOLE_ADDRESS"]),
     ("CONSOLE_URL", &["MINIO_BROWSER_REDIRECT_URL"]),
     ("PUBLIC_URL", &["MINIO_SERVER_URL"]),
@@ -61,13 +65,16 @@ const SAME: [(&str, &[&str]); 19] = [
 ];
 
 /// Settings that alone do not make a node look for MinIO's certificates and buckets.
-const INCIDENTAL: [&str; 7] = [
+const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",
     "DEFAULT_BUCKETS",
     "PUBLIC_URL",
     "OPENID_CLIENT_SECRET",
     "OPENID_SCOPES",
+    "OPENID_CLAIM_USERINFO",
+    "OPENID_DISPLAY_NAME",
+    "CONSOLE_SESSION_DURATION",
     "KMS_KEY",
 ];
 
@@ -85,7 +92,7 @@ pub struct Translated {
     /// What has no effect here, a line each.
     pub notes: Vec<String>,
     /// Our names without the prefix, and where their values are from.
-    sources: Vec<(&'static str, String)>,
+    sources: Vec<(String, String)>,
     /// The words of the command line that MinIO's variables may repeat.
     arguments: Vec<String>,
 }
@@ -109,7 +116,6 @@ impl Translated {
         let named = all.take_flags(flags.iter().map(String::as_str), "", flags, &is_open);
         let options = all.get("MINIO_OPTS").unwrap_or_default().to_owned();
         let also = all.take_flags(options.split_whitespace(), " in MINIO_OPTS", flags, &is_open);
-        let is_on = |word: &str| ON.iter().any(|on| word.eq_ignore_ascii_case(on));
         let has_openid = all.get(OPENID_ENABLE).is_none_or(is_on);
         for (ours, theirs) in SAME {
             if ours.starts_with("OPENID") && !has_openid {
@@ -130,14 +136,15 @@ impl Translated {
         all.take_kms_key_file(is_missing);
         all.take_home_certs(&is_open, is_missing);
         all.leave_empty_certs(is_missing);
-        all.tell_others();
+        let of_providers = all.take_named_providers();
+        all.tell_others(&of_providers);
         Ok(all)
     }
 
     /// A failure that names the settings as the user wrote them.
     #[must_use]
     pub fn in_their_words(&self, failure: FatalError) -> FatalError {
-        let replaced = |text: String, (ours, theirs): &(&str, String)| {
+        let replaced = |text: String, (ours, theirs): &(String, String)| {
             text.replace(&format!("HOLDFAST_{ours}"), theirs)
         };
         FatalError { cause: self.sources.iter().fold(failure.cause, replaced), ..failure }
@@ -146,7 +153,9 @@ impl Translated {
     /// The variable that a setting of ours is from.
     #[must_use]
     pub fn variable_of<'a>(&'a self, setting: &'a str) -> &'a str {
-        let source = |(ours, _): &&(&str, String)| setting.strip_prefix("HOLDFAST_") == Some(*ours);
+        let source = |(ours, _): &&(String, String)| {
+            setting.strip_prefix("HOLDFAST_") == Some(ours.as_str())
+        };
         // The last word of `--address in MINIO_OPTS`.
         let theirs =
             self.sources.iter().find(source).and_then(|(_, theirs)| theirs.rsplit(' ').next());
@@ -163,30 +172,43 @@ impl Translated {
     }
 
     /// Takes a value over, unless ours is set. `theirs` is told.
-    fn take(
-        &mut self,
-        ours: &'static str,
-        theirs: &str,
-        value: String,
-        is_open: impl Fn(&str) -> bool,
-    ) {
+    fn take(&mut self, ours: &str, theirs: &str, value: String, is_open: impl Fn(&str) -> bool) {
         let setting = format!("HOLDFAST_{ours}");
         // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`, so these do take effect.
         let is_argument = |word: &str| self.arguments.iter().any(|argument| argument == word);
         if !is_open(ours) && value.split_whitespace().all(is_argument) {
             return;
         }
-        // Earlier releases started with any value in MinIO's variables for these URLs.
-        if let Some(form) = missing_url_form(ours, &value) {
+        // Earlier releases started with any value in MinIO's variables for these settings.
+        if let Some(form) = missing_form(ours, &value) {
             self.notes.push(format!("{theirs}: no effect, because it is not {form}"));
         } else if is_open(ours) && !self.has(ours) {
             self.log_lines.push(format!("{theirs} is used as {setting}"));
             self.variables.insert(setting, value);
-            self.sources.push((ours, theirs.to_owned()));
+            self.sources.push((ours.to_owned(), theirs.to_owned()));
         } else if !value.trim().is_empty() && self.get(&setting) != Some(&value) {
             let by = if is_open(ours) { self.variable_of(&setting) } else { "the command line" };
             self.notes.push(format!("{theirs}: no effect, because {by} takes precedence"));
         }
+    }
+
+    /// Takes the settings of OpenID providers that have a suffix, and returns MinIO's names of them.
+    fn take_named_providers(&mut self) -> Vec<String> {
+        let required = ["MINIO_IDENTITY_OPENID_CONFIG_URL", "MINIO_IDENTITY_OPENID_CLIENT_ID"];
+        let mut names = Vec::new();
+        for suffix in suffixes_of(&self.variables, required).iter().filter(|it| !it.is_empty()) {
+            let enable = format!("{OPENID_ENABLE}{suffix}");
+            let is_enabled = self.get(&enable).is_none_or(is_on);
+            names.push(enable);
+            for (ours, theirs) in SAME.iter().filter(|(ours, _)| ours.starts_with("OPENID")) {
+                let name = format!("{}{suffix}", theirs[0]);
+                if let Some(value) = self.get(&name).filter(|_| is_enabled).map(str::to_owned) {
+                    self.take(&format!("{ours}{suffix}"), &name, value, |_| true);
+                }
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// Volumes that are there and empty, as `${DISKS}` is when nobody set it, are refused like ours: an empty store would be served in
@@ -232,7 +254,7 @@ impl Translated {
         }
         self.variables.insert("HOLDFAST_KMS_KEY_FILE".to_owned(), path);
         self.log_lines.push(format!("{theirs} is used as HOLDFAST_KMS_KEY_FILE"));
-        self.sources.push(("KMS_KEY", "MINIO_KMS_SECRET_KEY".to_owned()));
+        self.sources.push(("KMS_KEY".to_owned(), "MINIO_KMS_SECRET_KEY".to_owned()));
     }
 
     /// MinIO's own certificates folder, for those who run on MinIO's settings. MinIO makes it without certificates, too.
@@ -276,11 +298,11 @@ impl Translated {
     /// Whether anything of MinIO's was taken.
     #[must_use]
     pub fn is_used(&self) -> bool {
-        self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(ours))
+        self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(&ours.as_str()))
     }
 
     /// One line for all settings with the same meaning.
-    fn tell_others(&mut self) {
+    fn tell_others(&mut self, of_providers: &[String]) {
         let known: Vec<&str> =
             SAME.iter().chain(&KEYS).flat_map(|(_, theirs)| *theirs).copied().collect();
         let of_targets = EnvironmentTargets::read(&self.variables).used;
@@ -288,7 +310,7 @@ impl Translated {
             ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE].contains(&name)
                 || ["MINIO_BROWSER", "MINIO_BROWSER_REDIRECT"].contains(&name)
                 || name == "MINIO_KMS_AUTO_ENCRYPTION"
-                || of_targets.iter().any(|used| used == name)
+                || of_targets.iter().chain(of_providers).any(|used| used == name)
                 || known.contains(&name.strip_suffix("_FILE").unwrap_or(name))
         };
         let has_value =
@@ -306,6 +328,10 @@ impl Translated {
         let lines: Vec<String> = by_meaning.into_iter().map(line).collect();
         self.notes.extend(lines);
     }
+}
+
+fn is_on(word: &str) -> bool {
+    ON.iter().any(|on| word.eq_ignore_ascii_case(on))
 }
 
 /// The setting of MinIO's that a misspelt name was meant for, and ours that it is taken for. A known name with more behind

@@ -134,7 +134,7 @@ pub struct Config {
     /// Proxies that say who their clients are.
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
-    pub openid: Option<OpenIdSettings>,
+    pub openid: Vec<OpenIdSettings>,
     /// Where every request is told.
     pub audit: AuditSettings,
     /// The notification targets that variables define.
@@ -163,6 +163,7 @@ impl Config {
         base: &str,
         is_folder: &dyn Fn(&str) -> bool,
     ) -> Result<Self, FatalError> {
+        let openid = OpenIdSettings::read_all(env)?;
         let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let as_server =
@@ -210,7 +211,7 @@ impl Config {
             cors_origins: env("HOLDFAST_CORS_ALLOW_ORIGIN").map(cors::parse).transpose()?,
             provision: provision::ProvisionSettings::default(),
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
-            openid: OpenIdSettings::read(env)?,
+            openid,
             audit: AuditSettings::read(env, base)?,
             event_targets,
             outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,

@@ -1,74 +1,176 @@
-//! The identity provider whose users may have temporary keys.
+//! The OpenID Connect providers. As in MinIO, the variables of each further provider end in its
+//! name, such as `_PODS`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use http::Uri;
 
-use super::web_url::web_url;
+use super::{NodeSecret, web_url::web_url};
 use crate::failure::FatalError;
+
+const CONFIG_URL: &str = "HOLDFAST_OPENID_CONFIG_URL";
+const CLIENT_ID: &str = "HOLDFAST_OPENID_CLIENT_ID";
+pub(super) const CLIENT_SECRET: &str = "HOLDFAST_OPENID_CLIENT_SECRET";
+const CLAIM_NAME: &str = "HOLDFAST_OPENID_CLAIM_NAME";
+const CLAIM_USERINFO: &str = "HOLDFAST_OPENID_CLAIM_USERINFO";
+const ROLE_POLICY: &str = "HOLDFAST_OPENID_ROLE_POLICY";
+const SCOPES: &str = "HOLDFAST_OPENID_SCOPES";
+const DISPLAY_NAME: &str = "HOLDFAST_OPENID_DISPLAY_NAME";
+const SIGN_OUT: &str = "HOLDFAST_OPENID_SIGN_OUT";
 
 /// The claim that names policies where nothing else is set, as for MinIO.
 const CLAIM_NAME_DEFAULT: &str = "policy";
 
-/// A provider, and what its tokens have to say.
-#[derive(Debug, Clone, PartialEq, Eq)]
+const SCOPES_DEFAULT: &str = "openid profile email";
+
+/// A provider, and the requirements for its tokens.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OpenIdSettings {
+    /// The ending of its variables: empty, or `_` and its name.
+    pub suffix: String,
     /// Its discovery document.
     pub url: Uri,
-    /// For whom tokens must be made.
+    /// The client that tokens must be issued for.
     pub client_id: String,
+    /// `None` for a public client.
+    pub client_secret: Option<NodeSecret>,
     /// The claim that names policies.
     pub claim_name: String,
+    /// Whether the provider's UserInfo endpoint adds claims to those of a token.
+    pub uses_userinfo: bool,
     /// Comma-separated policies that every token gets, in place of those in the claim.
     pub role_policy: Option<String>,
+    /// The scopes that the console requests, with spaces between them.
+    pub scopes: String,
+    /// Its name on the console's sign-in page.
+    pub display_name: Option<String>,
+    /// Whether signing out of the console also signs out at the provider.
+    pub signs_out: bool,
 }
 
 impl OpenIdSettings {
-    /// Reads the settings; `None` when there is no provider.
+    /// Reads the settings of all providers.
     ///
     /// # Errors
-    /// [`FatalError`] for a URL that cannot be one, and for a URL or client alone: a token for anybody would do where no client
-    /// is named.
-    pub(super) fn read<'a>(
-        env: impl Fn(&str) -> Option<&'a str>,
-    ) -> Result<Option<Self>, FatalError> {
-        let (url, client_id) =
-            (env("HOLDFAST_OPENID_CONFIG_URL"), env("HOLDFAST_OPENID_CLIENT_ID"));
-        let claim_name = env("HOLDFAST_OPENID_CLAIM_NAME").unwrap_or(CLAIM_NAME_DEFAULT);
-        let role_policy = env("HOLDFAST_OPENID_ROLE_POLICY");
-        let role_policy = role_policy.filter(|names| !names.trim().is_empty());
-        match (url, client_id) {
-            (Some(url), Some(client_id)) => Ok(Some(Self {
-                url: parse_url(url)?,
-                client_id: client_id.to_owned(),
-                claim_name: claim_name.to_owned(),
-                role_policy: role_policy.map(str::to_owned),
-            })),
-            (None, None) => Ok(None),
-            _ => Err(FatalError::new(
-                "read settings: an identity provider needs both HOLDFAST_OPENID_CONFIG_URL and \
-                 HOLDFAST_OPENID_CLIENT_ID",
-                "set both, or neither",
-            )),
+    /// [`FatalError`] for an invalid value, a URL without a client ID or the reverse, and providers
+    /// whose tokens cannot be told apart.
+    pub(super) fn read_all(variables: &HashMap<String, String>) -> Result<Vec<Self>, FatalError> {
+        let mut all: Vec<Self> = Vec::new();
+        for suffix in suffixes(variables) {
+            let next = Self::read(variables, suffix)?;
+            let is_same = |it: &&Self| it.url == next.url && it.client_id == next.client_id;
+            if let Some(first) = all.iter().find(is_same) {
+                return Err(FatalError::new(
+                    format!(
+                        "read settings: {CLIENT_ID}{} and {CLIENT_ID}{} name the same client of \
+                         the same provider",
+                        first.suffix, next.suffix
+                    ),
+                    "register a second client at the provider, or remove one set of variables",
+                ));
+            }
+            all.push(next);
         }
+        Ok(all)
+    }
+
+    fn read(variables: &HashMap<String, String>, suffix: String) -> Result<Self, FatalError> {
+        let env = |name: &str| {
+            variables.get(&format!("{name}{suffix}")).filter(|text| !text.trim().is_empty())
+        };
+        let switch = |name: &str, default: bool| {
+            env(name).map_or(Ok(default), |word| parse_switch(&format!("{name}{suffix}"), word))
+        };
+        let (url, client_id) = env(CONFIG_URL).zip(env(CLIENT_ID)).ok_or_else(|| {
+            FatalError::new(
+                format!(
+                    "read settings: an identity provider needs both {CONFIG_URL}{suffix} and \
+                     {CLIENT_ID}{suffix}"
+                ),
+                "set both, or neither",
+            )
+        })?;
+        let scopes = env(SCOPES).map_or(SCOPES_DEFAULT, String::as_str).split([',', ' ']);
+        let scopes = scopes.filter(|scope| !scope.is_empty() && *scope != "openid");
+        Ok(Self {
+            url: parse_url(url, &suffix)?,
+            client_id: client_id.clone(),
+            client_secret: env(CLIENT_SECRET).cloned().map(NodeSecret),
+            claim_name: env(CLAIM_NAME).map_or(CLAIM_NAME_DEFAULT, String::as_str).to_owned(),
+            uses_userinfo: switch(CLAIM_USERINFO, false)?,
+            role_policy: env(ROLE_POLICY).cloned(),
+            scopes: std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "),
+            display_name: env(DISPLAY_NAME).cloned(),
+            signs_out: switch(SIGN_OUT, true)?,
+            suffix,
+        })
     }
 }
 
-/// The settings by their names. None is a secret.
-pub(super) fn redacted(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<String>); 4] {
-    [
-        ("HOLDFAST_OPENID_CONFIG_URL", openid.map(|openid| openid.url.to_string())),
-        ("HOLDFAST_OPENID_CLIENT_ID", openid.map(|openid| openid.client_id.clone())),
-        ("HOLDFAST_OPENID_CLAIM_NAME", openid.map(|openid| openid.claim_name.clone())),
-        ("HOLDFAST_OPENID_ROLE_POLICY", openid.and_then(|openid| openid.role_policy.clone())),
-    ]
+/// The suffix of each provider that has a URL or a client ID.
+pub(super) fn suffixes(variables: &HashMap<String, String>) -> BTreeSet<String> {
+    suffixes_of(variables, [CONFIG_URL, CLIENT_ID])
 }
 
-fn parse_url(text: &str) -> Result<Uri, FatalError> {
+/// The suffixes with which any of `names` is set. `_FILE` is not the name of a provider.
+pub(super) fn suffixes_of(
+    variables: &HashMap<String, String>,
+    names: [&str; 2],
+) -> BTreeSet<String> {
+    let set = variables.iter().filter(|(_, value)| !value.trim().is_empty());
+    set.filter_map(|(variable, _)| names.iter().find_map(|name| variable.strip_prefix(name)))
+        .filter(|rest| rest.is_empty() || (rest.starts_with('_') && !rest.ends_with("_FILE")))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The settings by their names, without secrets.
+pub(super) fn redacted(providers: &[OpenIdSettings]) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for provider in providers {
+        for (name, value) in [
+            (CONFIG_URL, Some(provider.url.to_string())),
+            (CLIENT_ID, Some(provider.client_id.clone())),
+            (CLAIM_NAME, Some(provider.claim_name.clone())),
+            (CLAIM_USERINFO, provider.uses_userinfo.then(|| "on".to_owned())),
+            (ROLE_POLICY, provider.role_policy.clone()),
+            (SCOPES, Some(provider.scopes.clone()).filter(|it| it != SCOPES_DEFAULT)),
+            (DISPLAY_NAME, provider.display_name.clone()),
+            (SIGN_OUT, (!provider.signs_out).then(|| "off".to_owned())),
+        ] {
+            all.extend(value.map(|value| (format!("{name}{}", provider.suffix), value)));
+        }
+    }
+    all
+}
+
+/// The settings that decide what a token is worth, each with its values for all providers. With
+/// only the unnamed provider they are the values that earlier releases compare.
+pub(super) fn shared(providers: &[OpenIdSettings]) -> [(&'static str, String); 5] {
+    let all = redacted(providers);
+    [CONFIG_URL, CLIENT_ID, CLAIM_NAME, CLAIM_USERINFO, ROLE_POLICY].map(|setting| {
+        let values = all
+            .iter()
+            .filter_map(|(name, value)| Some(format!("{}{value}", name.strip_prefix(setting)?)));
+        (setting, values.collect::<Vec<_>>().join("\n"))
+    })
+}
+
+fn parse_url(text: &str, suffix: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
         FatalError::new(
-            "read settings: HOLDFAST_OPENID_CONFIG_URL is not the URL of a discovery document",
+            format!("read settings: {CONFIG_URL}{suffix} is not the URL of a discovery document"),
             "write https://HOST/.well-known/openid-configuration, as the provider's manual names it",
         )
     })
+}
+
+fn parse_switch(name: &str, word: &str) -> Result<bool, FatalError> {
+    match word.trim().to_ascii_lowercase().as_str() {
+        "on" | "true" | "1" | "t" | "enabled" => Ok(true),
+        "off" | "false" | "0" | "f" | "disabled" => Ok(false),
+        _ => Err(FatalError::new(format!("read settings: {name} is {word}"), "write on or off")),
+    }
 }
 
 #[cfg(test)]
@@ -76,8 +178,8 @@ mod tests {
     use super::*;
 
     fn read(settings: &[(&str, &'static str)]) -> Result<Option<OpenIdSettings>, FatalError> {
-        let value = |name: &str| settings.iter().find(|(known, _)| *known == name).map(|at| at.1);
-        OpenIdSettings::read(value)
+        let owned = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        OpenIdSettings::read_all(&owned.collect()).map(|mut all| all.pop())
     }
 
     const URL: (&str, &str) =

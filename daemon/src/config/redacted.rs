@@ -57,9 +57,9 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_STALE_UPLOADS_EXPIRY", config.uploads_expiry.map(|time| format!("{time:?}"))),
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
-    let all = all.into_iter().chain(openid::redacted(openid.as_ref()));
-    let all = all.chain(config.console.redacted()).chain(config.kms.redacted());
-    all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());
+    let all = all.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    all.chain(openid::redacted(openid)).collect()
 }
 
 /// What must never be told.
@@ -68,7 +68,8 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let token = config.audit.webhook.as_ref().and_then(|webhook| webhook.token.as_ref());
     let secrets =
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
-    let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
+    let of_clients = config.openid.iter().filter_map(|it| it.client_secret.as_ref());
+    let secrets = secrets.chain(of_clients.map(|it| it.0.clone()));
     let secrets = secrets.chain(config.kms.secrets());
     let targets = config.event_targets.targets.iter();
     let of_targets = targets.flat_map(|(name, settings)| settings.secrets(name.kind));

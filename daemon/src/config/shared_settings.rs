@@ -12,8 +12,6 @@ impl Config {
     pub fn shared_settings(&self, root: &RootKeys) -> SharedSettings {
         let mut domains = self.domains.clone();
         domains.sort_unstable();
-        let openid = openid::redacted(self.openid.as_ref());
-        let openid = openid.map(|(name, value)| (name, value.unwrap_or_default()));
         let targets = self.event_targets.targets.iter().map(|(name, it)| (name.to_string(), &it.0));
         let targets: Vec<_> = targets.collect();
         let mut settings = BTreeMap::from([
@@ -25,7 +23,7 @@ impl Config {
             ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);
-        settings.extend(openid);
+        settings.extend(openid::shared(&self.openid));
         SharedSettings(settings)
     }
 }

@@ -63,28 +63,29 @@ pub(super) fn judge(
     claims: &Map<String, Value>,
     expected: &ExpectedClaims<'_>,
 ) -> Result<WebClaims, WebIdentityError> {
-    let ExpectedClaims { issuer, client_id, claim_name, role_policy, now } = *expected;
+    let ExpectedClaims { issuer, client_id, claim_name, role_policy, .. } = *expected;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    if text("iss") != Some(issuer) {
-        return Err(refused(format!("its issuer (iss) is not {issuer}")));
-    }
-    check_audience(claims, client_id)?;
-    let expires = check_times(claims, now)?;
+    let expires = check_validity(claims, expected)?;
     let subject = text("sub").filter(|name| is_name(name));
     let subject = subject.ok_or_else(|| refused("it names no user (sub)"))?;
     let policies = match role_policy {
         Some(names) => policies(&Value::from(names)),
         None => claims.get(claim_name).map(policies).unwrap_or_default(),
     };
-    if policies.is_empty() {
-        return Err(refused(format!(
-            "it names no policies; have the provider list them in the claim {claim_name:?}, or set \
-             HOLDFAST_OPENID_ROLE_POLICY"
-        )));
-    }
     let (_, provider) = issuer.split_once("://").unwrap_or(("", issuer));
+    let provider = provider.trim_end_matches('/').to_owned();
+    if policies.is_empty() {
+        let message = format!(
+            "the token is invalid: it names no policies; have the provider list them in the claim \
+             {claim_name:?}, or set HOLDFAST_OPENID_CLAIM_USERINFO or HOLDFAST_OPENID_ROLE_POLICY"
+        );
+        return Err(WebIdentityError::NoPolicies {
+            user: format!("{provider}/{subject}"),
+            message,
+        });
+    }
     Ok(WebClaims {
-        provider: provider.trim_end_matches('/').to_owned(),
+        provider,
         subject: subject.to_owned(),
         audience: client_id.to_owned(),
         policies,
@@ -93,18 +94,44 @@ pub(super) fn judge(
     })
 }
 
-/// The audience must be this store. Access tokens of some providers have none: then they must have been issued to it
-/// (`azp`). Beside an audience `azp` says nothing about where a token may be used: a token for others is refused even if
-/// it was issued to this store's client, because those others could bring it here.
-fn check_audience(claims: &Map<String, Value>, client_id: &str) -> Result<(), WebIdentityError> {
-    let (name, value) = match claims.get("aud") {
-        Some(audience) => ("aud", Some(audience)),
-        None => ("azp", claims.get("azp")),
-    };
-    if value.is_some_and(|value| texts(value).contains(&client_id)) {
-        return Ok(());
+/// Checks the issuer, the client and the times, and returns when the token expires.
+pub(super) fn check_validity(
+    claims: &Map<String, Value>,
+    expected: &ExpectedClaims<'_>,
+) -> Result<u64, WebIdentityError> {
+    let ExpectedClaims { issuer, client_id, now, .. } = *expected;
+    if claims.get("iss").and_then(Value::as_str) != Some(issuer) {
+        return Err(refused(format!("its issuer (iss) is not {issuer}")));
     }
-    Err(refused(format!("it is not for {client_id} ({name})")))
+    if ClientMatch::of(claims, client_id) == ClientMatch::None {
+        return Err(refused(format!(
+            "it is not for {client_id} (aud), and was not issued to that client (azp)"
+        )));
+    }
+    check_times(claims, now)
+}
+
+/// Where a token names a client, from the weakest match to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ClientMatch {
+    None,
+    /// Only in `azp`, as in Keycloak's access tokens, whose audience is `account`.
+    AuthorizedParty,
+    Audience,
+    Both,
+}
+
+impl ClientMatch {
+    pub(super) fn of(claims: &Map<String, Value>, client_id: &str) -> Self {
+        let names =
+            |claim: &str| claims.get(claim).is_some_and(|it| texts(it).contains(&client_id));
+        match (names("aud"), names("azp")) {
+            (false, false) => Self::None,
+            (false, true) => Self::AuthorizedParty,
+            (true, false) => Self::Audience,
+            (true, true) => Self::Both,
+        }
+    }
 }
 
 /// Whether the token counts now; when it ends.
@@ -199,6 +226,7 @@ mod tests {
             json!({}),
             json!({"aud": ["other", "store"], "azp": "web"}),
             json!({"aud": null, "azp": "store"}),
+            json!({"aud": ["account"], "azp": "store"}),
             json!({"exp": NOW - 59}),
             json!({"exp": NOW as f64 + 0.5, "nbf": NOW + 60, "iat": NOW + 60}),
         ] {
@@ -208,7 +236,7 @@ mod tests {
             (json!({"iss": "https://idp.example"}), "(iss)"),
             (json!({"iss": null}), "(iss)"),
             (json!({"aud": "stores"}), "(aud)"),
-            (json!({"aud": ["account"], "azp": "store"}), "(aud)"),
+            (json!({"aud": ["account"], "azp": "web"}), "(aud)"),
             (json!({"aud": {"store": "store"}}), "(aud)"),
             (json!({"aud": null}), "(azp)"),
             (json!({"exp": null}), "(exp)"),

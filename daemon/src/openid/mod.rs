@@ -1,26 +1,30 @@
-//! The identity provider whose users may have temporary keys (OpenID Connect Core 1.0, Discovery 1.0).
+//! The identity providers whose users may have temporary credentials (OpenID Connect Core 1.0,
+//! Discovery 1.0).
 //!
 //! ```text
-//! token -> its parts (token) -> the provider's keys (provider, key) -> signature -> what it says (claims)
+//! token -> its parts (token) -> its provider (selection) -> that one's keys (provider, key)
+//!       -> signature -> further claims (userinfo) -> user and policies (claims)
 //! ```
 //!
-//! Nothing that a token says counts before its signature does, but for the names of its algorithm and key.
+//! Until its signature is verified, a token's content only selects the provider and the key.
 
 mod claims;
 mod key;
-pub(crate) mod login;
+mod login;
 mod p521;
 mod provider;
+mod selection;
 mod token;
+mod userinfo;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use holdfast_macros::dyn_async;
 use holdfast_remote::HttpClient;
-use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
+use holdfast_s3_gateway::sts::{WebClaims, WebIdentityError};
 use holdfast_types::seam::Clock;
 use http::Uri;
 
+pub(crate) use self::selection::OpenIdProviders;
 use self::{
     claims::ExpectedClaims,
     provider::{Away, Provider},
@@ -33,7 +37,7 @@ use crate::config::openid::OpenIdSettings;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Verifies the tokens of one provider.
-pub(crate) struct OpenId {
+struct OpenId {
     settings: OpenIdSettings,
     provider: Arc<Provider>,
     clock: Arc<dyn Clock>,
@@ -41,8 +45,7 @@ pub(crate) struct OpenId {
 
 impl OpenId {
     /// Takes the provider up, and asks it at once: the log tells at the start whether it answers.
-    #[must_use]
-    pub fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>, http: HttpClient) -> Arc<Self> {
+    fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>, http: HttpClient) -> Arc<Self> {
         if settings.url.scheme_str() == Some("http") && !is_loopback(&settings.url) {
             tracing::warn!(
                 "{} is fetched without TLS, so anyone who controls the network can forge tokens; \
@@ -65,35 +68,40 @@ impl OpenId {
         let provider = Provider::new(settings.url.clone(), clock.clone(), timeout, http);
         Self { settings, provider: Arc::new(provider), clock }
     }
-}
 
-#[dyn_async]
-impl WebIdentity for OpenId {
-    async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
-        let token = IdToken::read(token).map_err(WebIdentityError::Invalid)?;
+    async fn verify(
+        &self,
+        text: &str,
+        access_token: Option<&str>,
+    ) -> Result<WebClaims, WebIdentityError> {
+        let token = IdToken::read(text).map_err(WebIdentityError::Invalid)?;
         let mut published = self.provider.published().await.map_err(unreachable_now)?;
         let mut signature = token.check(&published.keys);
         if signature == SignatureCheck::OfUnknownKey {
             published = self.provider.published_now().await.map_err(unreachable_now)?;
             signature = token.check(&published.keys);
         }
-        let claims = match signature {
+        let mut claims = match signature {
             SignatureCheck::Right => token.claims().map_err(WebIdentityError::Invalid)?,
             SignatureCheck::Wrong => return Err(invalid("its signature is wrong")),
             SignatureCheck::OfUnknownKey => {
                 return Err(invalid("the provider does not publish its signing key"));
             }
         };
-        claims::judge(
-            &claims,
-            &ExpectedClaims {
-                issuer: &published.issuer,
-                client_id: &self.settings.client_id,
-                claim_name: &self.settings.claim_name,
-                role_policy: self.settings.role_policy.as_deref(),
-                now: self.clock.wall_micros() / 1_000_000,
-            },
-        )
+        let expected = ExpectedClaims {
+            issuer: &published.issuer,
+            client_id: &self.settings.client_id,
+            claim_name: &self.settings.claim_name,
+            role_policy: self.settings.role_policy.as_deref(),
+            now: self.clock.wall_micros() / 1_000_000,
+        };
+        if self.settings.uses_userinfo {
+            claims::check_validity(&claims, &expected)?;
+            // A client must not be able to skip this, because a claim may be the reason for a Deny.
+            let bearer = access_token.unwrap_or(text);
+            userinfo::add_claims(&self.provider, &published, bearer, &mut claims).await?;
+        }
+        claims::judge(&claims, &expected)
     }
 }
 

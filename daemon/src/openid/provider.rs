@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_remote::HttpClient;
 use holdfast_types::seam::Clock;
-use http::{Request, StatusCode, Uri, header};
+use http::{HeaderValue, Request, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
@@ -38,6 +38,12 @@ pub(super) struct Published {
     pub keys: Vec<VerifyingKey>,
     /// Its authorization endpoint and token endpoint, if people can sign in there.
     pub login_endpoints: Option<(Uri, Uri)>,
+    /// Whether the token endpoint takes the client secret in a header, and not only in the form.
+    pub takes_basic_auth: bool,
+    /// Returns further claims for an access token.
+    pub userinfo_endpoint: Option<Uri>,
+    /// The page that signs a user out.
+    pub end_session_endpoint: Option<Uri>,
 }
 
 /// The provider did not say what is needed. The log tells why.
@@ -71,6 +77,9 @@ struct DiscoveryDocument {
     jwks_uri: String,
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    userinfo_endpoint: Option<String>,
+    end_session_endpoint: Option<String>,
 }
 
 impl Provider {
@@ -98,6 +107,21 @@ impl Provider {
         self.ask().await;
         let memory = self.memory.lock();
         memory.published.clone().filter(|_| memory.failure.is_none()).ok_or(Away)
+    }
+
+    /// The cached documents, however old they are.
+    pub fn last_published(&self) -> Option<Arc<Published>> {
+        self.memory.lock().published.clone()
+    }
+
+    /// Requests a JSON document of limited size, within the timeout.
+    pub async fn send(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
+        request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+        let exchange = async {
+            let response = self.http.send(request).await?;
+            Ok::<_, String>((response.status, response.bytes(ANSWER_BYTES_MAX).await?))
+        };
+        tokio::time::timeout(self.timeout, exchange).await.map_err(|_| "timed out")?
     }
 
     fn younger_than(&self, age_micros: u64) -> Option<Arc<Published>> {
@@ -128,17 +152,36 @@ impl Provider {
     }
 
     async fn fetch(&self) -> Result<Published, String> {
-        let document = get(&self.http, &self.url).await?;
+        let document = self.get(&self.url).await?;
         let document: DiscoveryDocument = serde_json::from_slice(&document)
             .map_err(|error| format!("{} is not a discovery document: {error}", self.url))?;
         let url = self.url_of_keys(&document.jwks_uri)?;
-        let keys =
-            key::read_set(&get(&self.http, &url).await?).map_err(|why| format!("{url}: {why}"))?;
+        let keys = key::read_set(&self.get(&url).await?).map_err(|why| format!("{url}: {why}"))?;
         // The same rule for TLS applies to these URLs.
         let endpoint = |url: Option<String>| self.url_of_keys(&url?).ok();
         let login_endpoints =
             endpoint(document.authorization_endpoint).zip(endpoint(document.token_endpoint));
-        Ok(Published { issuer: document.issuer, keys, login_endpoints })
+        let methods = document.token_endpoint_auth_methods_supported.unwrap_or_default();
+        let lists = |method: &str| methods.iter().any(|listed| listed == method);
+        Ok(Published {
+            issuer: document.issuer,
+            keys,
+            login_endpoints,
+            takes_basic_auth: lists("client_secret_basic") || !lists("client_secret_post"),
+            userinfo_endpoint: endpoint(document.userinfo_endpoint),
+            end_session_endpoint: endpoint(document.end_session_endpoint),
+        })
+    }
+
+    async fn get(&self, url: &Uri) -> Result<Bytes, String> {
+        let request = Request::get(url).body(Bytes::new()).map_err(|error| error.to_string())?;
+        match self.send(request).await.map_err(|why| format!("fetch {url}: {why}"))? {
+            (StatusCode::OK, body) => Ok(body),
+            (status, _) if status.is_redirection() => {
+                Err(format!("{url} returned {status}; configure the URL that it redirects to"))
+            }
+            (status, _) => Err(format!("{url} returned {status}")),
+        }
     }
 
     /// Keys come over TLS, unless the operator has the document itself come without.
@@ -157,7 +200,7 @@ impl Provider {
         match answer {
             Ok(published) => {
                 if memory.failure.take().is_some() {
-                    tracing::info!("the identity provider is reachable again");
+                    tracing::info!("the identity provider is reachable again at {}", self.url);
                 }
                 memory.published = Some(Arc::new(published));
                 memory.published_micros = now;
@@ -170,20 +213,6 @@ impl Provider {
             }
         }
     }
-}
-
-/// Fetches a document of bounded size.
-async fn get(http: &HttpClient, url: &Uri) -> Result<Bytes, String> {
-    let request = Request::get(url.clone()).header(header::ACCEPT, "application/json");
-    let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
-    let answer = http.send(request).await;
-    let answer = answer.map_err(|why| format!("fetch {url}: {why}"))?;
-    if answer.status != StatusCode::OK {
-        let leads_away = answer.status.is_redirection();
-        let hint = if leads_away { "; configure the URL that it redirects to" } else { "" };
-        return Err(format!("{url} returned {}{hint}", answer.status));
-    }
-    answer.bytes(ANSWER_BYTES_MAX).await.map_err(|why| format!("read {url}: {why}"))
 }
 
 #[cfg(test)]

@@ -9,11 +9,10 @@ use holdfast_admin::{
         documents::Secrets,
     },
 };
-use holdfast_console::{ConsoleConfig, LoginProvider};
+use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_placement::endpoint::authority_of;
-use holdfast_remote::HttpClient;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
@@ -29,7 +28,7 @@ use crate::{
     events::EventMonitor,
     metrics::{MetricSources, Metrics},
     node_sizes::NodeSizes,
-    openid::{OpenId, login::OpenIdClient},
+    openid::OpenIdProviders,
     pools::PoolManager,
     reports::{
         LocalReports,
@@ -43,17 +42,14 @@ use crate::{
 
 impl Process {
     /// What settings say of S3.
-    fn gateway_config(&self, bounds: &Sizes) -> GatewayConfig {
+    fn gateway_config(&self, bounds: &Sizes, openid: &OpenIdProviders) -> GatewayConfig {
         let root = RootCredentials::new(self.root.user.as_str(), self.root.password.as_str());
         let mut config = GatewayConfig::new(root, self.clock.clone(), self.random.clone());
         let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
         config.secrets = ClusterSecrets { current: self.lasting_secret.clone(), old };
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
-        if let Some(openid) = &self.config.openid {
-            let http = HttpClient::new(self.config.connector());
-            config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone(), http));
-        }
+        config.web_identity = openid.for_sts();
         // Applications written for MinIO rely on its default, which allows every origin.
         let minio_default = self.config.is_for_minio.then(|| vec!["*".to_owned()]);
         config.cors_origins =
@@ -153,7 +149,8 @@ impl Process {
         pools: &Arc<PoolManager>,
     ) -> Arc<LocalReports> {
         let others = &pools.nodes.others;
-        let mut config = self.gateway_config(&sizes.current());
+        let openid = OpenIdProviders::open(&self.config, &self.clock);
+        let mut config = self.gateway_config(&sizes.current(), &openid);
         self.describe_site(&mut config, engine, &sizes.view().node);
         config.encryption = self.start_encryption(engine);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
@@ -206,7 +203,7 @@ impl Process {
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
         router.install(gateway.clone(), admin, metrics);
-        self.open_console(router, engine, gateway, reports);
+        self.open_console(router, engine, gateway, reports, &openid);
         here
     }
 
@@ -217,12 +214,9 @@ impl Process {
         engine: &Engine,
         gateway: GatewayService,
         reports: Arc<ClusterReports>,
+        openid: &OpenIdProviders,
     ) {
         let settings = &self.config.console;
-        let provider = self.config.openid.as_ref().map(|openid| -> Arc<dyn LoginProvider> {
-            let http = HttpClient::new(self.config.connector());
-            Arc::new(OpenIdClient::new(openid, settings, self.clock.clone(), http))
-        });
         let peers = reports.peers.clone();
         // A single node without a cluster secret signs everybody out when it restarts.
         let random_secret = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
@@ -231,7 +225,8 @@ impl Process {
             store: engine.store.clone(),
             reports,
             peers: Arc::new(PeerS3Ports { peers, certs: self.certs.clone() }),
-            provider,
+            providers: openid.for_console(),
+            session_seconds: settings.session_seconds,
             clock: self.clock.clone(),
             random: self.random.clone(),
             secret: self.lasting_secret.clone().unwrap_or_else(random_secret),

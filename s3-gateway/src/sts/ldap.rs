@@ -101,7 +101,7 @@ impl TokenService {
         let user = ldap.verify(name, password, client, &*self.clock).await?;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.dn.key() });
         let now = self.clock.wall_micros();
-        let request = SessionRequest {
+        let mut request = SessionRequest {
             parent: Parent::Federated(user.dn.key().into()),
             policy: field("Policy").map(str::to_owned),
             policies: Vec::new(),
@@ -110,9 +110,10 @@ impl TokenService {
             expires_micros: now + seconds * 1_000_000,
         };
         self.admit_ldap_user(&user, request.expires_micros).await?;
+        self.fit_lifetime(&mut request, "sts:AssumeRoleWithLDAPIdentity", field, facts).await?;
         let (keys, expires_micros) = self.issue(&request).await?;
         let caller = self.future_caller(&keys, now).await?;
-        let lifetime = Lifetime::Session(seconds);
+        let lifetime = Lifetime::Session((expires_micros - now) / 1_000_000);
         let facts = facts.for_operation("AssumeRoleWithLDAPIdentity", Some(lifetime));
         self.check_denial(&caller, "sts:AssumeRoleWithLDAPIdentity", facts, activity).await?;
         Ok(StsResult::Ldap { keys, expires_micros })

@@ -14,21 +14,22 @@
 mod answer;
 mod ldap;
 mod role;
+mod web;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::StreamExt as _;
 use holdfast_iam::directory::{
-    Directory, Parent, SealingKeys,
+    Parent, SealingKeys, limits,
     sessions::{self, SessionError, SessionRequest},
 };
-use holdfast_macros::dyn_async;
 use holdfast_types::seam::{Clock, Random};
 use http::{HeaderValue, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use s3s::{Body, S3Result};
 use sha2::{Digest as _, Sha256};
 
+pub use self::web::{WebClaims, WebIdentity, WebIdentityError};
 pub(crate) use self::{answer::refused, ldap::LdapSignIn};
 use self::{
     answer::{StsResult, answer},
@@ -36,7 +37,7 @@ use self::{
 };
 use crate::{
     activity::{
-        ANONYMOUS, RequestActivity, Requester,
+        RequestActivity,
         judgement::{JudgementTexts, Weight},
     },
     body::request_body::RequestBody,
@@ -55,6 +56,9 @@ use crate::{
 /// The parameter that says how long the credentials are to be valid.
 const SESSION_SECONDS: &str = "DurationSeconds";
 
+/// Holdfast's own parameter for the longest lifetime up to this that the user's policies allow.
+const SESSION_SECONDS_MAX: &str = "MaxDurationSeconds";
+
 /// What can be asked for, and why it is granted.
 const ACTIONS: [(&str, &str); 4] = [
     ("AssumeRoleWithLDAPIdentity", "the LDAP server authenticates the caller"),
@@ -65,9 +69,10 @@ const ACTIONS: [(&str, &str); 4] = [
 
 /// Parameters that are taken, and those without an effect here: there are no roles, and tokens are verified by the provider's keys
 /// alone.
-const PARAMETERS: [&str; 12] = [
+const PARAMETERS: [&str; 13] = [
     "Action",
     SESSION_SECONDS,
+    SESSION_SECONDS_MAX,
     "ExternalId",
     "LDAPPassword",
     "LDAPUsername",
@@ -85,58 +90,6 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// How long a session lasts when the request does not say.
 const SECONDS_DEFAULT: u64 = 3_600;
-
-/// What an identity provider says of somebody.
-#[derive(Debug, Clone, Default)]
-pub struct WebClaims {
-    /// The provider, as it stands before the names of its users: `idp.example`.
-    pub provider: String,
-    /// Who it is, at the provider.
-    pub subject: String,
-    /// For whom the token was made.
-    pub audience: String,
-    /// Names of the policies that he has here.
-    pub policies: Vec<String>,
-    /// What policies may ask for, by condition key: `jwt:email`. A list has a line for each value.
-    pub claims: BTreeMap<String, String>,
-    /// When the token ends, seconds since 1970.
-    pub expires: u64,
-}
-
-/// Why a token is not believed, in words for whoever sent it. Clients act by the kind.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WebIdentityError {
-    /// It will never do.
-    #[error("{0}")]
-    Invalid(String),
-    /// Its time is over: a new one may do.
-    #[error("{0}")]
-    Expired(String),
-    /// The provider cannot be asked now: the same may do later.
-    #[error("{0}")]
-    Unreachable(String),
-}
-
-impl WebIdentityError {
-    /// Its code (STS API, AssumeRoleWithWebIdentity, "Errors").
-    const fn code(&self) -> &'static str {
-        match self {
-            Self::Invalid(_) => "InvalidIdentityToken",
-            Self::Expired(_) => "ExpiredTokenException",
-            Self::Unreachable(_) => "IDPCommunicationError",
-        }
-    }
-}
-
-/// Verifies tokens of the identity provider that the operator trusts.
-#[dyn_async]
-pub trait WebIdentity: Send + Sync + 'static {
-    /// What a token says.
-    ///
-    /// # Errors
-    /// Why it is not believed.
-    async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError>;
-}
 
 /// Reads a form that is small, and notes its hash where signatures look for it.
 ///
@@ -259,9 +212,7 @@ impl TokenService {
         };
         let now = self.clock.wall_micros();
         let seconds = duration(field)?;
-        let facts = facts.for_operation("AssumeRole", Some(Lifetime::Session(seconds)));
-        self.check_denial(caller, "sts:AssumeRole", facts, activity).await?;
-        let request = SessionRequest {
+        let mut request = SessionRequest {
             parent,
             policy: field("Policy").map(str::to_owned),
             policies: Vec::new(),
@@ -269,6 +220,10 @@ impl TokenService {
             issued_micros: now,
             expires_micros: now + seconds * 1_000_000,
         };
+        self.fit_lifetime(&mut request, "sts:AssumeRole", field, facts).await?;
+        let lifetime = Lifetime::Session((request.expires_micros - now) / 1_000_000);
+        let facts = facts.for_operation("AssumeRole", Some(lifetime));
+        self.check_denial(caller, "sts:AssumeRole", facts, activity).await?;
         let (keys, expires_micros) = self.issue(&request).await?;
         let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
         Ok(StsResult::Role { keys, expires_micros, role })
@@ -302,62 +257,34 @@ impl TokenService {
         Ok(Caller::Session(Arc::new(session)))
     }
 
-    async fn assume_by_token<'f>(
+    /// With [`SESSION_SECONDS_MAX`], shortens a session by whole minutes until no policy denies
+    /// `action`. The shortest session remains if they deny all.
+    async fn fit_lifetime<'f>(
         &self,
+        request: &mut SessionRequest,
+        action: &'static str,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
         facts: &RequestFacts,
-        activity: &Arc<RequestActivity>,
-    ) -> S3Result<StsResult> {
-        let provider = self.web.as_ref();
-        let provider = provider.ok_or_else(|| {
-            not_implemented("AssumeRoleWithWebIdentity without HOLDFAST_OPENID_CONFIG_URL")
-        })?;
-        let token = field("WebIdentityToken");
-        let token =
-            token.ok_or_else(|| invalid("MissingParameter", "WebIdentityToken is missing"))?;
-        // SDKs send a token file as it is, with its final newline.
-        let said = provider.verify(token.trim()).await;
-        let said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
-        self.check_policies(&said.policies).await?;
-        let now = self.clock.wall_micros();
-        let asked = now + duration(field)? * 1_000_000;
-        let user = format!("{}/{}", said.provider, said.subject);
-        activity.introduce(Requester { identity: ANONYMOUS, user: user.clone() });
-        let request = SessionRequest {
-            parent: Parent::Federated(user.into()),
-            policy: field("Policy").map(str::to_owned),
-            policies: said.policies,
-            claims: said.claims,
-            issued_micros: now,
-            expires_micros: match field(SESSION_SECONDS) {
-                Some(_) => asked,
-                // As long as the provider vouches for him, if that is long enough for a session.
-                None => asked.min(said.expires * 1_000_000).max(now + 900 * 1_000_000),
-            },
-        };
-        let (keys, expires_micros) = self.issue(&request).await?;
-        // Issuing stores nothing, so credentials that a policy denies are simply never returned.
-        let caller = self.future_caller(&keys, now).await?;
-        let lifetime = Lifetime::Session((expires_micros - now) / 1_000_000);
-        let facts = facts.for_operation("AssumeRoleWithWebIdentity", Some(lifetime));
-        self.check_denial(&caller, "sts:AssumeRoleWithWebIdentity", facts, activity).await?;
-        let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
-        let WebClaims { subject, audience, .. } = said;
-        Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
-    }
-
-    /// Refuses a token when none of the policies that it names is here: its keys would do nothing, and nobody would know why.
-    async fn check_policies(&self, named: &[String]) -> S3Result<()> {
-        if named.is_empty() {
+    ) -> S3Result<()> {
+        if field(SESSION_SECONDS_MAX).is_none() {
             return Ok(());
         }
-        let find =
-            |known: &Directory| named.iter().find(|name| known.policy(name).is_some()).cloned();
-        let found = self.users.find(find).await.map_err(s3_error)?;
-        found.map(drop).ok_or_else(|| {
-            let names = named.join(", ");
-            invalid("InvalidParameterValue", format!("there is no policy named {names}"))
-        })
+        let (keys, _) = self.issue(request).await?;
+        let caller = self.future_caller(&keys, request.issued_micros).await?;
+        let mut minutes = (request.expires_micros - request.issued_micros) / 60_000_000;
+        let mut allowed = limits::SESSION_SECONDS.start() / 60;
+        let mut too_long = minutes + 1;
+        while minutes > allowed {
+            let lifetime = Some(Lifetime::Session(minutes * 60));
+            let facts = Arc::new(facts.for_operation(action.trim_start_matches("sts:"), lifetime));
+            match denial(&self.users, &caller, action, &facts).await.map_err(s3_error)? {
+                Some(_) => too_long = minutes,
+                None => allowed = minutes,
+            }
+            minutes = u64::midpoint(allowed, too_long);
+        }
+        request.expires_micros = request.issued_micros + allowed * 60_000_000;
+        Ok(())
     }
 
     async fn issue(&self, request: &SessionRequest) -> S3Result<(sessions::SessionKeys, u64)> {
@@ -415,7 +342,9 @@ fn no_sessions() -> s3s::S3Error {
 }
 
 fn duration<'f>(field: &impl Fn(&str) -> Option<&'f str>) -> S3Result<u64> {
-    let Some(text) = field(SESSION_SECONDS) else { return Ok(SECONDS_DEFAULT) };
+    let Some(text) = field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) else {
+        return Ok(SECONDS_DEFAULT);
+    };
     let seconds = text.parse::<u64>().ok().filter(|seconds| *seconds <= 365 * 86_400);
     seconds
         .ok_or_else(|| invalid("ValidationError", "DurationSeconds must be from 900 to 31536000"))

@@ -308,7 +308,7 @@ struct Vouching;
 
 #[dyn_async]
 impl WebIdentity for Vouching {
-    async fn verify(&self, _: &str) -> Result<WebClaims, WebIdentityError> {
+    async fn verify(&self, _: &str, _: Option<&str>) -> Result<WebClaims, WebIdentityError> {
         let (provider, subject) = ("idp.example".to_owned(), "eve".to_owned());
         let (policies, expires) = (vec!["readonly".to_owned()], crate::support::now() + 900);
         Ok(WebClaims { provider, subject, policies, expires, ..WebClaims::default() })

@@ -52,7 +52,7 @@ struct Provider;
 
 #[dyn_async]
 impl WebIdentity for Provider {
-    async fn verify(&self, _: &str) -> Result<WebClaims, WebIdentityError> {
+    async fn verify(&self, _: &str, _: Option<&str>) -> Result<WebClaims, WebIdentityError> {
         let claims = jwt_keys().map(|key| (key.to_owned(), "claimed".to_owned()));
         Ok(WebClaims {
             provider: "idp".to_owned(),

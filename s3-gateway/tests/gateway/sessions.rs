@@ -168,7 +168,7 @@ struct Naming;
 
 #[dyn_async]
 impl WebIdentity for Naming {
-    async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
+    async fn verify(&self, token: &str, _: Option<&str>) -> Result<WebClaims, WebIdentityError> {
         let policies = token.split(',').map(str::to_owned).collect();
         Ok(WebClaims { policies, expires: now() + 900, ..WebClaims::default() })
     }

@@ -23,11 +23,14 @@ use crate::operations::Admin;
 const REGION: &str = "region";
 
 /// The settings of an identity provider, by their names here and at MinIO.
-const OPENID: [(&str, &str); 4] = [
+const OPENID: [(&str, &str); 7] = [
     ("HOLDFAST_OPENID_CONFIG_URL", "config_url"),
     ("HOLDFAST_OPENID_CLIENT_ID", "client_id"),
     ("HOLDFAST_OPENID_CLAIM_NAME", "claim_name"),
     ("HOLDFAST_OPENID_ROLE_POLICY", "role_policy"),
+    ("HOLDFAST_OPENID_CLAIM_USERINFO", "claim_userinfo"),
+    ("HOLDFAST_OPENID_DISPLAY_NAME", "display_name"),
+    ("HOLDFAST_OPENID_SCOPES", "scopes"),
 ];
 
 /// MinIO's name for a provider that was given none.

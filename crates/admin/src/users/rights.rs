@@ -4,7 +4,8 @@
 //! and remove those of his own, and change his password, unless a policy denies it to him. Root's keys are changed by root alone.
 //!
 //! Whoever signs by a limited or a temporary key gives nobody anything, whatever his policies say: he could make himself a
-//! key, a user or a policy that is not limited.
+//! key, a user or a policy that is not limited. SSO and LDAP users have no password here, so their
+//! temporary credentials count as their own unless they have a session policy.
 
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::{
@@ -129,8 +130,11 @@ pub(super) fn check_unlimited(
     directory: &Directory,
     action: &'static str,
 ) -> AdminResult<()> {
-    let is_limited =
-        own(permissions, directory).is_some_and(|(_, may_change_keys)| !may_change_keys);
+    // Every key of an SSO user expires, so an expiry alone does not make it a restricted key.
+    let is_sso_key = matches!(permissions.caller(), Caller::Key(name)
+        if directory.key(name).is_some_and(|key| key.parent.is_openid() && key.policy.is_none()));
+    let is_limited = !is_sso_key
+        && own(permissions, directory).is_some_and(|(_, may_change_keys)| !may_change_keys);
     let why = "a restricted access key or temporary credentials cannot create keys or grant \
          permissions; use the user's own credentials";
     if is_limited { Err(refused(permissions, action, why)) } else { Ok(()) }
@@ -188,8 +192,8 @@ pub(crate) async fn check_keys_of(
         return check(permissions, action).await;
     }
     if touch == Touch::Change && !may_change_keys {
-        let why = "a restricted access key or temporary credentials cannot change the user's \
-                   keys; use the user's own credentials";
+        let why = "a restricted or expiring access key or temporary credentials cannot change the \
+                   user's keys; use the user's own credentials";
         return Err(refused(why));
     }
     let AdminDecision { effect, why, .. } = evaluate(permissions, action).await?;

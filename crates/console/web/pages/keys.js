@@ -27,6 +27,20 @@ const READ_ONLY = [
   { Effect: "Allow", Action: ["s3:GetObject", "s3:ListBucket"], Resource: ["arn:aws:s3:::*"] },
 ];
 
+/** @type {[days: number, label: string][]} */
+const LIFETIMES = [
+  [0, "Never"],
+  [1, "In 1 day"],
+  [30, "In 30 days"],
+  [365, "In 1 year"],
+];
+
+/**
+ * The keys of SSO users must expire, after 90 days at the latest.
+ * @type {typeof LIFETIMES}
+ */
+const SSO_LIFETIMES = [[0, "As late as allowed (90 days for SSO users)"], ...LIFETIMES.slice(1, 3)];
+
 /** @param {Page} page */
 export default async function render({ main, params, signal }) {
   const owner = params.get("user") ?? undefined;
@@ -40,19 +54,14 @@ export default async function render({ main, params, signal }) {
       remove: ["admin:RemoveServiceAccount"],
     }),
   ]);
-  // Everybody manages their own keys, except with temporary or restricted credentials.
+  // Everybody manages their own keys, except with a restricted or expiring key.
   const signer = keys.find((key) => key.access_key === session.access_key);
-  const isRestricted = session.is_temporary || Boolean(signer?.policy || signer?.expires_at);
+  const isRestricted = Boolean(signer?.policy || signer?.expires_at);
 
   function create() {
     const name = input();
     const user = input({ value: owner, placeholder: session.user });
-    const life = select([
-      [0, "Never"],
-      [1, "In 1 day"],
-      [30, "In 30 days"],
-      [365, "In 1 year"],
-    ]);
+    const life = select(session.is_sso ? SSO_LIFETIMES : LIFETIMES);
     const editor = policyEditor(policyOf(READ_ONLY));
     const limits = h("div", { class: "stack", hidden: true }, editor.content);
     const restricts = input({ type: "checkbox", onchange: () => limits.toggleAttribute("hidden") });
@@ -82,7 +91,7 @@ export default async function render({ main, params, signal }) {
 
   /** @param {AccessKeyView} key */
   function cells({ access_key, user, name, is_enabled, policy, expires_at }) {
-    const isOwn = user === session.user && !isRestricted;
+    const isOwn = user === session.account && !isRestricted;
     const verb = is_enabled ? "Disable" : "Enable";
     const effect = `${access_key} ${is_enabled ? "stops working" : "works again"}.`;
     const toggle = () =>

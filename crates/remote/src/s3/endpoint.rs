@@ -16,6 +16,8 @@ pub struct S3Endpoint {
     host: String,
     /// The keys, and the region that requests are signed for.
     pub credentials: sign::Credentials,
+    /// Set if the keys are temporary credentials.
+    pub session_token: Option<String>,
     clock: Arc<dyn Clock>,
 }
 
@@ -27,7 +29,7 @@ impl S3Endpoint {
         let scheme = if UrlOrigin::of(&url)?.has_tls { "https" } else { "http" };
         let host = url.authority()?.to_string();
         let is_bare = url.path() == "/" && !host.contains('@');
-        is_bare.then_some(Self { scheme, host, credentials, clock })
+        is_bare.then_some(Self { scheme, host, credentials, session_token: None, clock })
     }
 
     /// Its URL, without a slash at the end.
@@ -48,7 +50,8 @@ impl S3Endpoint {
         let date = date::text((self.clock.wall_micros() / 1_000_000) as i64);
         let own =
             [("host", &*self.host), ("x-amz-content-sha256", payload_hash), ("x-amz-date", &*date)];
-        let headers = [&own[..], headers].concat();
+        let token = self.session_token.as_deref().map(|token| ("x-amz-security-token", token));
+        let headers = [&own[..], token.as_slice(), headers].concat();
         // Values are signed with single spaces, and sent as they are.
         let fold = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
         let folded: Vec<_> = headers.iter().map(|(name, value)| (*name, fold(value))).collect();

@@ -46,7 +46,7 @@ impl Translated {
             } else if let Some((name, path)) = in_file {
                 self.variables.insert(format!("HOLDFAST_{ours}_FILE"), path);
                 self.log_lines.push(format!("{name}_FILE is used as HOLDFAST_{ours}_FILE"));
-                self.sources.push((ours, name.to_owned()));
+                self.sources.push((ours.to_owned(), name.to_owned()));
             } else if let Some((name, value)) = plain {
                 self.take(ours, name, value, is_open);
             }
@@ -56,7 +56,7 @@ impl Translated {
 
     /// Whoever set one of the keys is told of the other one by the name that goes with it.
     fn name_missing_key(&mut self) {
-        let source = |ours| self.sources.iter().find(|(known, _)| *known == ours);
+        let source = |ours: &str| self.sources.iter().find(|(known, _)| *known == ours);
         let [(user, users), (password, passwords)] = KEYS;
         let missing = match (source(user), source(password)) {
             (Some((_, name)), None) => (password, name, users, passwords),
@@ -65,7 +65,7 @@ impl Translated {
         };
         let (ours, name, of_known, of_missing) = missing;
         let pair = of_known.iter().zip(of_missing).find(|(known, _)| *known == name);
-        let pair = pair.map(|(_, theirs)| (ours, (*theirs).to_owned()));
+        let pair = pair.map(|(_, theirs)| (ours.to_owned(), (*theirs).to_owned()));
         self.sources.extend(pair);
     }
 }

@@ -1,7 +1,7 @@
 //! Settings of MinIO that have no effect here, and what that means for whoever set them.
 
 /// What becomes of settings that begin so. The first that fits counts.
-const OTHERS: [(&str, &str); 34] = [
+const OTHERS: [(&str, &str); 35] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
     ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
@@ -9,11 +9,8 @@ const OTHERS: [(&str, &str); 34] = [
         "ERASURE_SET_DRIVE_COUNT",
         "the erasure set size is derived from the numbers of hosts and drives",
     ),
-    (
-        "IDENTITY_OPENID",
-        "only one OpenID provider is supported, configured by its URL, client ID, claim name \
-         and role policy",
-    ),
+    ("IDENTITY_OPENID_REDIRECT", "the redirect URI is the console's URL and oauth_callback"),
+    ("IDENTITY_OPENID", "no configured OpenID provider has such a setting"),
     ("IDENTITY", "LDAP and identity plugins are not supported"),
     ("POLICY", "external authorization plugins are not supported"),
     (

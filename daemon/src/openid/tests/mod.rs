@@ -42,7 +42,7 @@ impl Setting {
             url: url.parse().expect("a URL"),
             client_id: "store".to_owned(),
             claim_name: "policy".to_owned(),
-            role_policy: None,
+            ..OpenIdSettings::default()
         };
         let clock = ManualClock::at(NOW * SECOND);
         let http = holdfast_remote::HttpClient::new(holdfast_remote::Connector::default());
@@ -57,7 +57,7 @@ impl Setting {
     }
 
     async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
-        self.openid.verify(token).await
+        self.openid.verify(token, None).await
     }
 
     /// Whether a good token of this key is believed.

@@ -1,0 +1,75 @@
+//! Finds the provider of a token: by its issuer and, among clients of one issuer, by its audience.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use futures::future::join_all;
+use holdfast_console::LoginProvider;
+use holdfast_macros::dyn_async;
+use holdfast_remote::HttpClient;
+use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
+use holdfast_types::seam::Clock;
+use serde_json::Value;
+
+use super::{
+    OpenId, claims::ClientMatch, invalid, provider::Away, token::IdToken, unreachable_now,
+};
+use crate::config::Config;
+
+/// All configured providers.
+#[derive(Clone)]
+pub(crate) struct OpenIdProviders(Vec<Arc<OpenId>>);
+
+impl OpenIdProviders {
+    /// Starts to fetch the documents of each provider.
+    pub(crate) fn open(config: &Config, clock: &Arc<dyn Clock>) -> Self {
+        let open =
+            |settings| OpenId::open(settings, clock.clone(), HttpClient::new(config.connector()));
+        Self(config.openid.iter().cloned().map(open).collect())
+    }
+
+    /// The providers as STS uses them; `None` if there are none.
+    pub(crate) fn for_sts(&self) -> Option<Arc<dyn WebIdentity>> {
+        if self.0.is_empty() { None } else { Some(Arc::new(self.clone())) }
+    }
+
+    /// The providers as the console uses them.
+    pub(crate) fn for_console(&self) -> Vec<Arc<dyn LoginProvider>> {
+        self.0.iter().map(|it| -> Arc<dyn LoginProvider> { it.clone() }).collect()
+    }
+
+    async fn select(&self, token: &str) -> Result<&OpenId, WebIdentityError> {
+        if let [only] = self.0.as_slice() {
+            return Ok(only);
+        }
+        let claims = IdToken::read(token).and_then(|token| token.claims());
+        let claims = claims.map_err(WebIdentityError::Invalid)?;
+        let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
+        let rank = |openid: &OpenId| ClientMatch::of(&claims, &openid.settings.client_id);
+        let find = || {
+            let all = self.0.iter().map(Arc::as_ref);
+            all.filter(|it| it.provider.last_published().is_some_and(|it| it.issuer == issuer))
+                .min_by_key(|it| Reverse(rank(it)))
+        };
+        // A provider that is down must not delay the users of the others.
+        if let Some(found) = find().filter(|it| rank(it) != ClientMatch::None) {
+            return Ok(found);
+        }
+        let fetches: Vec<_> = self.0.iter().map(|it| it.provider.published()).collect();
+        let are_all_known = join_all(fetches).await.iter().all(Result::is_ok);
+        find().ok_or_else(|| match are_all_known {
+            true => invalid("its issuer (iss) is none of the configured providers"),
+            false => unreachable_now(Away),
+        })
+    }
+}
+
+#[dyn_async]
+impl WebIdentity for OpenIdProviders {
+    async fn verify(
+        &self,
+        token: &str,
+        access_token: Option<&str>,
+    ) -> Result<WebClaims, WebIdentityError> {
+        self.select(token).await?.verify(token, access_token).await
+    }
+}

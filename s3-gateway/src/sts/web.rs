@@ -1,0 +1,164 @@
+//! `AssumeRoleWithWebIdentity`: temporary credentials for the token of an OpenID Connect provider.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use holdfast_iam::directory::{Directory, Parent, sessions::SessionRequest};
+use holdfast_macros::dyn_async;
+use s3s::S3Result;
+
+use super::{
+    SESSION_SECONDS, SESSION_SECONDS_MAX, TokenService, answer::StsResult, duration,
+    role::AssumedRole,
+};
+use crate::{
+    activity::{ANONYMOUS, RequestActivity, Requester},
+    error::{invalid, not_implemented, s3_error},
+    identity::facts::{Lifetime, RequestFacts},
+};
+
+const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// The most unknown policies that an error names. The claim may list hundreds of groups.
+const NAMES_SHOWN_MAX: usize = 10;
+
+/// What an identity provider says of somebody.
+#[derive(Debug, Clone, Default)]
+pub struct WebClaims {
+    /// The provider, as it stands before the names of its users: `idp.example`.
+    pub provider: String,
+    /// Who it is, at the provider.
+    pub subject: String,
+    /// For whom the token was made.
+    pub audience: String,
+    /// Names of the policies that the user has here.
+    pub policies: Vec<String>,
+    /// What policies may ask for, by condition key: `jwt:email`. A list has a line for each value.
+    pub claims: BTreeMap<String, String>,
+    /// When the token ends, seconds since 1970.
+    pub expires: u64,
+}
+
+/// Why a token is not believed, in words for whoever sent it. Clients act by the kind.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WebIdentityError {
+    /// It will never do.
+    #[error("{0}")]
+    Invalid(String),
+    /// It is genuine, but gives its user no policies.
+    #[error("{message}")]
+    NoPolicies {
+        /// `PROVIDER/SUBJECT`.
+        user: String,
+        /// The cause and the fix.
+        message: String,
+    },
+    /// Its time is over: a new one may do.
+    #[error("{0}")]
+    Expired(String),
+    /// The provider cannot be asked now: the same may do later.
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+impl WebIdentityError {
+    /// Its code (STS API, AssumeRoleWithWebIdentity, "Errors").
+    const fn code(&self) -> &'static str {
+        match self {
+            Self::Invalid(_) | Self::NoPolicies { .. } => "InvalidIdentityToken",
+            Self::Expired(_) => "ExpiredTokenException",
+            Self::Unreachable(_) => "IDPCommunicationError",
+        }
+    }
+}
+
+/// Verifies tokens of the identity providers that the operator trusts.
+#[dyn_async]
+pub trait WebIdentity: Send + Sync + 'static {
+    /// The claims of a token. `access_token` is for the provider's UserInfo endpoint.
+    ///
+    /// # Errors
+    /// Why it is not believed.
+    async fn verify(
+        &self,
+        token: &str,
+        access_token: Option<&str>,
+    ) -> Result<WebClaims, WebIdentityError>;
+}
+
+impl TokenService {
+    pub(super) async fn assume_by_token<'f>(
+        &self,
+        field: &(impl Fn(&str) -> Option<&'f str> + Sync),
+        facts: &RequestFacts,
+        activity: &Arc<RequestActivity>,
+    ) -> S3Result<StsResult> {
+        let (user, said) = self.verify_token(field).await?;
+        self.check_policies(&said.policies).await?;
+        let now = self.clock.wall_micros();
+        let asked = now + duration(field)? * 1_000_000;
+        activity.introduce(Requester { identity: ANONYMOUS, user: user.clone() });
+        let mut request = SessionRequest {
+            parent: Parent::Federated(user.into()),
+            policy: field("Policy").map(str::to_owned),
+            policies: said.policies,
+            claims: said.claims,
+            issued_micros: now,
+            expires_micros: match field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) {
+                Some(_) => asked,
+                // As long as the provider vouches for the user, if that is long enough for a session.
+                None => asked.min(said.expires * 1_000_000).max(now + 900 * 1_000_000),
+            },
+        };
+        self.fit_lifetime(&mut request, ACTION, field, facts).await?;
+        let (keys, expires_micros) = self.issue(&request).await?;
+        // Issuing stores nothing, so credentials that a policy denies are simply never returned.
+        let caller = self.future_caller(&keys, now).await?;
+        let lifetime = Lifetime::Session((expires_micros - now) / 1_000_000);
+        let facts = facts.for_operation("AssumeRoleWithWebIdentity", Some(lifetime));
+        self.check_denial(&caller, ACTION, facts, activity).await?;
+        let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
+        let WebClaims { subject, audience, .. } = said;
+        Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
+    }
+
+    /// Returns the user's name and claims. The user's access keys get the token's policies, also
+    /// if there are none.
+    async fn verify_token<'f>(
+        &self,
+        field: &(impl Fn(&str) -> Option<&'f str> + Sync),
+    ) -> S3Result<(String, WebClaims)> {
+        let provider = self.web.as_ref();
+        let provider = provider.ok_or_else(|| {
+            not_implemented("AssumeRoleWithWebIdentity without HOLDFAST_OPENID_CONFIG_URL")
+        })?;
+        let token = field("WebIdentityToken");
+        let token =
+            token.ok_or_else(|| invalid("MissingParameter", "WebIdentityToken is missing"))?;
+        // SDKs send a token file as it is, with its final newline.
+        let access_token = field("WebIdentityAccessToken").map(str::trim);
+        let said = provider.verify(token.trim(), access_token).await;
+        if let Err(WebIdentityError::NoPolicies { user, .. }) = &said {
+            self.users.record_openid_login(user, &[], &BTreeMap::new()).await.map_err(s3_error)?;
+        }
+        let said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
+        let user = format!("{}/{}", said.provider, said.subject);
+        let recorded = self.users.record_openid_login(&user, &said.policies, &said.claims).await;
+        recorded.map_err(s3_error)?;
+        Ok((user, said))
+    }
+
+    /// Refuses a token if none of its policies exists, because its credentials would be useless.
+    async fn check_policies(&self, named: &[String]) -> S3Result<()> {
+        if named.is_empty() {
+            return Ok(());
+        }
+        let find =
+            |known: &Directory| named.iter().find(|name| known.policy(name).is_some()).cloned();
+        let found = self.users.find(find).await.map_err(s3_error)?;
+        found.map(drop).ok_or_else(|| {
+            let names = named[..named.len().min(NAMES_SHOWN_MAX)].join(", ");
+            let more = if named.len() > NAMES_SHOWN_MAX { ", ..." } else { "" };
+            invalid("InvalidParameterValue", format!("there is no policy named {names}{more}"))
+        })
+    }
+}
