@@ -220,6 +220,7 @@ def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_
     assert {it["name"] for it in listed} == {"_", "DOWN", "GUESTS", "PODS", "READERS"}
     assert "writeonly" in str(mc(session, "idp", "openid", "info", "store", "PODS"))
     created = mc(session, "admin", "accesskey", "create", "store")
+    assert created["accessKey"] in str(mc(key, "idp", "openid", "accesskey", "ls", "store", "boss"))
     s3 = client(cluster.endpoints[1], created["accessKey"], created["secretKey"])
     assert can_read(s3)
     assert "names no policies" in call_sts(endpoint, staff.token(sub="boss"))

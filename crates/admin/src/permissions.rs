@@ -111,6 +111,7 @@ const OWN: &[&str] = &[
     "idp/ldap/add-service-account",
     "idp/ldap/list-access-keys",
     "idp/ldap/list-access-keys-bulk",
+    "idp/openid/list-access-keys-bulk",
     "accountinfo",
     "add-user",
     "user-info",

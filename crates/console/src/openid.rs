@@ -165,7 +165,7 @@ impl OpenIdFlow {
     fn provider(&self, id: &str) -> ConsoleResult<&Arc<dyn LoginProvider>> {
         self.config.providers.iter().find(|provider| provider.id() == id).ok_or_else(|| {
             ConsoleError::invalid(
-                "this node has no such provider; give all nodes the same HOLDFAST_OPENID_* settings",
+                "this node has no such provider; set the same HOLDFAST_OPENID_* on all nodes",
             )
         })
     }

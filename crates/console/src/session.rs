@@ -95,7 +95,7 @@ impl BrowserSessions {
         Self {
             config: config.clone(),
             cookie: EncryptedCookie::new(format!("holdfast-{}", config.cluster), &config.secret),
-            tokens: StoredTokens::new(config.store.clone()),
+            tokens: StoredTokens::new(config),
             sign_outs: Arc::new(SignOuts::new(config.clone())),
         }
     }

@@ -1,28 +1,32 @@
 //! Encrypted tokens that are too long for a cookie, in documents that all nodes read.
 //!
-//! A token has the user's groups in it, and nginx by default accepts only 4 KiB of response headers.
-//! Users are spread over 256 documents, so that a sign-in rewrites little. An entry never changes,
-//! so a node reads it once. Expired entries are dropped when their document is next written.
+//! A token lists the user's groups, and nginx by default accepts only 4 KiB of response headers.
+//! Users are spread over several documents, so that a sign-in rewrites little. An entry never
+//! changes, so any copy that has it will do. Expired entries are dropped at the next write.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::{Arc, LazyLock};
 
-use holdfast_engine::{ObjectStore, StoreError, api::Document};
-use holdfast_types::{ClusterLevel, OperationId};
-use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+};
+use holdfast_types::ClusterLevel;
 use serde::{Deserialize, Serialize};
+
+use crate::config::ConsoleConfig;
+
+static DOCUMENTS: LazyLock<Vec<String>> =
+    LazyLock::new(|| (0..64).map(|number| format!("console-tokens-{number}")).collect());
 
 /// A further sign-in of the same user replaces the oldest entry, whose session then ends.
 const PER_USER_MAX: usize = 16;
 
-/// Entries in a document, and in a node's cache. An entry has 3 to 25 KB.
-const ENTRIES_MAX: usize = 512;
+/// An entry with 100 groups has about 5 KB, so all documents have room for 13,000 such sessions.
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
-/// Attempts to write a document while other nodes write it too.
-const ATTEMPTS_MAX: usize = 16;
-
-/// Identifies a session. Older sessions sort first.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Identifies a session.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BrowserSessionId {
     pub(crate) began_micros: u64,
     pub(crate) account: String,
@@ -36,32 +40,27 @@ pub(crate) struct TokenEntry {
     pub(crate) encrypted: String,
 }
 
+type TokenEntries = Arc<Vec<TokenEntry>>;
+
 pub(crate) struct StoredTokens {
     store: Arc<dyn ObjectStore>,
-    cache: Mutex<BTreeMap<BrowserSessionId, String>>,
+    documents: Vec<CachedDocument<TokenEntries>>,
 }
 
 impl StoredTokens {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, cache: Mutex::default() }
+    pub(crate) fn new(config: &ConsoleConfig) -> Self {
+        let documents =
+            DOCUMENTS.iter().map(|name| CachedDocument::new(name, config.clock.clone()));
+        Self { store: config.store.clone(), documents: documents.collect() }
     }
 
     pub(crate) async fn add(&self, entry: TokenEntry, now: u64) -> Result<(), StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "storing session tokens").await?;
-        let name = document_of(&entry.session);
-        for _ in 0..ATTEMPTS_MAX {
-            let (version, mut entries) = self.read(&name).await?;
-            add_entry(&mut entries, entry.clone(), now);
-            if entries.len() > ENTRIES_MAX {
-                break;
-            }
-            let bytes = serde_json::to_vec(&entries).expect("strings and numbers are JSON");
-            if self.store.replace_document(&name, version, bytes.into()).await? {
-                self.add_to_cache(&entry);
-                return Ok(());
-            }
-        }
-        Err(StoreError::Overloaded { message: "too many users sign in at once".to_owned() })
+        let edit = |entries: &mut TokenEntries| {
+            add_entry(Arc::make_mut(entries), entry.clone(), now);
+            Ok::<_, StoreError>(())
+        };
+        self.document_of(&entry.session).change(self, edit).await
     }
 
     /// The encrypted tokens of a session; `None` if they were dropped.
@@ -69,36 +68,40 @@ impl StoredTokens {
         &self,
         session: &BrowserSessionId,
     ) -> Result<Option<String>, StoreError> {
-        let cached = self.cache.lock().get(session).cloned();
-        if cached.is_some() {
-            return Ok(cached);
-        }
-        let (_, entries) = self.read(&document_of(session)).await?;
-        let entry = entries.into_iter().find(|entry| entry.session == *session);
-        Ok(entry.inspect(|entry| self.add_to_cache(entry)).map(|entry| entry.encrypted))
-    }
-
-    fn add_to_cache(&self, entry: &TokenEntry) {
-        let mut cache = self.cache.lock();
-        if cache.len() >= ENTRIES_MAX {
-            cache.pop_first();
-        }
-        cache.insert(entry.session.clone(), entry.encrypted.clone());
-    }
-
-    async fn read(&self, name: &str) -> Result<(OperationId, Vec<TokenEntry>), StoreError> {
-        let document = self.store.document(name, OperationId::NIL).await?;
-        let Document::Changed(version, bytes) = document else {
-            return Ok((OperationId::NIL, Vec::new()));
+        let document = self.document_of(session);
+        let find = |copy: DocumentCopy<TokenEntries>| {
+            copy.content.iter().find(|it| it.session == *session).map(|it| it.encrypted.clone())
         };
-        let entries = serde_json::from_slice(&bytes)
-            .map_err(|error| StoreError::Internal { message: format!("read {name}: {error}") })?;
-        Ok((version, entries))
+        match document.last_read().and_then(find) {
+            None => document.read(self).await.map(find),
+            cached => Ok(cached),
+        }
+    }
+
+    fn document_of(&self, session: &BrowserSessionId) -> &CachedDocument<TokenEntries> {
+        &self.documents[crc32fast::hash(session.account.as_bytes()) as usize % DOCUMENTS.len()]
     }
 }
 
-fn document_of(session: &BrowserSessionId) -> String {
-    format!("console-tokens-{:02x}", digest(&SHA256, session.account.as_bytes()).as_ref()[0])
+impl DocumentOwner<TokenEntries> for StoredTokens {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<TokenEntries, StoreError> {
+        let Some(bytes) = bytes else { return Ok(Arc::default()) };
+        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
+            message: format!("read the console's tokens: {error}"),
+        })
+    }
+
+    async fn encode(&self, entries: &TokenEntries) -> Result<Vec<u8>, StoreError> {
+        let bytes = serde_json::to_vec(&**entries).expect("strings and numbers are JSON");
+        if bytes.len() > DOCUMENT_BYTES_MAX {
+            return Err(StoreError::Overloaded { message: "too many console sessions".to_owned() });
+        }
+        Ok(bytes)
+    }
 }
 
 fn add_entry(entries: &mut Vec<TokenEntry>, new: TokenEntry, now: u64) {

@@ -192,7 +192,7 @@ impl Translated {
         }
     }
 
-    /// Takes the settings of OpenID providers that have a suffix, and returns MinIO's names of them.
+    /// Takes the settings of OpenID providers with a suffix, and returns MinIO's names of them.
     fn take_named_providers(&mut self) -> Vec<String> {
         let required = ["MINIO_IDENTITY_OPENID_CONFIG_URL", "MINIO_IDENTITY_OPENID_CLIENT_ID"];
         let mut names = Vec::new();

@@ -110,7 +110,7 @@ impl Provider {
     }
 
     /// The cached documents, however old they are.
-    pub fn last_published(&self) -> Option<Arc<Published>> {
+    pub(super) fn last_published(&self) -> Option<Arc<Published>> {
         self.memory.lock().published.clone()
     }
 

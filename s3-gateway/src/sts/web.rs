@@ -105,7 +105,7 @@ impl TokenService {
             issued_micros: now,
             expires_micros: match field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) {
                 Some(_) => asked,
-                // As long as the provider vouches for the user, if that is long enough for a session.
+                // As long as the token is valid, if that is long enough for a session.
                 None => asked.min(said.expires * 1_000_000).max(now + 900 * 1_000_000),
             },
         };

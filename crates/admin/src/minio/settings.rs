@@ -85,20 +85,21 @@ pub(super) async fn secret_answer(
             }
         }
         "idp-config/openid" => {
-            let provider = json!({ "type": "openid", "name": UNNAMED, "enabled": true });
-            let is_there = !provider_settings(admin).await?.is_empty();
-            Ok(if is_there { json!([provider]) } else { json!([]) }.to_string())
+            let names = openid_providers(admin).await?.into_keys();
+            let all = names.map(|name| json!({ "type": "openid", "name": name, "enabled": true }));
+            Ok(all.collect::<Value>().to_string())
         }
-        "idp-config/openid/_" => {
-            let settings = provider_settings(admin).await?;
-            if settings.is_empty() {
-                return Err(refusals::refused("no identity provider is configured"));
-            }
+        _ if call.starts_with("idp-config/openid/") => {
+            let name = call.rsplit('/').next().unwrap_or_default();
+            let settings = openid_providers(admin).await?.remove(name);
+            let settings = settings.ok_or_else(|| {
+                refusals::refused("no identity provider of this name is configured")
+            })?;
             let info = settings.into_iter().map(
                 |(key, value)| json!({ "key": key, "value": value, "isCfg": true, "isEnv": true }),
             );
             let info = info.collect::<Vec<_>>();
-            Ok(json!({ "type": "openid", "name": UNNAMED, "info": info }).to_string())
+            Ok(json!({ "type": "openid", "name": name, "info": info }).to_string())
         }
         // Nothing was ever changed, and LDAP is not asked.
         "list-config-history-kv" | "idp-config/ldap" => Ok("[]".to_owned()),
@@ -106,9 +107,25 @@ pub(super) async fn secret_answer(
     }
 }
 
-/// The settings of this node's identity provider, by MinIO's names; none without a provider. No secret belongs to them.
-async fn provider_settings(admin: &Admin) -> AdminResult<Vec<(&'static str, String)>> {
-    let Some(reports) = &admin.reports else { return Ok(Vec::new()) };
+/// This node's OpenID providers by name, each with its settings as MinIO calls them.
+async fn openid_providers(
+    admin: &Admin,
+) -> AdminResult<BTreeMap<String, Vec<(&'static str, String)>>> {
+    let settings = node_settings(admin).await?;
+    let mut providers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (ours, theirs) in OPENID {
+        for (variable, value) in &settings {
+            let Some(suffix) = variable.strip_prefix(ours) else { continue };
+            let name = suffix.strip_prefix('_').unwrap_or(UNNAMED);
+            providers.entry(name.to_owned()).or_default().push((theirs, value.clone()));
+        }
+    }
+    Ok(providers)
+}
+
+/// This node's variables, without secrets.
+async fn node_settings(admin: &Admin) -> AdminResult<BTreeMap<String, String>> {
+    let Some(reports) = &admin.reports else { return Ok(BTreeMap::new()) };
     let said = match reports.ask_here(&NodeQuestion::Settings).await.report {
         Ok(mut documents) => documents.next().await.unwrap_or_else(|| Err("nothing".to_owned())),
         Err(why) => Err(why),
@@ -116,13 +133,11 @@ async fn provider_settings(admin: &Admin) -> AdminResult<Vec<(&'static str, Stri
     let read = |said: Bytes| {
         serde_json::from_slice::<BTreeMap<String, String>>(&said).map_err(|error| error.to_string())
     };
-    let mut settings = said.and_then(read).map_err(|why| {
+    said.and_then(read).map_err(|why| {
         AdminError::from(StoreError::Internal {
             message: format!("cannot read the node's settings: {why}"),
         })
-    })?;
-    let known = OPENID.into_iter();
-    Ok(known.filter_map(|(ours, theirs)| Some((theirs, settings.remove(ours)?))).collect())
+    })
 }
 
 /// `set-config-kv` and `del-config-kv`. Other settings than targets can only be confirmed.

@@ -49,6 +49,12 @@ impl ExternalUser {
         Self::new(true, policies.to_vec(), claims)
     }
 
+    /// The value of a condition key, such as `jwt:email`.
+    #[must_use]
+    pub fn claim(&self, key: &str) -> Option<&str> {
+        self.claims.get(key).map(String::as_str)
+    }
+
     /// The record of an LDAP user.
     #[must_use]
     pub fn of_ldap(user: &LdapUser) -> Self {

@@ -7,6 +7,7 @@
 //! | `policies` | policies, and who has them |
 //! | `keys` | access keys of users, which MinIO calls service accounts |
 //! | `ldap` | the policies and keys of LDAP users |
+//! | `openid` | the keys of OpenID users |
 //! | `account` | what the caller may do |
 //! | `exchange` | all of it as an archive |
 //!
@@ -18,6 +19,7 @@ mod exchange;
 mod groups;
 mod keys;
 mod ldap;
+mod openid;
 mod policies;
 mod users;
 
@@ -103,6 +105,7 @@ pub(super) async fn answer(
         ("GET", "idp/ldap/policy-entities") => ldap::entities(admin, request).await?,
         ("GET", "idp/ldap/list-access-keys") => ldap::keys_of_one(admin, request).await?,
         ("GET", "idp/ldap/list-access-keys-bulk") => ldap::keys_of_many(admin, request).await?,
+        ("GET", "idp/openid/list-access-keys-bulk") => openid::list_keys(admin, request).await?,
         ("GET", "export-iam") => exchange::export(admin, request).await?,
         ("PUT", "import-iam" | "import-iam-v2") => {
             exchange::import(admin, request, call, body).await?
