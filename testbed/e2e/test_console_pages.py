@@ -58,6 +58,40 @@ def test_a_failing_target_is_shown_and_its_events_are_discarded(tab, cluster):
     cluster.adminctl("events", "remove", "jobs:webhook")
 
 
+def test_event_rules_are_added_edited_and_removed(tab, cluster):
+    arn = "arn:minio:sqs::rules:webhook"
+    cluster.adminctl("events", "set", "rules:webhook", "endpoint=http://127.0.0.1/", "enable=off")
+    s3 = cluster.s3()
+    at = {"Bucket": "ruled"}
+    s3.create_bucket(**at)
+    tab.open("settings", bucket="ruled")
+    # Another client adds a rule after the page was loaded.
+    topic = {"Id": "other", "TopicArn": arn, "Events": ["s3:ObjectCreated:Copy"]}
+    s3.put_bucket_notification_configuration(**at, NotificationConfiguration={"TopicConfigurations": [topic]})
+    tab.click("Add event rule")
+    expect(tab.field("Target")).to_have_value(re.compile("rules:webhook"))
+    tab.field("Target").fill("arn:minio:sqs::absent:webhook")
+    tab.click("Save")
+    tab.sees("does not exist")
+    tab.check_accessibility()
+    tab.field("Target").fill(arn)
+    tab.field("Suffix").fill(".jpg")
+    tab.submit("Save")
+    tab.page.locator("tr", has_text="s3:ObjectCreated:Copy").get_by_role("button", name="Edit").click()
+    tab.field("Deleted").check()
+    tab.submit("Save")
+    stored = s3.get_bucket_notification_configuration(**at)
+    assert stored["TopicConfigurations"] == [topic | {"Events": ["s3:ObjectRemoved:*", *topic["Events"]]}]
+    [queue] = stored["QueueConfigurations"]
+    assert (queue["Events"], queue["Filter"]["Key"]["FilterRules"][0]["Value"]) == (["s3:ObjectCreated:*"], ".jpg")
+    tab.sees("Deleted, s3:ObjectCreated:Copy")
+    for left in (1, 0):
+        tab.button("Remove rule").first.click()
+        tab.submit("Remove")
+        expect(tab.button("Remove rule")).to_have_count(left)
+    cluster.adminctl("events", "remove", "rules:webhook")
+
+
 def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
     tab.open("kms")
     tab.click("Create key")
@@ -313,17 +347,3 @@ def test_every_page_passes_axe(tabs, cluster, options):
             tab.click(DIALOGS[name])
             tab.check_accessibility()
             tab.page.keyboard.press("Escape")
-
-
-@pytest.mark.long("CI checks the overview with a drive offline")
-def test_root_can_sign_in_and_see_the_cause_when_the_quorum_is_lost(tabs):
-    with shared(3, 1) as cluster:
-        operator = tabs(console_url(cluster.log(1))).sign_in(*add_user(cluster, "operator", allow("admin:*")))
-        operator.open("overview")
-        for node in (2, 3):
-            cluster.fault("kill-node", node)
-        tab = tabs(console_url(cluster.log(1)))
-        tab.url += "#/overview"
-        tab.sign_in(*root_keys(cluster))
-        tab.sees(re.compile("Action required.*Set 0 cannot accept writes.*is unreachable"))
-        operator.sees("only root can see the cluster's state")

@@ -106,7 +106,8 @@ export async function command(path, options = {}) {
 }
 
 /**
- * Asks the authorizer what the user may do, so that a page offers only those controls.
+ * Asks the authorizer what the user may do, so that a page offers only those controls. A resource
+ * that ends with `*` is allowed if some name in its place is.
  * @template {string} Name
  * @param {Record<Name, Question>} questions
  * @returns {Promise<Record<Name, boolean>>}

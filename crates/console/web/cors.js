@@ -21,9 +21,10 @@ const joined = (rule, name) =>
 /** @type {RuleKind} */
 export const CORS = {
   title: "CORS",
+  noun: "CORS rule",
   subresource: "cors",
   root: "CORSConfiguration",
-  rule: "CORSRule",
+  rules: ["CORSRule"],
   columns: [["Origins", "grow"], ["Methods"]],
   describe: (rule) => [mono(joined(rule, "AllowedOrigin")), joined(rule, "AllowedMethod")],
   form(rule) {

@@ -16,9 +16,28 @@ export function notify(message) {
   setTimeout(() => notice.remove(), 6000);
 }
 
-/** @param {string} words */
+/**
+ * Without a quorum, the server's errors list each missing drive with its transport error.
+ * @param {string} words
+ */
+const withoutTransportErrors = (words) =>
+  words
+    .replace(
+      /set (\d+) lacks drives: need (\d+), have (\d+): (.*)/s,
+      (whole, set, need, have, why) =>
+        /down: |offline/.test(why)
+          ? `erasure set ${set} has no quorum, with ${have} of the ${need} drives that it needs`
+          : whole,
+    )
+    .replace(/(?:down: )?call to (\S+) failed: /g, "$1 is unreachable: ")
+    .replace(/( \(os error \d+\))?: transport error/g, "");
+
+/**
+ * A message of the server, for people.
+ * @param {string} words
+ */
 export const sentence = (words) =>
-  words.replace(/^[a-z](?![\w-]*:)/, (first) => first.toUpperCase());
+  withoutTransportErrors(words).replace(/^[a-z](?![\w-]*:)/, (first) => first.toUpperCase());
 
 /**
  * Shows what failed, the S3 code and the server's explanation.

@@ -13,6 +13,7 @@ const ICONS = {
   plus: "M8 3v10M3 8h10",
   close: "M4 4l8 8M12 4l-8 8",
   copy: "M5.5 5.5h8v8h-8zM2.5 10.5v-8h8",
+  pencil: "M2.5 13.5l.7-3.2L11 2.5 13.5 5l-7.8 7.8zM9.5 4 12 6.5",
   search: "M7 2.5a4.5 4.5 0 1 0 .01 0M10.5 10.5l3 3",
   sliders: "M2 5h12M2 11h12M5.5 3v4M10.5 9v4",
   pulse: "M1.5 8h3l2-5 3 10 2-5h3",

@@ -142,9 +142,10 @@ function describe(stored) {
 /** @type {RuleKind} */
 export const LIFECYCLE = {
   title: "Lifecycle",
+  noun: "lifecycle rule",
   subresource: "lifecycle",
   root: "LifecycleConfiguration",
-  rule: "Rule",
+  rules: ["Rule"],
   columns: [["State"], ["Rule", "grow"]],
   describe,
   form,

@@ -3,6 +3,8 @@
 import { call, may, session } from "./api.js";
 import { errorBox, noticeArea } from "./dialogs.js";
 import { button, field, fill, h, icon, iconButton, input, visible } from "./dom.js";
+import { healthBanner } from "./health.js";
+import { changePassword } from "./password.js";
 import { address, leavePage, markCurrentLink, PAGES, showPage } from "./router.js";
 
 const root = document.documentElement;
@@ -65,7 +67,11 @@ async function showShell() {
   }
   setMenu(false);
   const user = h("bdi", { title: session.user }, visible(session.user));
+  // Root's password is a setting of the nodes, and an identity provider keeps those of its users.
+  const hasPassword =
+    session.user === session.access_key && !session.is_root && !session.is_temporary;
   const controls = [
+    hasPassword && iconButton("Change password", changePassword, "key"),
     iconButton("Switch theme", switchTheme, "theme"),
     iconButton("Sign out", signOut, "exit"),
   ];
@@ -78,7 +84,8 @@ async function showShell() {
     links,
     h("div", { class: "account" }, icon("user"), user, controls),
   );
-  fill(app, h("div", { class: "shell" }, sidebar, h("main", { class: "page" })));
+  const content = h("div", { class: "content" }, healthBanner(), h("main", { class: "page" }));
+  fill(app, h("div", { class: "shell" }, sidebar, content));
   showPage();
   const pages = Object.entries(PAGES).filter(([, page]) => page.group);
   /** @type {Record<string, Question>} */

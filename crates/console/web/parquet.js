@@ -2,10 +2,17 @@
 // enums are those of parquet.thrift.
 
 const PHYSICAL = "boolean int32 int64 int96 float double binary fixed".split(" ");
-const LOGICAL =
-  " string map list enum decimal date time timestamp  integer null json bson uuid float16".split(
-    " ",
-  );
+const LOGICAL = [
+  ...["", "string", "map", "list", "enum", "decimal", "date", "time", "timestamp", "", "integer"],
+  ...["null", "json", "bson", "uuid", "float16", "variant", "geometry", "geography"],
+];
+/** The older annotations. For some types, DuckDB and other writers store only these. */
+const CONVERTED = [
+  ...["string", "map", "map", "list", "enum", "decimal", "date", "time[ms]", "time[us]"],
+  ...["timestamp[ms, UTC]", "timestamp[us, UTC]", "uint8", "uint16", "uint32", "uint64"],
+  ...["int8", "int16", "int32", "int64", "json", "bson", "interval"],
+];
+const UNITS = ["", "ms", "us", "ns"];
 const REPETITION = ["required", "optional", "repeated"];
 const DEPTH_MAX = 32;
 
@@ -64,6 +71,30 @@ function decode(data) {
 }
 
 /**
+ * The field number and the value of a Thrift union.
+ * @param {Record<number, any>} union @returns {[number, any]}
+ */
+function variantOf(union = {}) {
+  const [id, value] = Object.entries(union)[0] ?? [];
+  return [Number(id), value];
+}
+
+/**
+ * What the values of a SchemaElement mean; nothing if it has no annotation.
+ * @param {Record<number, any>} element
+ */
+function meaningOf({ 1: type, 6: converted, 7: scale = 0, 8: precision, 10: logical }) {
+  const [id, options] = variantOf(logical);
+  const name = LOGICAL[id] || CONVERTED[converted];
+  if (name === "decimal") return `decimal(${options?.[2] ?? precision}, ${options?.[1] ?? scale})`;
+  if (name === "integer") return `${options[2] ? "" : "u"}int${options[1]}`;
+  if (name === "time" || name === "timestamp")
+    return `${name}[${UNITS[variantOf(options[2])[0]]}${options[1] ? ", UTC" : ""}]`;
+  // Spark and Hive store timestamps in this type.
+  return PHYSICAL[type] === "int96" ? "timestamp[ns]" : name;
+}
+
+/**
  * The footer's summary and leaf columns; undefined if it is damaged.
  * @param {Uint8Array} data
  */
@@ -74,22 +105,26 @@ export function readFooter(data) {
     /** @type {string[][]} */
     const columns = [];
     let next = 1;
-    /** @param {number} count @param {string} parent */
-    function visit(count, parent) {
+    /**
+     * A list's elements are shown as `name[]`, without the two levels that Parquet adds for them.
+     * @param {number} count @param {string} parent @param {number} hiddenLevels
+     */
+    function visit(count, parent, hiddenLevels) {
       for (let left = count; left > 0; left--) {
-        const { 1: type, 3: repetition, 4: name, 5: children, 10: logical } = schema[next++];
-        const path = (parent + decoder.decode(name)).slice(0, 200);
-        const meaning = LOGICAL[Number(Object.keys(logical ?? {})[0])];
-        if (children) visit(children, `${path}.`);
-        else
-          columns.push([
-            path,
-            meaning ? `${meaning} (${PHYSICAL[type]})` : PHYSICAL[type],
-            REPETITION[repetition],
-          ]);
+        const element = schema[next++];
+        const { 1: type, 3: repetition, 4: name, 5: children } = element;
+        const isHidden = hiddenLevels > 0 && count === 1;
+        const path = isHidden ? parent : `${parent && `${parent}.`}${decoder.decode(name)}`;
+        const meaning = meaningOf(element);
+        const stored = PHYSICAL[type];
+        const shown = meaning && meaning !== stored ? `${meaning} (${stored})` : stored;
+        if (!children) columns.push([path, shown, REPETITION[repetition]]);
+        else if (meaning === "list") visit(children, `${path}[]`, 2);
+        else if (meaning === "map") visit(children, path, 1);
+        else visit(children, path, isHidden ? hiddenLevels - 1 : 0);
       }
     }
-    visit(schema[0][5], "");
+    visit(schema[0][5], "", 0);
     if (!Number.isInteger(rows)) return undefined;
     return {
       rows,

@@ -2,7 +2,9 @@
 // shown as text, so no object is ever rendered as a document.
 
 import { request } from "./api.js";
-import { emptyState, facts, fill, h, mono, section, table, visible } from "./dom.js";
+import { readCsv, SEPARATORS } from "./csv.js";
+import { emptyState, facts, field, fill, h, mono, section, select, table, visible } from "./dom.js";
+import { ENCODINGS, guessEncoding } from "./encodings.js";
 import { bytes, number, plural } from "./format.js";
 import { objectUrl } from "./object-actions.js";
 import { readFooter } from "./parquet.js";
@@ -19,7 +21,7 @@ const MEDIA = /** @type {const} */ ([
   ["video", /^video\/|\.(mp4|webm|mov|m4v|ogv)$/],
 ]);
 
-/** @typedef {(start: number, length: number) => Promise<Uint8Array>} RangeReader */
+/** @typedef {(start: number, length: number) => Promise<Uint8Array<ArrayBuffer>>} RangeReader */
 
 /** @param {string} reason */
 const noPreview = (reason) => emptyState("file", "No preview", reason);
@@ -59,14 +61,53 @@ export async function preview({ bucket, key, versionId, size, type, signal }) {
   if (name.endsWith(".parquet")) return parquet(read, size);
   if (name.endsWith(".safetensors")) return safetensors(read, size);
   const start = await read(0, TEXT_BYTES_MAX);
-  if (start.includes(0)) return noPreview("This is a binary file. Download it to open it.");
-  const isWhole = size <= TEXT_BYTES_MAX;
-  const text = new TextDecoder().decode(start, { stream: !isWhole });
-  if (/\.[ct]sv$/.test(name) || type.startsWith("text/csv")) return csv(text, isWhole);
+  // Hive and Trino write Parquet files without an extension.
+  const isParquet = /^PAR[1E]/.test(String.fromCharCode(...start.subarray(0, 4)));
+  if (isParquet && start.includes(0)) return parquet(read, size);
+  const isGzip = start[0] === 0x1f && start[1] === 0x8b;
+  const { data, isWhole } = isGzip
+    ? await gunzip(start)
+    : { data: start, isWhole: size <= TEXT_BYTES_MAX };
+  const encoding = data.length > 0 && guessEncoding(data, isWhole, type);
+  if (!encoding) return noPreview("This is a binary file. Download it to open it.");
+  const text = new TextDecoder(encoding).decode(data, { stream: !isWhole });
+  // Excel's "Unicode Text" is UTF-16 with tabs, in a .txt file.
+  const isTable =
+    /\.([ctp]sv|tab)(\.gz)?$/.test(name) ||
+    /^(text|application)\/(csv|tab-separated)/.test(type) ||
+    (encoding === "utf-16le" && /^.+\t/.test(text));
+  if (isTable) return csv(data, isWhole, encoding);
   const isJson = isWhole && (name.endsWith(".json") || type.startsWith("application/json"));
+  const whole = isGzip ? "the uncompressed text" : bytes(size);
   const note =
-    !isWhole && h("p", { class: "status" }, `The first ${bytes(TEXT_BYTES_MAX)} of ${bytes(size)}`);
+    !isWhole && h("p", { class: "status" }, `The first ${bytes(data.length)} of ${whole}`);
   return [h("pre", { tabindex: 0 }, isJson ? indentJson(text) : text), note];
+}
+
+/**
+ * Up to TEXT_BYTES_MAX bytes from the start of a gzip file.
+ * @param {Uint8Array<ArrayBuffer>} start
+ */
+async function gunzip(start) {
+  let sent = 0;
+  // Small pieces limit the memory, because one byte can expand to a thousand.
+  const pieces = new ReadableStream({
+    pull(stream) {
+      if (sent < start.length) stream.enqueue(start.subarray(sent, sent + 1024));
+      else stream.close();
+      sent += 1024;
+    },
+  });
+  const reader = pieces.pipeThrough(new DecompressionStream("gzip")).getReader();
+  const data = new Uint8Array(TEXT_BYTES_MAX);
+  for (let length = 0; length < data.length; ) {
+    // A stream that is cut short ends with an error.
+    const next = await reader.read().catch(() => undefined);
+    if (!next?.value) return { data: data.subarray(0, length), isWhole: Boolean(next) };
+    data.set(next.value.subarray(0, data.length - length), length);
+    length += next.value.length;
+  }
+  return { data, isWhole: false };
 }
 
 /**
@@ -89,6 +130,10 @@ function indentJson(text) {
   });
 }
 
+/** @param {string} cell */
+const oneLine = (cell) =>
+  cell.slice(0, 200).replace(/\r\n?|\n/g, " ↵ ") + (cell.length > 200 ? "…" : "");
+
 /**
  * A table that scrolls, with at most ROWS_MAX rows.
  * @param {string[]} titles @param {string[][]} rows @param {string} summary
@@ -96,9 +141,9 @@ function indentJson(text) {
 function grid(titles, rows, summary) {
   const cells = rows
     .slice(0, ROWS_MAX)
-    .map((row) => titles.map((_, at) => mono((row[at] ?? "").slice(0, 200))));
+    .map((row) => titles.map((_, at) => mono(oneLine(row[at] ?? ""))));
   const columns = titles.map(
-    (title, at) => /** @type {[string]} */ ([visible(title.slice(0, 200)).trim() || `${at + 1}`]),
+    (title, at) => /** @type {[string]} */ ([visible(oneLine(title)).trim() || `${at + 1}`]),
   );
   return [
     h("div", { class: "scroll", tabindex: 0 }, table(columns, cells)),
@@ -106,28 +151,30 @@ function grid(titles, rows, summary) {
   ];
 }
 
-/** @param {string} text @param {boolean} isWhole */
-function csv(text, isWhole) {
-  const first = text.split("\n", 1)[0];
-  const [separator] = [",", "\t", ";"].sort(
-    (one, other) => first.split(other).length - first.split(one).length,
-  );
-  const cell = new RegExp(`(?:"((?:[^"]|"")*)")?([^${separator}\\n]*)(.?)`, "gs");
-  /** @type {string[][]} */
-  const rows = [[]];
-  for (const [, quoted = "", plain, end] of text.trimEnd().matchAll(cell)) {
-    rows[rows.length - 1].push(quoted.replaceAll('""', '"') + plain.replace(/\r$/, ""));
-    if (!end || rows.length > ROWS_MAX + 1) break;
-    if (end === "\n") rows.push([]);
+/**
+ * A table, with controls that show and correct the guessed encoding and separator.
+ * @param {Uint8Array} data @param {boolean} isWhole @param {string} guessed The encoding.
+ */
+function csv(data, isWhole, guessed) {
+  const encoding = select(Object.entries(ENCODINGS), guessed);
+  const separator = select(Object.entries(SEPARATORS));
+  const content = h("div", { class: "stack" });
+  /** @param {string} [chosen] */
+  function draw(chosen) {
+    const text = new TextDecoder(encoding.value).decode(data, { stream: !isWhole });
+    const file = readCsv(text, isWhole, ROWS_MAX, chosen);
+    separator.value = file.separator;
+    const columns = file.header.length > COLUMNS_MAX ? `, the first ${COLUMNS_MAX} columns` : "";
+    const summary = `${file.isCut ? "The first " : ""}${plural(file.rows.length, "row")}${columns}`;
+    fill(
+      content,
+      file.titles.map((title) => mono(oneLine(title))),
+      grid(file.header.slice(0, COLUMNS_MAX), file.rows, summary),
+    );
   }
-  const isCut = !isWhole || rows.length > ROWS_MAX + 1;
-  const body = rows.slice(1, isCut ? -1 : undefined);
-  const columns = rows[0].length > COLUMNS_MAX ? `, the first ${COLUMNS_MAX} columns` : "";
-  return grid(
-    rows[0].slice(0, COLUMNS_MAX),
-    body,
-    `${isCut ? "The first " : ""}${plural(body.length, "row")}${columns}`,
-  );
+  draw();
+  const controls = [field("Encoding", encoding), field("Separator", separator)];
+  return [content, h("div", { class: "inline", onchange: () => draw(separator.value) }, controls)];
 }
 
 /** @param {string} format @param {string} why */
@@ -140,8 +187,9 @@ const shownOf = (count, noun) =>
 /** @param {RangeReader} read @param {number} size */
 async function parquet(read, size) {
   const tail = size >= 12 ? await read(size - 8, 8) : new Uint8Array();
-  if (String.fromCharCode(...tail.slice(4)) !== "PAR1")
-    throw damaged("Parquet", "it does not end with PAR1");
+  const magic = String.fromCharCode(...tail.slice(4));
+  if (magic === "PARE") return noPreview("This Parquet file is encrypted.");
+  if (magic !== "PAR1") throw damaged("Parquet", "it does not end with PAR1");
   const length = new DataView(tail.buffer).getUint32(0, true);
   if (!length || length > size - 12) throw damaged("Parquet", "the footer's length is wrong");
   if (length > HEADER_BYTES_MAX) return noPreview(`The footer is too large: ${bytes(length)}.`);

@@ -7,6 +7,25 @@ import { all, element, text, toXml } from "./xml.js";
 /** S3 copies an object in one request up to this size. */
 export const COPY_BYTES_MAX = 5 * 2 ** 30;
 
+/** @param {string} key */
+export const parentOf = (key) => key.slice(0, key.lastIndexOf("/") + 1);
+
+/**
+ * The ETag for a condition. A proxy that compresses responses marks it as weak.
+ * @param {Headers} headers
+ */
+export const etagOf = (headers) => headers.get("etag")?.replace(/^W\//, "") ?? "";
+
+/**
+ * An object's headers. A failed HEAD has no body, so a GET fetches the reason.
+ * @param {string} path @param {string} [versionId] @param {AbortSignal} [signal]
+ */
+export async function head(path, versionId, signal) {
+  const options = { query: { versionId }, headers: { "x-amz-checksum-mode": "ENABLED" }, signal };
+  const response = await request("HEAD", path, options).catch(() => request("GET", path, options));
+  return response.headers;
+}
+
 /**
  * One page of a listing, directories first. It is empty only at the end of the listing.
  * @param {string} bucket @param {Query} query @param {AbortSignal} [signal]
@@ -119,24 +138,33 @@ export async function deleteObjects(bucket, targets) {
  */
 export async function copyInPlace(path, headers, versionId) {
   const acl = await cannedAcl(path, versionId);
-  const stored = await request("HEAD", path, { query: { versionId } });
-  const encryption = [...stored.headers].filter(([name]) =>
-    name.startsWith("x-amz-server-side-encryption"),
+  const stored = await head(path, versionId);
+  await copyObject(path, path, stored, { ...headers, ...(acl && { "x-amz-acl": acl }) }, versionId);
+}
+
+/**
+ * Copies an object with the encryption, storage class and redirect that S3 does not copy by itself.
+ * @param {string} from @param {string} to @param {Headers} stored The source's headers.
+ * @param {Record<string, string>} headers @param {string} [versionId]
+ */
+export async function copyObject(from, to, stored, headers, versionId) {
+  const kept = [...stored].filter(([name]) =>
+    /^x-amz-(server-side-encryption|storage-class|website)/.test(name),
   );
-  const source = encodeURIComponent(path).replaceAll("%2F", "/");
-  const copy = {
-    "x-amz-copy-source": versionId ? `${source}?versionId=${versionId}` : source,
-    ...(acl && { "x-amz-acl": acl }),
-    ...Object.fromEntries(encryption),
-  };
-  await requestXml("PUT", path, { headers: { ...headers, ...copy } });
+  const source = encodeURIComponent(from).replaceAll("%2F", "/");
+  const copy = { "x-amz-copy-source": versionId ? `${source}?versionId=${versionId}` : source };
+  const result = await requestXml("PUT", to, {
+    headers: { ...headers, ...copy, ...Object.fromEntries(kept) },
+  });
+  // A slow copy has the status 200 before its outcome, and a proxy may cut the response short.
+  if (!text(result, "ETag")) throw new Error("The node did not confirm the copy. Try again");
 }
 
 /**
  * The ACL that a copy must repeat, or it would make a public object private.
  * @param {string} path @param {string} [versionId]
  */
-async function cannedAcl(path, versionId) {
+export async function cannedAcl(path, versionId) {
   const acl = await requestXml("GET", path, { query: { acl: "", versionId } }).catch((error) => {
     // The dialogs warn a user who may not read the ACL.
     if (hasCode(error, /^AccessDenied$/)) return undefined;

@@ -5,6 +5,19 @@ import { conflict, requireUnchanged } from "./conflicts.js";
 import { sendXml } from "./s3.js";
 import { element, parseXml } from "./xml.js";
 
+/** The subjects of the Get and Put actions of a bucket's settings. */
+export const SUBJECTS = [
+  "BucketPolicy",
+  "BucketPublicAccessBlock",
+  "BucketVersioning",
+  "BucketObjectLockConfiguration",
+  "EncryptionConfiguration",
+  "LifecycleConfiguration",
+  "BucketCORS",
+  "BucketNotification",
+  "BucketTagging",
+];
+
 /** Only these errors mean that a setting is not set. */
 const NOT_SET = /^NoSuch(TagSet|BucketPolicy|.*Configuration)$|ConfigurationNotFoundError$/;
 

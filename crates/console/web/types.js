@@ -61,9 +61,11 @@
 /**
  * @typedef {object} RuleKind A configuration that is a list of rules.
  * @property {string} title
+ * @property {string} noun What one rule is called.
  * @property {string} subresource
  * @property {string} root The name of the document's element.
- * @property {string} rule The name of a rule's element.
+ * @property {string[]} rules The names of the rules' elements. A new rule gets the first.
+ * @property {boolean} [savesEmptyList] Whether S3 has no DELETE for the configuration.
  * @property {import("./dom.js").Column[]} columns
  * @property {(rule: XmlNode) => Content[]} describe
  * @property {(rule: XmlNode) => {content: Content, read: () => XmlNode[]}} form

@@ -23,7 +23,7 @@ import { bytes, date } from "./format.js";
 import { copyWarnings, downloadObject } from "./object-actions.js";
 import { BYPASS } from "./object-lock.js";
 import { address, showPage } from "./router.js";
-import { COPY_BYTES_MAX, copyInPlace, walkVersions } from "./s3.js";
+import { COPY_BYTES_MAX, copyInPlace, parentOf, walkVersions } from "./s3.js";
 
 const PAGE_ROWS = 100;
 
@@ -98,7 +98,7 @@ export async function versionSection(bucket, key, signal, shown) {
  */
 async function showCurrent(bucket, key) {
   const { value: page } = await walkVersions(bucket, key, new AbortController().signal, 1).next();
-  const prefix = key.slice(0, key.lastIndexOf("/") + 1) || undefined;
+  const prefix = parentOf(key) || undefined;
   const exists = page?.versions[0]?.key === key;
   history.replaceState(
     null,

@@ -1,8 +1,10 @@
 // The list of buckets, and first steps while there are none.
 
-import { getJson, may, request, requestXml, s3Endpoint, session } from "../api.js";
+import { IAM } from "../access.js";
+import { getJson, hasCode, may, request, requestXml, s3Endpoint, session } from "../api.js";
 import { copyable, errorBox, openDialog } from "../dialogs.js";
 import {
+  badge,
   button,
   choice,
   emptyState,
@@ -19,14 +21,41 @@ import {
 import { bytes, date, number, plural } from "../format.js";
 import { address, go } from "../router.js";
 import { putVersioning } from "../s3.js";
-import { all, text } from "../xml.js";
+import { all, element, text } from "../xml.js";
 
 const ROWS_MAX = 1000;
 
+/** @typedef {{name: string, created: string | number, is_public?: boolean}} Bucket */
+
+/**
+ * The buckets that the user may see, and those in which they may use some prefix.
+ * @param {AbortSignal} [signal]
+ */
+async function listBuckets(signal) {
+  const [xml, usable] = await Promise.all([
+    requestXml("GET", "/", { signal }).catch((error) => {
+      if (hasCode(error, /^AccessDenied$/)) return element("");
+      throw error;
+    }),
+    getJson(`${IAM}own-buckets`, { signal }).catch((error) => {
+      // Behind a load balancer, the request can reach a node of an older release.
+      if (hasCode(error, /NotImplemented/)) return [];
+      throw error;
+    }),
+  ]);
+  const listed = all(xml, "Buckets/Bucket").map((it) => ({
+    name: text(it, "Name"),
+    created: text(it, "CreationDate"),
+  }));
+  /** @type {Map<string, Bucket>} */
+  const byName = new Map([...listed, ...usable].map((bucket) => [bucket.name, bucket]));
+  return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
+}
+
 /** @param {Page} page */
 export default async function render({ main, signal }) {
-  const [xml, allowed] = await Promise.all([
-    requestXml("GET", "/", { signal }),
+  const [buckets, allowed] = await Promise.all([
+    listBuckets(signal),
     may({
       create: ["s3:CreateBucket", "*"],
       versioning: ["s3:PutBucketVersioning", "*"],
@@ -34,10 +63,6 @@ export default async function render({ main, signal }) {
       usage: ["admin:DataUsageInfo"],
     }),
   ]);
-  const buckets = all(xml, "Buckets/Bucket").map((it) => ({
-    name: text(it, "Name"),
-    created: text(it, "CreationDate"),
-  }));
   const top = heading(
     "Buckets",
     allowed.create && button("Create bucket", () => create(allowed), "plus", "primary"),
@@ -46,7 +71,8 @@ export default async function render({ main, signal }) {
     const hint = allowed.create
       ? "Create one here, or from any S3 client."
       : "Ask an administrator for access to one.";
-    fill(main, top, emptyState("bucket", "No buckets yet", hint), firstSteps());
+    const title = allowed.create ? "No buckets yet" : "No buckets that you may use";
+    fill(main, top, emptyState("bucket", title, hint), allowed.create && firstSteps());
     return;
   }
   /** @type {Record<string, {size: number, objectsCount: number}>} */
@@ -70,7 +96,7 @@ export default async function render({ main, signal }) {
   function draw() {
     const matches = buckets.filter(({ name }) => name.includes(filter.value.toLowerCase()));
     usageCells.clear();
-    const cells = matches.slice(0, ROWS_MAX).map(({ name, created }) => {
+    const cells = matches.slice(0, ROWS_MAX).map(({ name, created, is_public }) => {
       const figures = allowed.usage ? [muted(), muted()] : [];
       usageCells.set(name, figures);
       const link = h(
@@ -79,7 +105,8 @@ export default async function render({ main, signal }) {
         icon("bucket"),
         name,
       );
-      return [link, ...figures, muted(date(created))];
+      const marked = is_public && h("div", { class: "joined" }, link, badge("warn", "Public"));
+      return [marked || link, ...figures, muted(date(created))];
     });
     /** @type {import("../dom.js").Column[]} */
     const figures = allowed.usage
@@ -117,8 +144,7 @@ function create(allowed) {
   });
   async function submit() {
     // S3 lets an owner create a bucket again, and the options would then change that bucket.
-    const listing = await requestXml("GET", "/", { query: { prefix: name.value } });
-    if (all(listing, "Buckets/Bucket/Name").some((it) => it.text === name.value))
+    if ((await listBuckets()).some((bucket) => bucket.name === name.value))
       throw new Error("A bucket with this name already exists");
     const headers = lock.checked ? { "x-amz-bucket-object-lock-enabled": "true" } : undefined;
     await request("PUT", `/${name.value}`, { headers });

@@ -68,14 +68,14 @@ export default async function render(page) {
 /** @param {ClusterView} cluster @param {boolean} mayManage */
 function setTable(cluster, mayManage) {
   const spare = (/** @type {number | null} */ left) =>
-    left === null ? badge("bad", "stopped") : plural(left, "lost drive");
+    left === null ? badge("bad", "stopped") : plural(left, "drive failure");
   const rows = cluster.sets.map((set) => {
     const isWhole = set.drives_serving === set.drives && !set.drives_rebuilding;
     const rebuilding = set.drives_rebuilding ? `, ${set.drives_rebuilding} rebuilding` : "";
     const percent = fullness(cluster, set.set);
     const recover =
       mayManage &&
-      set.write_failures_left === null &&
+      set.cure.includes("set recover") &&
       textButton("Recover", () => recoverSet(cluster, set.set));
     return [
       `Set ${set.set}`,
@@ -94,8 +94,8 @@ function setTable(cluster, mayManage) {
       ["Set"],
       ["Pool", "wide"],
       ["Drives online"],
-      ["Writes survive"],
-      ["Reads survive", "wide"],
+      ["Writes tolerate"],
+      ["Reads tolerate", "wide"],
       ["Fullest drive", "wide"],
     ],
     rows,

@@ -24,6 +24,7 @@ import { poll, showPage } from "../router.js";
  */
 
 const EVENTS = "/_admin/v1/events";
+const RULES_HINT = "To send a bucket's events to a target, add an event rule in its settings.";
 
 /** @type {import("../dom.js").Column[]} */
 const COLUMNS = [
@@ -81,7 +82,7 @@ export default async function render(page) {
     refill(
       content,
       rows.length
-        ? section("Targets", null, table(COLUMNS, rows))
+        ? section("Targets", null, table(COLUMNS, rows), h("p", { class: "status" }, RULES_HINT))
         : emptyState("bell", "No targets yet", hint),
     );
   });

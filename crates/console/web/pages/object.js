@@ -1,7 +1,8 @@
 // One object: its preview, properties, metadata, tags and versions.
 
-import { hasCode, may, request } from "../api.js";
+import { hasCode, may } from "../api.js";
 import { requireUnchanged } from "../conflicts.js";
+import { copy, rename } from "../copy.js";
 import { copyable, errorBox, openDialog, pairEditor } from "../dialogs.js";
 import {
   badge,
@@ -31,7 +32,7 @@ import {
 import { versionLockSection } from "../object-lock.js";
 import { preview } from "../preview.js";
 import { address, go, showPage } from "../router.js";
-import { COPY_BYTES_MAX, copyInPlace } from "../s3.js";
+import { COPY_BYTES_MAX, copyInPlace, etagOf, head, parentOf } from "../s3.js";
 import { pairList, tagSection } from "../tags.js";
 import { versionSection } from "../versions.js";
 
@@ -71,8 +72,10 @@ export default async function render({ main, params, signal }) {
   const size = Number(headers.get("content-length"));
   const type = headers.get("x-stored-content-type") ?? "";
   const entries = [{ key, size }];
-  const prefix = key.slice(0, key.lastIndexOf("/") + 1);
+  const prefix = parentOf(key);
   const modified = date(headers.get("last-modified") ?? "", true);
+  /** @param {string} [newKey] */
+  const onRenamed = (newKey) => (newKey ? go("object", { bucket, key: newKey }) : showPage());
   const top = heading(
     [...title, versionId && [" ", badge("warn", `Version of ${modified}`)]],
     versionId &&
@@ -84,6 +87,11 @@ export default async function render({ main, params, signal }) {
         () => confirmDelete(bucket, entries, () => go("objects", { bucket, prefix })),
         "trash",
       ),
+    !versionId &&
+      allowed.remove &&
+      allowed.put &&
+      button("Rename", () => rename(bucket, entries[0], onRenamed), "pencil"),
+    !versionId && button("Copy", () => copy(bucket, prefix, entries), "copy"),
     !versionId && button("Share", () => share(bucket, key), "link"),
     button("Download", () => downloadObject(bucket, key, versionId), "download", "primary"),
   );
@@ -128,16 +136,6 @@ export default async function render({ main, params, signal }) {
 }
 
 /**
- * An object's headers. A failed HEAD has no body, so a GET fetches the reason.
- * @param {string} path @param {string | undefined} versionId @param {AbortSignal} [signal]
- */
-async function head(path, versionId, signal) {
-  const options = { query: { versionId }, headers: { "x-amz-checksum-mode": "ENABLED" }, signal };
-  const response = await request("HEAD", path, options).catch(() => request("GET", path, options));
-  return response.headers;
-}
-
-/**
  * Header values reach scripts as one character per byte, or in RFC 2047's encoding.
  * @param {string} value
  */
@@ -169,9 +167,7 @@ function changeMetadata(bucket, key, stored, metadata) {
   const type = input({ value: decodeHeader(stored.get("x-stored-content-type") ?? "") });
   const editor = pairEditor(metadata, "entry");
   async function submit() {
-    const kept = [...stored].filter(([name]) =>
-      /^x-(stored-|amz-(storage-class|website))/.test(name),
-    );
+    const kept = [...stored].filter(([name]) => name.startsWith("x-stored-"));
     const headers = Object.fromEntries(kept);
     for (const [name, value] of editor.read()) {
       if (!/^[\w.-]+$/.test(name))
@@ -181,7 +177,7 @@ function changeMetadata(bucket, key, stored, metadata) {
     }
     headers["x-stored-content-type"] = encodeHeader(type.value);
     headers["x-amz-metadata-directive"] = "REPLACE";
-    headers["x-amz-copy-source-if-match"] = stored.get("etag")?.replace(/^W\//, "") ?? "";
+    headers["x-amz-copy-source-if-match"] = etagOf(stored);
     headers["if-match"] = headers["x-amz-copy-source-if-match"];
     await warnings.check();
     await requireSameObject(path, stored);

@@ -1,6 +1,7 @@
 // One directory of a bucket: browse, jump, search, select and upload.
 
 import { hasCode, may, request } from "../api.js";
+import { copy, rename } from "../copy.js";
 import { errorBox, notify, openDialog } from "../dialogs.js";
 import {
   button,
@@ -20,8 +21,10 @@ import {
 } from "../dom.js";
 import { bytes, date, number, plural } from "../format.js";
 import { breadcrumbs, confirmDelete, download, share } from "../object-actions.js";
+import { listOwn } from "../own-prefixes.js";
 import { address, go } from "../router.js";
 import { list, walk } from "../s3.js";
+import { SUBJECTS } from "../setting.js";
 import { droppedFiles, enqueue } from "../uploads.js";
 import { versioningOf } from "../versioning.js";
 
@@ -32,15 +35,16 @@ const ROWS_MAX = 1000;
 export default async function render({ main, params, signal }) {
   const bucket = params.get("bucket") ?? "";
   const prefix = params.get("prefix") ?? "";
-  const anyKey = `${bucket}/${prefix}*`;
+  /** @param {string} key @returns {Record<"get" | "put" | "remove", Question>} */
+  const questionsFor = (key) => ({
+    get: ["s3:GetObject", `${bucket}/${key}`],
+    put: ["s3:PutObject", `${bucket}/${key}`],
+    remove: ["s3:DeleteObject", `${bucket}/${key}`],
+  });
   const permissions = may({
-    get: ["s3:GetObject", anyKey],
-    put: ["s3:PutObject", anyKey],
-    remove: ["s3:DeleteObject", anyKey],
+    ...questionsFor(`${prefix}*`),
     versions: ["s3:ListBucketVersions", bucket, prefix],
     settings: ["s3:GetBucketPolicy", bucket],
-    lifecycle: ["s3:GetLifecycleConfiguration", bucket],
-    removeBucket: ["s3:DeleteBucket", bucket],
   });
   const top = heading(breadcrumbs(bucket, prefix));
   const selectionBar = h("div", { class: "actions" });
@@ -49,6 +53,8 @@ export default async function render({ main, params, signal }) {
   const listing = createListing(bucket, prefix, showSelection);
   let loading = new AbortController();
   let timer = 0;
+  /** @type {Entry[]} */
+  let selection = [];
   signal.addEventListener("abort", () => loading.abort());
 
   /**
@@ -68,7 +74,9 @@ export default async function render({ main, params, signal }) {
     const { signal: current } = loading;
     const term = params.get("search");
     try {
-      await (term ? search(term, current) : browse(params.get("token") ?? undefined, current));
+      const token = params.get("token") ?? undefined;
+      if (term) await search(term, current);
+      else await browse(token, current).catch((error) => browseOwn(error, current));
     } catch (error) {
       if (current.aborted) return;
       fill(results, errorBox("Listing failed", error));
@@ -114,6 +122,23 @@ export default async function render({ main, params, signal }) {
     refill(status, listing.size() > 0 && summary, token && more);
   }
 
+  /**
+   * Shows what the user may use in a folder whose listing was denied.
+   * @param {unknown} error @param {AbortSignal} signal
+   */
+  async function browseOwn(error, signal) {
+    if (!hasCode(error, /^AccessDenied$/)) throw error;
+    const [entries, allowed] = await Promise.all([listOwn(bucket, prefix, signal), permissions]);
+    if (!entries.length && !allowed.put) throw error;
+    listing.clear();
+    listing.add(entries);
+    listing.allowSorting(true);
+    const hint = "You may upload to this folder, but not list it.";
+    fill(results, entries.length ? listing.table : emptyState("upload", "Names are hidden", hint));
+    fill(status, entries.length > 0 && "Only the names that your policies allow are shown.");
+    finder.hidden = true;
+  }
+
   /** @param {string} term @param {AbortSignal} signal */
   async function search(term, signal) {
     const wanted = term.toLowerCase();
@@ -146,8 +171,16 @@ export default async function render({ main, params, signal }) {
 
   /** @param {Entry[]} chosen */
   async function showSelection(chosen) {
-    const allowed = await permissions;
-    const isOneObject = chosen.length === 1 && chosen[0].size !== undefined;
+    selection = chosen;
+    const isOne = chosen.length === 1;
+    const isOneObject = isOne && chosen[0].size !== undefined;
+    // The buttons of the previous selection must not stay while the node is asked.
+    fill(selectionBar);
+    const allowed = await (isOne
+      ? may(questionsFor(chosen[0].key + (isOneObject ? "" : "*"))).catch(() => permissions)
+      : permissions);
+    if (selection !== chosen) return;
+    const mayRename = isOne && allowed.get && allowed.put && allowed.remove;
     const actions = [
       muted(`${number(chosen.length)} selected`),
       allowed.get &&
@@ -157,6 +190,8 @@ export default async function render({ main, params, signal }) {
           "download",
         ),
       allowed.get && isOneObject && button("Share", () => share(bucket, chosen[0].key), "link"),
+      allowed.get && button("Copy", () => copy(bucket, prefix, chosen, load), "copy"),
+      mayRename && button("Rename", () => rename(bucket, chosen[0], () => load()), "pencil"),
       allowed.remove && button("Delete", () => confirmDelete(bucket, chosen, load), "trash"),
     ];
     fill(selectionBar, chosen.length > 0 && actions);
@@ -188,20 +223,33 @@ export default async function render({ main, params, signal }) {
   const finder = h("form", { class: "joined", role: "search", onsubmit }, box, submit);
   fill(main, top, h("div", { class: "toolbar" }, finder, selectionBar), results, status);
   addEventListener("uploaded", () => params.has("search") || load(), { signal });
-  Promise.all([permissions, versioningOf(bucket)]).then(([allowed, versioning]) => {
-    if (allowed.versions && versioning) {
-      const href = address("deleted", { bucket, prefix: prefix || undefined });
-      top.lastElementChild?.append(
-        h("a", { class: "button", href }, icon("undo"), "Deleted objects"),
-      );
-    }
-    if (allowed.settings || allowed.lifecycle || allowed.removeBucket) {
-      const href = address("settings", { bucket });
-      top.lastElementChild?.append(h("a", { class: "button", href }, icon("sliders"), "Settings"));
-    }
-    if (allowed.put) top.lastElementChild?.append(...uploadControls(main, signal, bucket, prefix));
-  });
+  const settings = permissions.then((allowed) => allowed.settings || maySeeSettings(bucket));
+  Promise.all([permissions, versioningOf(bucket), settings]).then(
+    ([allowed, versioning, hasSettings]) => {
+      if (allowed.versions && versioning) {
+        const href = address("deleted", { bucket, prefix: prefix || undefined });
+        top.lastElementChild?.append(
+          h("a", { class: "button", href }, icon("undo"), "Deleted objects"),
+        );
+      }
+      if (hasSettings) {
+        const href = address("settings", { bucket });
+        top.lastElementChild?.append(
+          h("a", { class: "button", href }, icon("sliders"), "Settings"),
+        );
+      }
+      if (allowed.put)
+        top.lastElementChild?.append(...uploadControls(main, signal, bucket, prefix));
+    },
+  );
   await load();
+}
+
+/** @param {string} bucket */
+async function maySeeSettings(bucket) {
+  const actions = [...SUBJECTS.map((subject) => `s3:Get${subject}`), "s3:DeleteBucket"];
+  const allowed = await may(Object.fromEntries(actions.map((name) => [name, [name, bucket]])));
+  return Object.values(allowed).includes(true);
 }
 
 /**

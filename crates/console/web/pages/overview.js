@@ -27,7 +27,7 @@ export default async function render(page) {
     const risks = problems.filter(({ severity }) => severity === "risk");
     refill(
       content,
-      verdict(faults, risks.length),
+      verdict(faults, risks.length, Boolean(content.querySelector("details[open]"))),
       figures(cluster, releases),
       charts(history.samples),
       advice(risks),
@@ -41,7 +41,7 @@ export default async function render(page) {
  */
 function explain(error) {
   if (!session.is_root && hasCode(error, /^ServiceUnavailable$/))
-    error.message += ". Without a quorum, only root can see the cluster's state.";
+    error.message = `${sentence(error.message)}, so only root can see the cluster's state`;
   throw error;
 }
 
@@ -61,15 +61,28 @@ function problemItem({ what, cure, area }) {
   return h("li", {}, h("strong", {}, withCode(what)), h("p", {}, fix, link));
 }
 
-/** @param {Problem[]} problems @param {number} risks */
-function verdict(problems, risks) {
-  const isCritical = problems.some(({ severity }) => severity === "critical");
-  const level = isCritical ? "bad" : problems.length ? "warn" : "good";
-  const title = { good: "Healthy", warn: "Needs attention", bad: "Action required" }[level];
+/** @param {Problem[]} problems */
+function problemList(problems) {
   const more =
     problems.length > PROBLEMS_MAX && h("li", {}, `and ${problems.length - PROBLEMS_MAX} more`);
+  return h("ul", {}, problems.slice(0, PROBLEMS_MAX).map(problemItem), more);
+}
+
+/**
+ * Beside a critical problem the others are folded away, because most are its details.
+ * @param {Problem[]} problems @param {number} risks @param {boolean} open
+ */
+function verdict(problems, risks, open) {
+  const critical = problems.filter(({ severity }) => severity === "critical");
+  const others = problems.filter(({ severity }) => severity !== "critical");
+  const isCritical = critical.length > 0;
+  const level = isCritical ? "bad" : problems.length ? "warn" : "good";
+  const title = { good: "Healthy", warn: "Needs attention", bad: "Action required" }[level];
+  const summary = h("summary", { tabindex: 0 }, plural(others.length, "more problem"));
+  const folded =
+    isCritical && others.length > 0 && h("details", { open }, summary, problemList(others));
   const details = problems.length
-    ? h("ul", {}, problems.slice(0, PROBLEMS_MAX).map(problemItem), more)
+    ? [problemList(isCritical ? critical : others), folded]
     : h(
         "p",
         {},
@@ -93,6 +106,17 @@ function advice(risks) {
     .slice(0, PROBLEMS_MAX)
     .map(({ what }) => h("div", { class: "callout" }, icon("alert"), h("p", {}, withCode(what))));
   return items.length > 0 && section("Risks in the setup", null, items);
+}
+
+/**
+ * The figure and its note, from the failures that the weakest set can take; -1 without a quorum.
+ * @param {number} writes @param {number} reads @returns {Pair}
+ */
+function tolerance(writes, reads) {
+  if (reads < 0) return ["None", "Reads and writes have stopped"];
+  if (writes < 0) return ["None", "Writes have stopped; reads continue"];
+  if (!writes) return ["None", `One drive failure would stop ${reads ? "" : "reads and "}writes`];
+  return [plural(writes, "drive"), `per set can fail while writes continue; ${reads} for reads`];
 }
 
 /** @param {ClusterView} cluster @param {string[]} releases */
@@ -123,11 +147,7 @@ function figures({ nodes, drives, sets, total }, releases) {
       `${drives.filter((drive) => levelOf(drive.state) !== "bad").length} of ${drives.length}`,
       plural(sets.length, "erasure set"),
     ),
-    figure(
-      "Writes survive",
-      spare < 0 ? "Stopped" : plural(spare, "lost drive"),
-      readSpare < 0 ? "Reads have stopped" : `per set; reads survive ${readSpare}`,
-    ),
+    figure("Fault tolerance", ...tolerance(spare, readSpare)),
   );
 }
 

@@ -6,27 +6,16 @@ import { CORS } from "../cors.js";
 import { errorBox, notify, openDialog } from "../dialogs.js";
 import { button, fill, h, heading, mono, muted } from "../dom.js";
 import { encryptionSection } from "../encryption.js";
+import { EVENT_RULES } from "../event-rules.js";
 import { LIFECYCLE } from "../lifecycle.js";
 import { bucketLockSection, isLockEnabled } from "../object-lock.js";
 import { publicAccessSection } from "../public-access.js";
 import { quotaSection } from "../quota.js";
 import { address, go } from "../router.js";
 import { ruleSection } from "../rules.js";
-import { readSetting } from "../setting.js";
+import { readSetting, SUBJECTS } from "../setting.js";
 import { tagSection } from "../tags.js";
 import { versioningSection } from "../versioning.js";
-
-/** The subjects of the Get and Put actions that the sections need. */
-const SUBJECTS = [
-  "BucketPolicy",
-  "BucketPublicAccessBlock",
-  "BucketVersioning",
-  "BucketObjectLockConfiguration",
-  "EncryptionConfiguration",
-  "LifecycleConfiguration",
-  "BucketCORS",
-  "BucketTagging",
-];
 
 /** @param {Page} page */
 export default async function render({ main, params }) {
@@ -54,6 +43,7 @@ export default async function render({ main, params }) {
     allowed.GetLifecycleConfiguration &&
       ruleSection(path, LIFECYCLE, allowed.PutLifecycleConfiguration),
     allowed.GetBucketCORS && ruleSection(path, CORS, allowed.PutBucketCORS),
+    allowed.GetBucketNotification && ruleSection(path, EVENT_RULES, allowed.PutBucketNotification),
   ];
   const pendingSide = [
     quotaSection(bucket),
