@@ -184,7 +184,7 @@ enum AdminCommand {
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
     /// Run `plan`, repeat `run` until it finds little to copy, stop the writes to the source, then
     /// `run --last-pass` and `finish`. Set SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY to the source's
-    /// credentials.
+    /// credentials, or pass --drives to read the drives of a stopped MinIO.
     #[command(subcommand)]
     Import(import::ImportCommand),
     /// Show where an object is stored.

@@ -5,6 +5,7 @@
 
 mod asked_buckets;
 mod gateway;
+mod minio_import;
 mod opening;
 mod provisioning;
 mod readiness;
@@ -257,6 +258,7 @@ impl Process {
         let here = watch::Sender::new(self.here(&url));
         let host = self.host(here.subscribe(), &startup, &sizes.current());
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
+        router.set_importing(self.config.import_from.is_some());
         let (listener, stop_listener) = self.listen(listener, &router);
         let peers = self.peers(&url, here.subscribe());
         let named = peers.others(&urls, me);

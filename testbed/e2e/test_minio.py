@@ -101,6 +101,7 @@ def test_data_of_minio_is_left_alone(container):
     daemon = container.start("minio", "server", "/data", "--address", address, volume="old", env=env)
     assert daemon.ended() == 1
     assert "contains MinIO data" in daemon.output() and "`adminctl import`" in daemon.output(), daemon.output()
+    assert "HOLDFAST_IMPORT_FROM" in daemon.output()
     assert sorted(os.listdir(kept)) == [".minio.sys", "bucket"]
 
 

@@ -55,8 +55,18 @@ pub(crate) struct ImportArgs {
     ///
     /// Its credentials are read from the environment variables SOURCE_ACCESS_KEY and
     /// SOURCE_SECRET_KEY. Importing users needs MinIO's root user or an administrator.
-    #[arg(value_name = "SOURCE_URL")]
-    pub(super) source: String,
+    #[arg(value_name = "SOURCE_URL", required_unless_present = "drives")]
+    pub(super) source: Option<String>,
+    /// Read the drives of a stopped MinIO instead of a server, such as '/old/d{1...4}'.
+    ///
+    /// Name the drives of all pools in any order, or a directory that contains them. They are not
+    /// changed.
+    #[arg(long, num_args = 1.., value_name = "DIR")]
+    #[arg(conflicts_with_all = ["source", "source_ca", "keys"])]
+    pub(super) drives: Vec<String>,
+    /// Exit when the parent process does. A node passes it for HOLDFAST_IMPORT_FROM.
+    #[arg(long, hide = true)]
+    pub(super) exit_with_parent: bool,
     /// Region of the source.
     #[arg(long, default_value = REGION, value_name = "REGION")]
     pub(super) source_region: String,

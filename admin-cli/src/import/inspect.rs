@@ -39,7 +39,10 @@ impl SourceBucket<'_> {
         &self,
         version: &SourceVersion,
     ) -> Result<SourceDetails, CallError> {
-        let head = self.server.http.probe(&self.call_for(Method::HEAD, version), &[]).await?;
+        if let Some(version) = &version.on_drives {
+            return Ok(version.details());
+        }
+        let head = self.server.http()?.probe(&self.call_for(Method::HEAD, version), &[]).await?;
         let mut found = self.details_in(version, &head.headers).await?;
         // Not every server counts the tags in the response to a HEAD.
         if !self.server.is_minio && found.details.tags.is_empty() && !found.has_unknown_tags {
@@ -54,6 +57,9 @@ impl SourceBucket<'_> {
         version: &SourceVersion,
         headers: &HeaderMap,
     ) -> Result<SourceDetails, CallError> {
+        if let Some(version) = &version.on_drives {
+            return Ok(version.details());
+        }
         let mut found = SourceDetails::of_headers(headers);
         let count: usize = header_text(headers, "x-amz-tagging-count").parse().unwrap_or(0);
         match version.listed.as_ref().map(|listed| &listed.details.tags) {
@@ -130,7 +136,7 @@ impl SourceBucket<'_> {
         name: &'static str,
         root: &str,
     ) -> Result<SubresourceReply, CallError> {
-        let http = &self.server.http;
+        let http = self.server.http()?;
         let call = self.call(Method::GET, &version.key, &version.source_id).query(name, "");
         let not_set = || SubresourceReply::Document(XmlElement::default());
         let outcome = retrying(async || {

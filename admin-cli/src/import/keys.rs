@@ -12,6 +12,7 @@ use holdfast_types::view::ImportedVersion;
 
 use super::{
     destination::DestinationBucket,
+    drives::report_unread,
     key_file::KeyLine,
     listing::{KeyOnBothSides, MergedListing},
     lookup::{find_versions, is_conclusive},
@@ -74,7 +75,7 @@ impl<'a> KeysPass<'a> {
         let has_named_keys = self.named_keys(lines).await?;
         // Both of MinIO's listings have the same keys, so its early passes save the second one.
         let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
-        if self.report.mode != PassMode::Plan && !is_early {
+        if self.report.mode != PassMode::Plan && !is_early && self.source.on_drives.is_none() {
             self.visible_keys().await?;
         }
         self.report_unlisted(has_named_keys);
@@ -101,6 +102,9 @@ impl<'a> KeysPass<'a> {
     }
 
     async fn listed_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
+        if self.source.on_drives.is_some() {
+            return self.key_on_drives(listed).await;
+        }
         let needs_lookup = !is_conclusive(self.source, &listed);
         let KeyOnBothSides { key, source, stored, is_out_of_order, .. } = listed;
         if is_out_of_order {
@@ -119,14 +123,34 @@ impl<'a> KeysPass<'a> {
         } else {
             self.sync(&key, &source, &stored).await?;
         }
+        self.count(&source);
+        Ok(())
+    }
+
+    /// The listing of drives hides no key, and names what it cannot read.
+    async fn key_on_drives(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
+        let KeyOnBothSides { key, mut source, stored, .. } = listed;
+        self.stored_count.set(self.stored_count.get() + stored.len());
+        let mut is_complete = true;
+        source.retain(|row| {
+            let Some(error) = &row.unread else { return true };
+            let subject = FindingSubject { version: &row.source_id, ..self.subject(&key) };
+            is_complete &= report_unread(self.report, subject, error, self.source.acceptable);
+            false
+        });
+        let gone = Box::pin(self.objects.key(&key, &source, &stored)).await?;
+        self.count(&source);
+        if is_complete { self.removals.add(&key, gone).await } else { Ok(()) }
+    }
+
+    fn count(&self, versions: &[SourceVersion]) {
         self.report.count(self.source.name, |counts| {
-            for version in &source {
+            for version in versions {
                 counts.versions += u64::from(!version.is_delete_marker);
                 counts.delete_markers += u64::from(version.is_delete_marker);
                 counts.bytes += version.size;
             }
         });
-        Ok(())
     }
 
     /// Handles a key by requests of its own. Returns whether the source was found to have it.
@@ -208,7 +232,7 @@ impl<'a> KeysPass<'a> {
     /// Compares what clients see. `run` looks up the keys that differ, and copies them.
     async fn visible_keys(&self) -> Result<(), CallError> {
         let name = self.source.name;
-        let source = &VisibleBucket { http: &self.source.server.http, name };
+        let source = &VisibleBucket { http: self.source.server.http()?, name };
         let destination = &VisibleBucket { http: self.destination.http, name };
         let keys = disputed_keys(source, destination, self.options.prefix);
         keys.try_for_each_concurrent(self.options.workers, |disputed| async move {

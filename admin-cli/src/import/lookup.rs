@@ -30,6 +30,9 @@ pub(super) async fn find_versions(
     listed: &[SourceVersion],
     stored: &[ImportedVersion],
 ) -> Result<Vec<SourceVersion>, CallError> {
+    if let Some(bucket) = &source.on_drives {
+        return bucket.key(key).map(SourceVersion::of_drives);
+    }
     let mut versions = list_key(source, key).await?;
     if !ids_in(&versions).is_superset(&ids_in(listed)) {
         // The key has just changed, or its own listing is the less complete one.

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `commands` | the command line |
 //! | `server`, `source`, `destination` | the requests to each side |
+//! | `drives` | the drives of a stopped MinIO in place of a server |
 //! | `identity` | whether the source is the one of earlier passes |
 //! | `keys`, `settings`, `users` | one pass over each of these |
 //! | `pages`, `listing`, `lookup`, `order` | both sides' versions of each key |
@@ -23,6 +24,7 @@ mod compare;
 mod destination;
 mod details;
 mod documents;
+mod drives;
 mod identity;
 mod inspect;
 mod key_file;
@@ -46,14 +48,19 @@ mod users;
 mod visible;
 mod xml;
 
+use std::cell::OnceCell;
+
+use holdfast_minio_drives::{MinioDrives, MinioError};
 use holdfast_remote::s3::{CallError, PooledClient, ServerRole};
 use holdfast_sigv4::sign::Credentials;
 use holdfast_types::view::{BucketUsageView, ImportMarkView, ImportSourceIdentity};
+use rustix::process::{Signal, set_parent_process_death_signal};
 
 pub(crate) use self::commands::ImportCommand;
 use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
+    drives::{DRIVES_SCHEME, open_drives, report_unread, unreadable},
     key_file::{KeyLine, read_key_file},
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
@@ -94,11 +101,32 @@ pub(crate) async fn run(
         }
         ImportCommand::Finish { import, .. } => (import, PassMode::Verify, Details),
     };
-    let url = source_url(&args.source, client.endpoint())?;
+    if args.exit_with_parent {
+        set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
+    }
+    let (url, drives) = match &args.source {
+        Some(url) => (source_url(url, client.endpoint())?, None),
+        None => {
+            let drives = open_drives(&args.drives)?;
+            (format!("{DRIVES_SCHEME}{}", drives.deployment_id), Some(drives))
+        }
+    };
+    let deployment_id =
+        drives.as_ref().map_or_else(OnceCell::new, |it| it.deployment_id.clone().into());
     let destination = client.s3()?;
     let report = ImportReport::new(mode, args.report.as_deref())?;
     let is_verify = matches!(command, ImportCommand::Verify { .. });
-    let job = ImportJob { args, url, admin: client, destination, depth, is_verify, report };
+    let job = ImportJob {
+        args,
+        url,
+        drives,
+        deployment_id,
+        admin: client,
+        destination,
+        depth,
+        is_verify,
+        report,
+    };
     if !matches!(command, ImportCommand::Finish { force: true, .. }) {
         job.pass().await?;
     }
@@ -129,6 +157,9 @@ fn variable(name: &str) -> Option<String> {
 struct ImportJob<'a> {
     args: &'a ImportArgs,
     url: String,
+    drives: Option<MinioDrives>,
+    /// The source's, once it is known.
+    deployment_id: OnceCell<String>,
     admin: Client,
     destination: PooledClient,
     depth: CompareDepth,
@@ -142,6 +173,9 @@ impl ImportJob<'_> {
         let lines = self.args.keys.as_deref().map(read_key_file).transpose()?.unwrap_or_default();
         let source = self.connect().await?;
         let deployment_id = source.catalog.deployment_id.as_deref();
+        if let Some(id) = deployment_id {
+            self.deployment_id.get_or_init(|| id.to_owned());
+        }
         if !self.args.accept_new_source
             && let Err(error) = identity::check_server(&self.own_marks().await?, deployment_id)
         {
@@ -169,7 +203,8 @@ impl ImportJob<'_> {
             outcome = working => outcome?,
             never = progress::show(&self.report, self.measure(&source, &buckets)) => match never {},
         }
-        if source.is_minio && self.report.mode != PassMode::Run && lines.is_empty() {
+        let hides_keys = source.is_minio && self.drives.is_none();
+        if hides_keys && self.report.mode != PassMode::Run && lines.is_empty() {
             let message = "MinIO does not list a key such as a/b while an object a exists, so such \
                            keys were not compared; name them with --keys FILE";
             self.report.warn(FindingSubject::default(), message);
@@ -200,7 +235,27 @@ impl ImportJob<'_> {
         }
     }
 
+    /// Reports missing drives, and buckets that only a few drives have.
+    fn check_drives(&self, drives: &MinioDrives) -> Result<(), CallError> {
+        for warning in &drives.warnings {
+            self.report.warn(FindingSubject::default(), warning);
+        }
+        let why = "fewer than half of the drives have this bucket, so it was deleted or lost";
+        for (bucket, exists) in drives.buckets().map_err(unreadable)? {
+            if !exists && self.args.buckets.is_empty() {
+                let error = MinioError::Leftover(why.to_owned());
+                let subject = FindingSubject::bucket(&bucket);
+                report_unread(&self.report, subject, &error, &self.args.accept_unknown);
+            }
+        }
+        Ok(())
+    }
+
     async fn connect(&self) -> Result<ImportSource, ClientError> {
+        if let Some(drives) = &self.drives {
+            self.check_drives(drives)?;
+            return Ok(ImportSource::of_drives(drives.clone())?);
+        }
         let ImportArgs { source_ca, source_region, .. } = self.args;
         let Some((user, secret)) = variable(ACCESS_KEY).zip(variable(SECRET_KEY)) else {
             let message = format!("set {ACCESS_KEY} and {SECRET_KEY} to the source's credentials");
@@ -219,9 +274,17 @@ impl ImportJob<'_> {
         self.admin.view("/_admin/v1/import").await
     }
 
+    /// A MinIO and its drives are one source, so that each can continue the other's import.
+    fn is_own(&self, mark: &ImportMarkView) -> bool {
+        let involves_drives = self.drives.is_some() || mark.source.starts_with(DRIVES_SCHEME);
+        let id = mark.identity.deployment_id.as_ref();
+        mark.source == self.url
+            || (involves_drives && id.is_some() && id == self.deployment_id.get())
+    }
+
     /// The marks of the buckets that come from this source.
     async fn own_marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
-        Ok(self.marks().await?.into_iter().filter(|mark| mark.source == self.url).collect())
+        Ok(self.marks().await?.into_iter().filter(|mark| self.is_own(mark)).collect())
     }
 
     /// The buckets that this pass handles. `run` creates and marks them.
@@ -245,8 +308,9 @@ impl ImportJob<'_> {
         for bucket in named {
             let subject = FindingSubject::bucket(&bucket);
             match marks.iter().find(|mark| mark.bucket == bucket) {
-                Some(mark) if mark.source != self.url => {
-                    let message = format!("its import is from {}, not from this URL", mark.source);
+                Some(mark) if !self.is_own(mark) => {
+                    let message =
+                        format!("its import is from {}, not from this source", mark.source);
                     self.report.problem(subject, &message);
                 }
                 Some(mark) if mark.is_finished && skips_finished => {
@@ -271,9 +335,7 @@ impl ImportJob<'_> {
     /// Whether a bucket is being imported from this source, and the command line includes it.
     fn is_open(&self, mark: &ImportMarkView) -> bool {
         let named = &self.args.buckets;
-        mark.source == self.url
-            && !mark.is_finished
-            && (named.is_empty() || named.contains(&mark.bucket))
+        self.is_own(mark) && !mark.is_finished && (named.is_empty() || named.contains(&mark.bucket))
     }
 
     /// Starts the import of a bucket, or checks that it could be started.
@@ -282,7 +344,7 @@ impl ImportJob<'_> {
         let problem = match self.report.mode {
             PassMode::Run => {
                 bucket.create().await?;
-                return self.mark(name, &source.catalog.identity(name)).await;
+                return self.mark(name, &self.url, &source.catalog.identity(name)).await;
             }
             PassMode::Plan if bucket.list("", PageMarker::default()).await?.0.is_empty() => {
                 return Ok(());
@@ -316,14 +378,19 @@ impl ImportJob<'_> {
             now.created_micros = now.created_micros.or(mark.identity.created_micros);
         }
         if self.report.mode == PassMode::Run && now != mark.identity {
-            self.mark(name, &now).await?;
+            self.mark(name, &mark.source, &now).await?;
         }
         Ok(())
     }
 
-    async fn mark(&self, bucket: &str, identity: &ImportSourceIdentity) -> Result<(), ClientError> {
+    async fn mark(
+        &self,
+        bucket: &str,
+        url: &str,
+        identity: &ImportSourceIdentity,
+    ) -> Result<(), ClientError> {
         let identity = serde_json::to_string(identity)?;
-        let query = [("bucket", bucket), ("source", &self.url), ("identity", &identity)];
+        let query = [("bucket", bucket), ("source", url), ("identity", &identity)];
         self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
     }
 
@@ -359,6 +426,7 @@ impl ImportJob<'_> {
             report: &self.report,
             roots: args.roots.iter().chain(&access_key).map(String::as_str).collect(),
             since_micros: starts.min().unwrap_or(u64::MAX),
+            acceptable: &args.accept_unknown,
             prunes: args.prune_users,
             is_finished: !is_in_progress && !args.update_users,
         };

@@ -3,18 +3,30 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_minio_drives::MinioDrives;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
 use holdfast_types::view::ImportSourceIdentity;
 use http::Method;
 use serde_json::Value;
 
-use super::{details::parse_micros, pages::LoopDetector, xml::expect_root};
+use super::{
+    details::parse_micros,
+    drives::{listed_micros, unreadable},
+    pages::LoopDetector,
+    xml::expect_root,
+};
 
 /// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.
 const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
 
+/// How the source is read.
+enum SourceAccess {
+    Server(PooledClient),
+    Drives(MinioDrives),
+}
+
 pub(super) struct ImportSource {
-    pub(super) http: PooledClient,
+    access: SourceAccess,
     pub(super) is_minio: bool,
     /// Whether it is MinIO and the key may read everything. For other keys, MinIO leaves tags out
     /// of its listings and locks out of its headers, without an error.
@@ -32,6 +44,17 @@ pub(super) struct SourceCatalog {
 }
 
 impl SourceCatalog {
+    fn of_drives(drives: &MinioDrives) -> Result<Self, CallError> {
+        let names = drives.buckets().map_err(unreadable)?.into_iter().filter(|(_, exists)| *exists);
+        let buckets = names.map(|(name, _)| {
+            // The pass over the bucket reports unreadable settings.
+            let created = drives.bucket_settings(&name).ok().and_then(|it| it.created_nanos);
+            (name, created.map(listed_micros))
+        });
+        let deployment_id = Some(drives.deployment_id.clone());
+        Ok(Self { deployment_id, buckets: Some(buckets.collect()) })
+    }
+
     pub(super) fn identity(&self, bucket: &str) -> ImportSourceIdentity {
         ImportSourceIdentity {
             deployment_id: self.deployment_id.clone(),
@@ -54,13 +77,31 @@ impl ImportSource {
             head.headers.get("server").is_some_and(|it| it.as_bytes().starts_with(b"MinIO"))
                 || String::from_utf8_lossy(&body).contains(MINIO_OWNER);
         let catalog = SourceCatalog::default();
-        let mut source = Self { http, is_minio, shows_all_details: false, catalog };
+        let access = SourceAccess::Server(http);
+        let mut source = Self { access, is_minio, shows_all_details: false, catalog };
         source.catalog = source.read_catalog().await?;
         let account = source.minio_info("accountinfo").await?;
         // For an access key of a user, MinIO reports the user's policy and not that of the key.
         source.shows_all_details =
             account["AccountName"] == access_key && allows_all_reads(&account["Policy"]);
         Ok(source)
+    }
+
+    pub(super) fn of_drives(drives: MinioDrives) -> Result<Self, CallError> {
+        let catalog = SourceCatalog::of_drives(&drives)?;
+        let access = SourceAccess::Drives(drives);
+        Ok(Self { access, is_minio: true, shows_all_details: true, catalog })
+    }
+
+    pub(super) const fn drives(&self) -> Option<&MinioDrives> {
+        if let SourceAccess::Drives(drives) = &self.access { Some(drives) } else { None }
+    }
+
+    pub(super) fn http(&self) -> Result<&PooledClient, CallError> {
+        match &self.access {
+            SourceAccess::Server(http) => Ok(http),
+            SourceAccess::Drives(_) => Err(CallError::Invalid("it needs a running MinIO".into())),
+        }
     }
 
     /// The body of a GET.
@@ -71,10 +112,13 @@ impl ImportSource {
     ) -> Result<Bytes, CallError> {
         let call = S3Call::new(Method::GET, path);
         let call = query.iter().fold(call, |call, (name, value)| call.query(name, *value));
-        self.http.fetch(&call, Bytes::new()).await
+        self.http()?.fetch(&call, Bytes::new()).await
     }
 
     pub(super) async fn read_catalog(&self) -> Result<SourceCatalog, CallError> {
+        if let Some(drives) = self.drives() {
+            return SourceCatalog::of_drives(drives);
+        }
         let buckets = match self.list_buckets().await {
             Err(error) if error.has_code("AccessDenied") => None,
             buckets => Some(buckets?),
@@ -90,7 +134,7 @@ impl ImportSource {
         let mut token = String::new();
         loop {
             let call = S3Call::new(Method::GET, "/").optional("continuation-token", &token);
-            let xml = self.http.fetch(&call, Bytes::new()).await?;
+            let xml = self.http()?.fetch(&call, Bytes::new()).await?;
             let list = expect_root(&xml, "ListAllMyBucketsResult")?;
             for bucket in list.items("Buckets") {
                 let created_micros = parse_micros(bucket.text_of("CreationDate"));

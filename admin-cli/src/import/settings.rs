@@ -239,7 +239,7 @@ impl SettingsPass<'_> {
         let change = async {
             match meaning(&wanted) {
                 None => self.delete(POLICY, &wanted).await,
-                Some(_) if self.source.server.is_minio => self.policy_of_minio().await,
+                Some(_) if self.source.server.is_minio => self.policy_of_minio(&wanted).await,
                 Some(_) => self.put(POLICY, wanted.clone()).await,
             }
         };
@@ -271,10 +271,10 @@ impl SettingsPass<'_> {
     }
 
     /// Only a policy that arrives in MinIO's archive keeps the meaning that it has in MinIO.
-    async fn policy_of_minio(&self) -> Result<(), CallError> {
+    async fn policy_of_minio(&self, policy: &[u8]) -> Result<(), CallError> {
         let bucket = self.source.name;
-        let export = "/minio/admin/v3/export-bucket-metadata";
-        let archive = self.source.server.get(export, &[("bucket", bucket)]).await?;
+        let file = (format!("{bucket}/policy.json"), String::from_utf8_lossy(policy).into_owned());
+        let archive = holdfast_archive::write_foreign(&[file]).into();
         let call = S3Call::new(Method::PUT, "/minio/admin/v3/import-bucket-metadata");
         let result = self.destination.http.fetch(&call.query("bucket", bucket), archive).await?;
         let result: Value = parse_json(&result)?;
@@ -286,9 +286,12 @@ impl SettingsPass<'_> {
 
     async fn quota(&self) -> Result<(), CallError> {
         let bucket = self.source.name;
-        let read = async || {
-            let response = self.source.server.get(QUOTA_PATH, &[("bucket", bucket)]).await;
-            quota_in(response)
+        let read = async || match &self.source.on_drives {
+            Some(stored) => match stored.settings.document(QUOTA).unwrap_or_default() {
+                [] => Ok(0),
+                json => quota_in(Ok(Bytes::copy_from_slice(json))),
+            },
+            None => quota_in(self.source.server.get(QUOTA_PATH, &[("bucket", bucket)]).await),
         };
         let wanted = read().await?;
         let call = S3Call::new(Method::GET, QUOTA_PATH).query("bucket", bucket);
@@ -310,6 +313,9 @@ impl SettingsPass<'_> {
 
     /// A setting's document: empty if it is not set, `None` if the source does not support it.
     async fn of_source(&self, name: &'static str) -> Result<Option<Bytes>, CallError> {
+        if let Some(bucket) = &self.source.on_drives {
+            return Ok(bucket.settings.document(name).map(Bytes::copy_from_slice));
+        }
         match self.source.server.get(&format!("/{}", self.source.name), &[(name, "")]).await {
             // A server that does not know a setting may send a listing.
             Ok(text) if expect_root(&text, "ListBucketResult").is_ok() => Ok(None),

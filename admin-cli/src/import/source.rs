@@ -1,8 +1,10 @@
-//! A bucket of the source. The import sends the source nothing but GET and HEAD.
+//! A bucket of the source. The import sends a server nothing but GET and HEAD, and only reads
+//! drives.
 
-use std::{cell::RefCell, collections::BTreeSet, ops::Range};
+use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc};
 
 use bytes::Bytes;
+use holdfast_minio_drives::{MinioError, MinioKey};
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, ServerRole, retrying};
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::VersionId;
@@ -13,6 +15,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use super::{
     details::{SourceDetails, parse_micros, parse_tags, url_decoded},
+    drives::{BucketOnDrives, VersionOnDrives, listed_micros},
     pages::{ListedPage, PageMarker, PagedLister},
     server::ImportSource,
     unknown::UnknownKind,
@@ -39,9 +42,36 @@ pub(super) struct SourceVersion {
     pub(super) storage_class: String,
     /// Only MinIO lists them.
     pub(super) listed: Option<SourceDetails>,
+    pub(super) on_drives: Option<Rc<VersionOnDrives>>,
+    /// Set if this row only names something on the drives that cannot be imported.
+    pub(super) unread: Option<MinioError>,
 }
 
 impl SourceVersion {
+    /// The rows of a key on the drives: its versions, newest first, and then its problems.
+    pub(super) fn of_drives(found: MinioKey) -> Vec<Self> {
+        let row = Self { key: found.key, ..Self::default() };
+        let versions = found.versions.into_iter().enumerate().map(|(at, stored)| {
+            let (source_id, id) = ids_of(&stored.id);
+            let version = VersionOnDrives::new(stored);
+            let is_delete_marker = version.stored.is_delete_marker();
+            Self {
+                source_id,
+                id,
+                modified_micros: listed_micros(version.stored.modified_nanos),
+                is_delete_marker,
+                is_latest: at == 0,
+                size: version.stored.size(),
+                etag: version.text("etag"),
+                listed: (!is_delete_marker).then(|| version.details()),
+                on_drives: Some(Rc::new(version)),
+                ..row.clone()
+            }
+        });
+        let problem = |(source_id, error)| Self { source_id, unread: Some(error), ..row.clone() };
+        versions.chain(found.problems.into_iter().map(problem)).collect()
+    }
+
     pub(super) fn keeps_its_id(&self) -> bool {
         !is_derived(self.id) || self.source_id == self.id.to_string()
     }
@@ -50,12 +80,13 @@ impl SourceVersion {
 pub(super) struct SourceBucket<'a> {
     pub(super) server: &'a ImportSource,
     pub(super) name: &'a str,
+    pub(super) on_drives: Option<BucketOnDrives>,
     /// Its `VersioningConfiguration`.
     pub(super) versioning: XmlElement,
     /// False only if the source says that the bucket has no object lock.
     pub(super) may_have_locks: bool,
     /// The values of `--accept-unknown`.
-    acceptable: &'a [UnknownKind],
+    pub(super) acceptable: &'a [UnknownKind],
     /// Those of them that this pass has needed.
     pub(super) accepted: RefCell<BTreeSet<UnknownKind>>,
 }
@@ -66,6 +97,23 @@ impl<'a> SourceBucket<'a> {
         name: &'a str,
         acceptable: &'a [UnknownKind],
     ) -> Result<Self, CallError> {
+        let on_drives = server.drives().map(|it| BucketOnDrives::open(it, name)).transpose()?;
+        let (versioning, may_have_locks) = match &on_drives {
+            Some(bucket) => match bucket.settings.document("versioning").unwrap_or_default() {
+                [] => (XmlElement::default(), false),
+                xml => (expect_root(xml, "VersioningConfiguration")?, true),
+            },
+            None => Self::request_versioning(server, name).await?,
+        };
+        let accepted = RefCell::default();
+        Ok(Self { server, name, on_drives, versioning, may_have_locks, acceptable, accepted })
+    }
+
+    /// The bucket's versioning, and whether it may have object lock.
+    async fn request_versioning(
+        server: &ImportSource,
+        name: &str,
+    ) -> Result<(XmlElement, bool), CallError> {
         let path = format!("/{name}");
         let is_unsupported = |error: &CallError| error.status_from(ServerRole::Source) == Some(501);
         let versioning = match server.get(&path, &[("versioning", "")]).await {
@@ -87,8 +135,7 @@ impl<'a> SourceBucket<'a> {
                 Ok(_) => true,
                 Err(error) => !error.is_unset_at_source() && !is_unsupported(&error),
             };
-        let accepted = RefCell::default();
-        Ok(Self { server, name, versioning, may_have_locks, acceptable, accepted })
+        Ok((versioning, may_have_locks))
     }
 
     /// Fails unless the command line accepts that something is unknown.
@@ -124,7 +171,7 @@ impl<'a> SourceBucket<'a> {
             let call = call.query("list-type", "2").optional("start-after", &marker.1);
             (call.optional("continuation-token", &marker.0), "ListBucketResult")
         };
-        let list = expect_root(&self.server.http.fetch(&call, Bytes::new()).await?, root)?;
+        let list = expect_root(&self.server.http()?.fetch(&call, Bytes::new()).await?, root)?;
         read_page(&list, self.server.is_minio)
     }
 
@@ -148,8 +195,20 @@ impl<'a> SourceBucket<'a> {
         !self.server.is_minio && self.has_versions() && !version.is_latest
     }
 
-    /// Starts to read a version, or a range of it. It is not retried.
+    /// Starts to read a version, or a range of it. It is not retried. Drives return no headers.
     pub(super) async fn open(
+        &self,
+        version: &SourceVersion,
+        range: &Range<u64>,
+    ) -> Result<(HeaderMap, CallBody), CallError> {
+        if let Some(version) = &version.on_drives {
+            return Ok((HeaderMap::new(), version.body(range)?));
+        }
+        let (head, body) = self.get(version, range).await?.into_parts();
+        Ok((head.headers, CallBody::Relayed(body, range.end - range.start)))
+    }
+
+    async fn get(
         &self,
         version: &SourceVersion,
         range: &Range<u64>,
@@ -159,7 +218,7 @@ impl<'a> SourceBucket<'a> {
         if length < version.size {
             call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
         }
-        let response = self.server.http.send(&call, CallBody::Whole(Bytes::new())).await?;
+        let response = self.server.http()?.send(&call, CallBody::Whole(Bytes::new())).await?;
         let etag = header_text(response.headers(), "etag").trim_matches('"');
         if self.omits_condition(version) && !version.etag.is_empty() && etag != version.etag {
             let message = "the source sent another ETag than it lists; repeat the pass";
@@ -179,10 +238,13 @@ impl<'a> SourceBucket<'a> {
         version: &SourceVersion,
         range: &Range<u64>,
     ) -> Result<[u8; 16], CallError> {
+        if let Some(version) = &version.on_drives {
+            return version.digest(range).await;
+        }
         if range.is_empty() {
             return Ok(Md5::digest(b"").into());
         }
-        retrying(async || digest_of(&self.server.http, self.open(version, range).await?).await)
+        retrying(async || digest_of(self.server.http()?, self.get(version, range).await?).await)
             .await
     }
 
@@ -192,8 +254,11 @@ impl<'a> SourceBucket<'a> {
         version: &SourceVersion,
         number: usize,
     ) -> Result<Option<u64>, CallError> {
+        if let Some(version) = &version.on_drives {
+            return Ok(version.stored.part_sizes().nth(number - 1));
+        }
         let call = self.call_for(Method::HEAD, version).query("partNumber", number.to_string());
-        match self.server.http.probe(&call, &[]).await {
+        match self.server.http()?.probe(&call, &[]).await {
             Ok(head) => Ok(content_length(&head.headers)),
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(None),
@@ -206,10 +271,14 @@ impl<'a> SourceBucket<'a> {
         key: &str,
         wanted_id: &str,
     ) -> Result<Option<SourceVersion>, CallError> {
+        if let Some(bucket) = &self.on_drives {
+            let mut versions = SourceVersion::of_drives(bucket.key(key)?).into_iter();
+            return Ok(versions.find(|it| wanted_id.is_empty() || it.source_id == wanted_id));
+        }
         // S3 returns 405 for a delete marker that is named by its ID.
         let expected: &[u16] = if wanted_id.is_empty() { &[404] } else { &[404, 405] };
         let head =
-            self.server.http.probe(&self.call(Method::HEAD, key, wanted_id), expected).await?;
+            self.server.http()?.probe(&self.call(Method::HEAD, key, wanted_id), expected).await?;
         let text = |name: &str| header_text(&head.headers, name);
         let named_id = if wanted_id.is_empty() { text("x-amz-version-id") } else { wanted_id };
         let (source_id, id) = ids_of(if self.has_versions() { named_id } else { "" });
@@ -249,11 +318,13 @@ impl PagedLister for SourceBucket<'_> {
         prefix: &str,
         marker: PageMarker,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
-        self.page(prefix, marker, "").await
+        let Some(bucket) = &self.on_drives else { return self.page(prefix, marker, "").await };
+        let (keys, next) = bucket.page(prefix, &marker).await;
+        Ok((keys.into_iter().flat_map(SourceVersion::of_drives).collect(), next))
     }
 
     fn marker_after(&self, key: &str) -> Option<PageMarker> {
-        let key = key.to_owned();
+        let key = self.on_drives.is_none().then(|| key.to_owned())?;
         Some(if self.has_versions() { (key, String::new()) } else { (String::new(), key) })
     }
 }
@@ -319,6 +390,7 @@ fn read_page(
             etag: etag.trim_matches('"').to_owned(),
             storage_class: row.text_of("StorageClass").to_owned(),
             listed,
+            ..SourceVersion::default()
         });
     }
     let next = (list.text_of("IsTruncated") == "true").then(|| match list.name.as_str() {

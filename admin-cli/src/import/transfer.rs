@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use super::{
     destination::{DestinationBucket, PlacedVersion},
     source::SourceBucket,
+    unknown::UnknownKind,
 };
 
 /// Parts of one object that are requested at once.
@@ -75,6 +76,15 @@ impl BodyTransfer<'_> {
         match is_as_expected {
             true => Ok(TransferOutcome::Checked),
             false if self.requires_etag_match => Err(CallError::Invalid(message.to_owned())),
+            // Only the ETag shows that intact blocks belong to this object.
+            false
+                if self.source.on_drives.is_some()
+                    && !self.source.acceptable.contains(&UnknownKind::Content) =>
+            {
+                let message =
+                    "its data does not match its ETag; --accept-unknown content imports it";
+                Err(CallError::Invalid(message.to_owned()))
+            }
             false => Ok(TransferOutcome::EtagMismatch),
         }
     }
@@ -100,12 +110,11 @@ impl BodyTransfer<'_> {
     /// Returns false, and stores nothing, if `md5` is from an ETag that turns out not to be one.
     async fn put(&self, md5: [u8; 16], is_from_etag: bool) -> Result<bool, CallError> {
         let version = self.placed.version;
-        let (head, body) = self.source.open(version, &(0..version.size)).await?.into_parts();
-        let found = self.source.details_in(version, &head.headers).await?;
+        let (headers, body) = self.source.open(version, &(0..version.size)).await?;
+        let found = self.source.details_in(version, &headers).await?;
         if is_from_etag && found.is_kms() {
             return Ok(false);
         }
-        let body = CallBody::Relayed(body, version.size);
         self.destination.put(self.placed, found.request_headers(self.kms_key), md5, body).await?;
         Ok(true)
     }
@@ -179,9 +188,7 @@ impl BodyTransfer<'_> {
         let etag = retrying(async || {
             let body = match range.end - range.start {
                 0 => CallBody::Whole(Bytes::new()),
-                length => {
-                    CallBody::Relayed(self.source.open(version, range).await?.into_body(), length)
-                }
+                _ => self.source.open(version, range).await?.1,
             };
             self.destination.put_part((&version.key, upload), number, md5, body).await
         })

@@ -10,8 +10,11 @@ pub(super) enum UnknownKind {
     Tags,
     /// Finish although the source's listing is known to omit keys.
     Keys,
-    /// Replace a copy with the source's bytes if the ETag confirms neither of them.
+    /// Replace a copy with the source's bytes if the ETag confirms neither of them. With
+    /// --drives, also import bytes that do not match their ETag.
     Content,
+    /// With --drives, skip what MinIO would not serve either, such as a version on too few drives.
+    Leftovers,
 }
 
 impl UnknownKind {
@@ -34,6 +37,7 @@ impl UnknownKind {
                 "different content, and the ETag confirms neither side, so the copy was kept; \
                  `run --content --accept-unknown content` replaces it"
             }
+            Self::Leftovers => "--accept-unknown leftovers skips it",
         }
     }
 
@@ -44,6 +48,7 @@ impl UnknownKind {
             Self::Tags => "object tags that cannot be read were left out",
             Self::Keys => "the source's listing omits keys, so some may not have been copied",
             Self::Content => "the source's bytes were preferred although no ETag confirms them",
+            Self::Leftovers => "it was skipped",
         }
     }
 }

@@ -2,11 +2,14 @@
 //! secret keys, and is never written to a file.
 
 use bytes::Bytes;
+use holdfast_minio_drives::MinioIdentities;
 use holdfast_types::view::ImportedView;
 
 use super::{
+    drives::{report_unread, unreadable},
     report::{FindingSubject, ImportReport, PassMode},
     server::ImportSource,
+    unknown::UnknownKind,
 };
 use crate::client::{Client, ClientError};
 
@@ -21,6 +24,7 @@ pub(super) struct UsersPass<'a> {
     pub(super) roots: Vec<&'a str>,
     /// When the import began. Older users are the destination's own.
     pub(super) since_micros: u64,
+    pub(super) acceptable: &'a [UnknownKind],
     pub(super) prunes: bool,
     /// Whether the users have been cut over, so that differences are only reported.
     pub(super) is_finished: bool,
@@ -44,20 +48,37 @@ impl UsersPass<'_> {
     }
 
     async fn entries(&self) -> Result<Vec<ImportedView>, ClientError> {
-        let archive = self.source.get(EXPORT_PATH, &[]).await?;
+        let archive = self.export().await?;
         // A change takes some seconds to reach every node, so it is made only if there is one.
         let tried = self.send(archive.clone(), true).await?;
         if self.report.mode != PassMode::Run || self.is_finished || !tried.iter().any(is_change) {
             return Ok(tried);
         }
         if removed(&tried).next().is_some() {
-            let again = self.send(self.source.get(EXPORT_PATH, &[]).await?, true).await?;
+            let again = self.send(self.export().await?, true).await?;
             if removed(&tried).ne(removed(&again)) {
                 let message = "two exports of the source differ, so repeat the pass";
                 return Err(ClientError::Import(message.to_owned()));
             }
         }
         self.send(archive, false).await
+    }
+
+    async fn export(&self) -> Result<Bytes, ClientError> {
+        let Some(drives) = self.source.drives() else {
+            return Ok(self.source.get(EXPORT_PATH, &[]).await?);
+        };
+        let identities = MinioIdentities::read(drives).map_err(unreadable)?;
+        let mut is_complete = true;
+        for error in &identities.leftovers {
+            let subject = FindingSubject::default();
+            is_complete &= report_unread(self.report, subject, error, self.acceptable);
+        }
+        // Without a lost group or policy, a user could have more permissions than before.
+        if !is_complete {
+            return Err(ClientError::Import("some entries may be lost".to_owned()));
+        }
+        Ok(holdfast_archive::write_foreign(&identities.files).into())
     }
 
     async fn send(

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_engine::{
-    StoreError,
+    ObjectStore, StoreError,
     api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
     settings::IMPORTING,
 };
@@ -35,10 +35,13 @@ const PENDING_USERS: &str = "import-pending-users";
 type SettingTexts = BTreeMap<String, String>;
 
 /// The buckets that are being imported, or were.
-pub(crate) async fn marks(admin: &Admin) -> AdminResult<Vec<ImportMarkView>> {
+///
+/// # Errors
+/// When the buckets cannot be read.
+pub async fn import_marks(store: &dyn ObjectStore) -> Result<Vec<ImportMarkView>, StoreError> {
     let mut marks = Vec::new();
-    for bucket in bucket_names(&*admin.store).await? {
-        match admin.store.newest_settings(&bucket).await {
+    for bucket in bucket_names(store).await? {
+        match store.newest_settings(&bucket).await {
             Err(StoreError::NoSuchBucket { .. }) => {}
             settings => marks.extend(mark_of(&bucket, &settings?.texts)),
         }

@@ -58,6 +58,7 @@ mod service;
 mod users;
 
 pub use cluster::{AdminAction, AdminView};
+pub use import::import_marks;
 pub use level::LevelControl;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};

@@ -17,7 +17,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 60] = [
+const KNOWN: [&str; 61] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -36,6 +36,7 @@ const KNOWN: [&str; 60] = [
     "ENCRYPTION",
     "ENDPOINT",
     "FAULTS",
+    "IMPORT_FROM",
     "KMS_CACHE_TTL",
     "KMS_DEFAULT_KEY",
     "KMS_KEY",

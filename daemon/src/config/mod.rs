@@ -107,6 +107,8 @@ pub struct Config {
     pub domains: Vec<String>,
     /// The region of buckets that were made for none; `None` for the usual one.
     pub region: Option<String>,
+    /// The drives of a stopped MinIO that are imported once, separated by spaces.
+    pub import_from: Option<String>,
     /// Actor threads; `None` to follow the numbers of drives and processors.
     pub arbiters: Option<usize>,
     /// Tokio runtimes; `None` to follow the number of processors.
@@ -197,6 +199,7 @@ impl Config {
                 given => domains::parse(given.iter().map(String::as_str))?,
             },
             region: env("HOLDFAST_REGION").map(region::parse).transpose()?,
+            import_from: env("HOLDFAST_IMPORT_FROM").map(str::to_owned),
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
@@ -264,6 +267,13 @@ impl Config {
             .in_setting("MINIO_ROOT_USER"));
         }
         let alone = matches!(self.role, Role::Server { .. }) && self.node_urls().len() < 2;
+        if self.import_from.is_some() && !alone {
+            return Err(FatalError::new(
+                "invalid settings: HOLDFAST_IMPORT_FROM is only for a single node",
+                "remove it, and run `adminctl import run --drives` once the cluster is ready",
+            )
+            .in_setting("HOLDFAST_IMPORT_FROM"));
+        }
         if self.secret.is_none() && !alone {
             return Err(FatalError::new(
                 "invalid settings: the cluster has several nodes and no cluster secret is set",

@@ -120,10 +120,10 @@ fn look(storage: &dyn Storage, path: &str) -> FolderContents {
                     None => FolderContents::Blank,
                     Some(_) if names.iter().all(|name| is_remains(name)) => FolderContents::Remains,
                     Some(_) if names.iter().any(|name| name == MINIO) => FolderContents::Unusable(
-                        "it contains MinIO data (.minio.sys), which Holdfast does not read or \
-                         change; give this drive an empty directory or volume, keep MinIO \
-                         running on the old one, and copy the objects with `adminctl import` \
-                         (docs/import.md)"
+                        "it contains MinIO data (.minio.sys), which Holdfast does not serve or \
+                         change; give this drive an empty directory or volume, and set \
+                         HOLDFAST_IMPORT_FROM to the path of the old one, or use \
+                         `adminctl import` for a cluster (docs/import-drives.md)"
                             .to_owned(),
                     ),
                     Some(name) => FolderContents::Unusable(format!(

@@ -4,7 +4,7 @@ use std::{collections::HashMap, path::Path, time::Duration};
 
 use holdfast_engine::Knobs;
 
-use super::{Process, Running, provisioning::provision};
+use super::{Process, Running, minio_import::import_once, provisioning::provision};
 use crate::{
     cluster::layout_discovery::{Reports, check_clocks},
     config::{DEFAULT_DATA, generated_secrets},
@@ -45,6 +45,7 @@ impl Process {
         }
         running.level.catch_up_at_startup().await;
         provision(self, running).await?;
+        import_once(self, running).await?;
         running.make_asked_buckets().await;
         running.router.set_ready(true);
         self.tell("READY=1");

@@ -101,6 +101,9 @@ pub struct RequestRouter {
     console: OnceLock<Console>,
     redirect: OnceLock<ConsoleRedirect>,
     ready: Arc<AtomicBool>,
+    /// Set while `HOLDFAST_IMPORT_FROM` is unfinished. Applications must not take an object that
+    /// has not been copied yet for one that does not exist.
+    is_importing: AtomicBool,
     rollout: RolloutState,
     /// Connections and requests that were refused because all connections were busy.
     refused: AtomicU64,
@@ -118,6 +121,7 @@ impl RequestRouter {
             console: OnceLock::new(),
             redirect: OnceLock::new(),
             ready: Arc::default(),
+            is_importing: AtomicBool::new(false),
             rollout: RolloutState::default(),
             refused: AtomicU64::new(0),
         })
@@ -161,6 +165,11 @@ impl RequestRouter {
     /// Sets the answer of `/_health/ready`.
     pub(crate) fn set_ready(&self, ready: bool) {
         self.ready.store(ready, Ordering::SeqCst);
+    }
+
+    /// Sets whether all clients but `adminctl` get 503.
+    pub(crate) fn set_importing(&self, is_importing: bool) {
+        self.is_importing.store(is_importing, Ordering::SeqCst);
     }
 
     /// Ends the long streams of peers, for which their connections would otherwise wait.
@@ -260,6 +269,9 @@ impl RequestRouter {
                 let health = self.admin.get().map(|admin| &admin.health);
                 Box::pin(check.answer(ready, health, &self.rollout)).await
             }
+            (None, _) if self.is_importing.load(Ordering::SeqCst) && !is_adminctl(&request) => {
+                unavailable("ServiceUnavailable", "The node is importing from MinIO; see its log.")
+            }
             (None, Some(gateway)) => {
                 return gateway.handle(request).await.map(|body| Either::Left(Either::Left(body)));
             }
@@ -275,6 +287,12 @@ fn is_fabric(request: &Request<Incoming>) -> bool {
     let grpc = |value: &HeaderValue| value.as_bytes().starts_with(b"application/grpc");
     request.uri().path().starts_with(PATH_PREFIX)
         && request.headers().get(header::CONTENT_TYPE).is_some_and(grpc)
+}
+
+/// Any client can claim this, and gains no permission by it.
+fn is_adminctl(request: &Request<Incoming>) -> bool {
+    let agent = request.headers().get(header::USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/"))
 }
 
 /// The response for S3 clients that have to try again.

@@ -41,6 +41,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/preflight", &[]),
     ("crates/diagnosis", &["types"]),
     ("crates/provision", &["types"]),
+    ("crates/archive", &[]),
     ("crates/minio-drives", &["types"]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
@@ -64,6 +65,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "crates/admin",
         &[
+            "archive",
             "provision",
             "types",
             "sigv4",
@@ -103,6 +105,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "admin-cli",
         &[
+            "archive",
+            "minio-drives",
             "provision",
             "types",
             "placement",
@@ -176,6 +180,7 @@ const BANNED: &[(&str, &str, &[&str])] = &[
             "testbed/",
             "admin-cli/",
             "crates/tls/",
+            "crates/minio-drives/",
             "crates/preflight/src/machine",
             "crates/drive/src/device/real",
             "crates/drive/src/index/sled",

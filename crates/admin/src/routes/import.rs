@@ -29,7 +29,7 @@ pub(super) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     let admit = || admin.replay_guard.admit_request(request, request.parameter("ticket"));
     match (request.method, path) {
-        (&Method::GET, "import") => Ok(json(&import::marks(admin).await?)),
+        (&Method::GET, "import") => Ok(json(&import::import_marks(&*admin.store).await?)),
         (&Method::GET, "import/versions") => {
             Ok(json(&import::versions(admin, listing(request)?).await?))
         }

@@ -1,0 +1,137 @@
+//! `HOLDFAST_IMPORT_FROM`: imports a stopped MinIO's drives before the node reports ready.
+//!
+//! The work is done by `adminctl import`, which can be killed and repeated. Its end is recorded in
+//! a document of the cluster, because the marks of buckets disappear when clients delete them.
+
+use std::{env, io, process::Stdio, time::Duration};
+
+use holdfast_admin::import_marks;
+use holdfast_engine::{ObjectStore as _, StoreError, api::Document};
+use holdfast_types::OperationId;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncRead, BufReader},
+    process::Command,
+};
+
+use super::{Process, Running};
+use crate::failure::FatalError;
+
+/// It exists once the import is finished, and contains the setting's value.
+const FINISHED_DOCUMENT: &str = "minio-import";
+
+/// The time between two checks for an operator's `finish`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(PartialEq, Eq)]
+enum ImportStage {
+    NotStarted,
+    Importing,
+    Finished,
+}
+
+/// Returns when the import is finished, by this call, an earlier start or an operator.
+pub(super) async fn import_once(process: &Process, running: &Running) -> Result<(), FatalError> {
+    let Some(drives) = &process.config.import_from else { return Ok(()) };
+    let store = &running.engine.store;
+    let absent = OperationId::NIL;
+    let document = store.document(FINISHED_DOCUMENT, absent).await.map_err(store_failure)?;
+    if !matches!(document, Document::Changed(..)) {
+        if stage(running).await? != ImportStage::Finished {
+            import(process, running, drives).await?;
+        }
+        let recording = store.replace_document(FINISHED_DOCUMENT, absent, drives.clone().into());
+        recording.await.map_err(store_failure)?;
+    }
+    tracing::info!("the import from MinIO is finished; HOLDFAST_IMPORT_FROM can be removed");
+    running.router.set_importing(false);
+    Ok(())
+}
+
+async fn import(process: &Process, running: &Running, drives: &str) -> Result<(), FatalError> {
+    tracing::info!("importing MinIO's data from {drives}; clients get 503 until that is finished");
+    let has_copied = run_step(process, "run", drives).await?;
+    match stage(running).await? {
+        // MinIO had no buckets.
+        ImportStage::NotStarted if has_copied => return Ok(()),
+        ImportStage::NotStarted => {
+            return Err(FatalError::new(
+                format!("cannot import MinIO's data from {drives}; the log above has the cause"),
+                "fix that and start the node again, or remove HOLDFAST_IMPORT_FROM",
+            ));
+        }
+        _ if has_copied && run_step(process, "finish", drives).await? => return Ok(()),
+        _ => {}
+    }
+    let quoted: Vec<_> = drives.split_whitespace().map(|path| format!("'{path}'")).collect();
+    tracing::error!(
+        "the import from MinIO is incomplete, so the node is not ready. Fix the problems above and \
+         restart it, or accept them with `adminctl import finish --force --drives {}`",
+        quoted.join(" ")
+    );
+    while stage(running).await? == ImportStage::Importing {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn stage(running: &Running) -> Result<ImportStage, FatalError> {
+    let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
+    marks.retain(|mark| mark.source.starts_with("drives:"));
+    Ok(match marks.iter().all(|mark| mark.is_finished) {
+        _ if marks.is_empty() => ImportStage::NotStarted,
+        true => ImportStage::Finished,
+        false => ImportStage::Importing,
+    })
+}
+
+/// Runs one command of `adminctl import` against this node, and returns whether it succeeded.
+async fn run_step(process: &Process, step: &str, drives: &str) -> Result<bool, FatalError> {
+    let failure = |error: io::Error| {
+        FatalError::new(
+            format!("cannot run adminctl for HOLDFAST_IMPORT_FROM: {error}"),
+            "install adminctl in the same directory as holdfastd",
+        )
+    };
+    let config = &process.config;
+    let mut child = Command::new(env::current_exe().map_err(failure)?.with_file_name("adminctl"))
+        .args(["import", step, "--exit-with-parent", "--workers", "8", "--drives"])
+        .args(drives.split_whitespace())
+        // HOLDFAST_ENDPOINT or a proxy must not send the data to another server.
+        .env_clear()
+        .env("HOLDFAST_ADDRESS", config.listen.to_string())
+        .env("HOLDFAST_DOMAIN", config.domains.join(","))
+        .env("HOLDFAST_ROOT_USER", &process.root.user)
+        .env("HOLDFAST_ROOT_PASSWORD", &process.root.password)
+        .envs(config.certs_dir.iter().map(|dir| ("HOLDFAST_CERTS_DIR", dir)))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(failure)?;
+    let stdout = log_lines(step, child.stdout.take().expect("it is piped"));
+    let stderr = log_lines(step, child.stderr.take().expect("it is piped"));
+    let (status, (), ()) = tokio::try_join!(child.wait(), stdout, stderr).map_err(failure)?;
+    if !status.success() {
+        tracing::warn!("`adminctl import {step}` ended with {status}");
+    }
+    Ok(status.success())
+}
+
+async fn log_lines(step: &str, output: impl AsyncRead + Unpin) -> io::Result<()> {
+    let mut lines = BufReader::new(output).lines();
+    while let Some(line) = lines.next_line().await? {
+        if ["problem:", "warning:", "adminctl:"].iter().any(|start| line.starts_with(start)) {
+            tracing::warn!("import {step}: {line}");
+        } else {
+            tracing::info!("import {step}: {line}");
+        }
+    }
+    Ok(())
+}
+
+fn store_failure(error: StoreError) -> FatalError {
+    FatalError::new(
+        format!("cannot access the state of the import from MinIO: {error}"),
+        "check the drives and start the node again",
+    )
+}
