@@ -22,6 +22,7 @@
 //! | [`reconciler`] | drives that come and go while the node runs |
 //! | [`reports`] | what every node tells operators about itself |
 //! | [`server`] | one listener for S3 and the fabric |
+//! | `ldap` | the client for LDAP and Active Directory |
 //! | [`openid`] | the identity provider whose users may have temporary keys |
 //! | [`observe`] | log, traces, systemd |
 //! | `node_sizes` | the limits that follow from the machine and the settings |
@@ -37,6 +38,7 @@ mod events;
 pub mod failure;
 pub mod faults;
 mod kms;
+mod ldap;
 pub mod linux;
 pub mod metrics;
 mod node_sizes;

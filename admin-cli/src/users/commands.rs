@@ -149,10 +149,10 @@ pub(crate) enum PolicyCommand {
         /// Policy names.
         #[arg(required = true)]
         policies: Vec<String>,
-        /// User to attach the policies to.
+        /// User to attach the policies to: a local user, or the login name or DN of an LDAP user.
         #[arg(long, value_name = "USER", required_unless_present = "to_group")]
         to: Option<String>,
-        /// Group to attach the policies to.
+        /// Group to attach the policies to: a local group, or the DN of an LDAP group.
         #[arg(long, value_name = "GROUP", conflicts_with = "to")]
         to_group: Option<String>,
     },

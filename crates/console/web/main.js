@@ -13,18 +13,18 @@ const brand = () => [h("img", { src: "icon.svg", alt: "", width: 24, height: 24 
 
 /**
  * Shows what fits a response of the session routes.
- * @param {{session?: Session, providers?: SignInProvider[]}} state @param {Content} [problem]
+ * @param {{session?: Session, providers?: SignInProvider[], has_ldap?: boolean}} state @param {Content} [problem]
  */
 function enter(state, problem) {
   leavePage();
   for (const dialog of document.querySelectorAll("dialog")) dialog.close();
   Object.assign(session, state.session ?? { csrf_token: "none" });
   if (state.session) showShell();
-  else showSignIn(state.providers ?? [], problem);
+  else showSignIn(state.providers ?? [], state.has_ldap ?? false, problem);
 }
 
-/** @param {SignInProvider[]} providers @param {Content} problem */
-function showSignIn(providers, problem) {
+/** @param {SignInProvider[]} providers @param {boolean} hasLdap @param {Content} problem */
+function showSignIn(providers, hasLdap, problem) {
   const access = input({ required: true, autocomplete: "username" });
   const secret = input({ required: true, autocomplete: "current-password", type: "password" });
   const problems = h("div", {}, problem);
@@ -47,8 +47,8 @@ function showSignIn(providers, problem) {
     "form",
     { onsubmit },
     h("h1", { class: "brand" }, brand()),
-    field("Access key", access),
-    field("Secret key", secret),
+    field(hasLdap ? "Access key or user name" : "Access key", access),
+    field(hasLdap ? "Secret key or password" : "Secret key", secret),
     problems,
     h("button", { class: "primary" }, "Sign in"),
     providers.map(({ id, label }) => button(`Sign in with ${label}`, () => startOpenId(id))),

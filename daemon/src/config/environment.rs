@@ -17,7 +17,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 61] = [
+const KNOWN: [&str; 72] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -49,6 +49,17 @@ const KNOWN: [&str; 61] = [
     "KMS_VAULT_TOKEN_FILE",
     "KMS_VAULT_URL",
     "KMS_VAULT_URL_OLD",
+    "LDAP_GROUP_SEARCH_BASE_DN",
+    "LDAP_GROUP_SEARCH_FILTER",
+    "LDAP_LOOKUP_BIND_DN",
+    "LDAP_LOOKUP_BIND_PASSWORD",
+    "LDAP_REFRESH_INTERVAL",
+    "LDAP_SERVER_ADDR",
+    "LDAP_SERVER_INSECURE",
+    "LDAP_SERVER_STARTTLS",
+    "LDAP_TLS_SKIP_VERIFY",
+    "LDAP_USER_DN_SEARCH_BASE_DN",
+    "LDAP_USER_DN_SEARCH_FILTER",
     "LOG",
     "LOG_FORMAT",
     "MEMORY",
@@ -104,7 +115,7 @@ const ELSEWHERE: [(&str, &str); 15] = [
 const IN_FILE: &str = "_FILE";
 
 /// The settings that may stand in a file.
-const SECRETS: [&str; 9] = [
+const SECRETS: [&str; 10] = [
     "ROOT_USER",
     "ROOT_PASSWORD",
     "CLUSTER_SECRET",
@@ -112,6 +123,7 @@ const SECRETS: [&str; 9] = [
     "KMS_KEY",
     "KMS_KEY_OLD",
     "KMS_VAULT_SECRET_ID",
+    "LDAP_LOOKUP_BIND_PASSWORD",
     "AUDIT_WEBHOOK_TOKEN",
     "OPENID_CLIENT_SECRET",
 ];
@@ -403,8 +415,8 @@ fn meant(rest: &str) -> Option<&'static str> {
     }
     // PASSWORD for ROOT_PASSWORD, ADDR for ADDRESS, VOLUMES_LIST for VOLUMES.
     let part = |known: &&str| {
-        // NAMESPACE or MOUNT alone is unlikely to be about Vault.
-        let ends = known.ends_with(&format!("_{rest}"));
+        // NAMESPACE or MOUNT alone is unlikely to be about Vault, or PASSWORD about LDAP.
+        let ends = known.ends_with(&format!("_{rest}")) && !known.starts_with("LDAP_");
         let ends = ends && (rest.starts_with("VAULT") || !known.starts_with("KMS_VAULT"));
         rest.len() >= 4 && (ends || known.starts_with(rest))
             || known.len() >= 5 && rest.starts_with(known)

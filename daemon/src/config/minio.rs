@@ -39,7 +39,7 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 22] = [
+const SAME: [(&str, &[&str]); 32] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DEFAULT_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
@@ -49,6 +49,16 @@ const SAME: [(&str, &[&str]); 22] = [
     ("CORS_ALLOW_ORIGIN", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
     ("STALE_UPLOADS_EXPIRY", &["MINIO_API_STALE_UPLOADS_EXPIRY"]),
     ("METRICS", &["MINIO_PROMETHEUS_AUTH_TYPE"]),
+    ("LDAP_GROUP_SEARCH_BASE_DN", &["MINIO_IDENTITY_LDAP_GROUP_SEARCH_BASE_DN"]),
+    ("LDAP_GROUP_SEARCH_FILTER", &["MINIO_IDENTITY_LDAP_GROUP_SEARCH_FILTER"]),
+    ("LDAP_LOOKUP_BIND_DN", &["MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN"]),
+    ("LDAP_LOOKUP_BIND_PASSWORD", &["MINIO_IDENTITY_LDAP_LOOKUP_BIND_PASSWORD"]),
+    ("LDAP_SERVER_ADDR", &["MINIO_IDENTITY_LDAP_SERVER_ADDR"]),
+    ("LDAP_SERVER_INSECURE", &["MINIO_IDENTITY_LDAP_SERVER_INSECURE"]),
+    ("LDAP_SERVER_STARTTLS", &["MINIO_IDENTITY_LDAP_SERVER_STARTTLS"]),
+    ("LDAP_TLS_SKIP_VERIFY", &["MINIO_IDENTITY_LDAP_TLS_SKIP_VERIFY"]),
+    ("LDAP_USER_DN_SEARCH_BASE_DN", &["MINIO_IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN"]),
+    ("LDAP_USER_DN_SEARCH_FILTER", &["MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER"]),
     ("OPENID_CONFIG_URL", &["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
     ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),
     ("OPENID_CLAIM_NAME", &["MINIO_IDENTITY_OPENID_CLAIM_NAME"]),
@@ -80,6 +90,7 @@ const INCIDENTAL: [&str; 10] = [
 
 /// Turns an identity provider off whose settings are there. Any other word than these leaves it off.
 const OPENID_ENABLE: &str = "MINIO_IDENTITY_OPENID_ENABLE";
+const LDAP_ENABLE: &str = "MINIO_IDENTITY_LDAP_ENABLE";
 const ON: [&str; 5] = ["on", "true", "1", "t", "enabled"];
 
 /// The environment with MinIO's settings taken over.
@@ -117,8 +128,9 @@ impl Translated {
         let options = all.get("MINIO_OPTS").unwrap_or_default().to_owned();
         let also = all.take_flags(options.split_whitespace(), " in MINIO_OPTS", flags, &is_open);
         let has_openid = all.get(OPENID_ENABLE).is_none_or(is_on);
+        let has_ldap = all.get(LDAP_ENABLE).is_none_or(is_on);
         for (ours, theirs) in SAME {
-            if ours.starts_with("OPENID") && !has_openid {
+            if ours.starts_with("OPENID") && !has_openid || ours.starts_with("LDAP") && !has_ldap {
                 continue;
             }
             for name in theirs {
@@ -307,7 +319,7 @@ impl Translated {
             SAME.iter().chain(&KEYS).flat_map(|(_, theirs)| *theirs).copied().collect();
         let of_targets = EnvironmentTargets::read(&self.variables).used;
         let is_known = |name: &str| {
-            ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE].contains(&name)
+            ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE, LDAP_ENABLE].contains(&name)
                 || ["MINIO_BROWSER", "MINIO_BROWSER_REDIRECT"].contains(&name)
                 || name == "MINIO_KMS_AUTO_ENCRYPTION"
                 || of_targets.iter().chain(of_providers).any(|used| used == name)

@@ -11,6 +11,7 @@ pub mod domains;
 pub mod environment;
 pub mod generated_secrets;
 pub mod kms;
+pub mod ldap;
 pub mod minio;
 mod names;
 pub(crate) mod numbers;
@@ -54,6 +55,7 @@ use self::{
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
     kms::KmsSettings,
+    ldap::LdapSettings,
     numbers::{
         parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_runtimes,
         parse_scale, parse_uploads_expiry,
@@ -137,6 +139,8 @@ pub struct Config {
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
     pub openid: Vec<OpenIdSettings>,
+    /// The LDAP server whose users may sign in.
+    pub ldap: Option<LdapSettings>,
     /// Where every request is told.
     pub audit: AuditSettings,
     /// The notification targets that variables define.
@@ -215,6 +219,7 @@ impl Config {
             provision: provision::ProvisionSettings::default(),
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid,
+            ldap: LdapSettings::read(env)?,
             audit: AuditSettings::read(env, base)?,
             event_targets,
             outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,

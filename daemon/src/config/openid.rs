@@ -165,7 +165,7 @@ fn parse_url(text: &str, suffix: &str) -> Result<Uri, FatalError> {
     })
 }
 
-fn parse_switch(name: &str, word: &str) -> Result<bool, FatalError> {
+pub(super) fn parse_switch(name: &str, word: &str) -> Result<bool, FatalError> {
     match word.trim().to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "t" | "enabled" => Ok(true),
         "off" | "false" | "0" | "f" | "disabled" => Ok(false),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_placement::{PoolSpec, endpoint::authority_of};
 use holdfast_preflight::NamedNode;
 
-use super::{Config, Role, RootKeys, audit::WebhookSettings, openid};
+use super::{Config, Role, RootKeys, audit::WebhookSettings, ldap::LdapSettings, openid};
 
 /// The settings by their names in the environment. Secrets are left out.
 #[must_use]
@@ -59,6 +59,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());
+    let all = all.chain(config.ldap.iter().flat_map(LdapSettings::redacted));
     let all = all.filter_map(|(name, value)| Some((name.to_owned(), value?)));
     all.chain(openid::redacted(openid)).collect()
 }
@@ -72,6 +73,8 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let of_clients = config.openid.iter().filter_map(|it| it.client_secret.as_ref());
     let secrets = secrets.chain(of_clients.map(|it| it.0.clone()));
     let secrets = secrets.chain(config.kms.secrets());
+    let of_ldap = config.ldap.as_ref().and_then(|ldap| ldap.bind_password.clone());
+    let secrets = secrets.chain(of_ldap.map(|password| password.0));
     let targets = config.event_targets.targets.iter();
     let of_targets = targets.flat_map(|(name, settings)| settings.secrets(name.kind));
     let secrets = secrets.chain(of_targets.map(str::to_owned));

@@ -8,7 +8,7 @@ use crate::failure::FatalError;
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
 
 /// The settings that name a file with a secret.
-pub(crate) const FILES: [&str; 10] = [
+pub(crate) const FILES: [&str; 11] = [
     "HOLDFAST_ROOT_USER_FILE",
     "HOLDFAST_ROOT_PASSWORD_FILE",
     "HOLDFAST_CLUSTER_SECRET_FILE",
@@ -17,6 +17,7 @@ pub(crate) const FILES: [&str; 10] = [
     "HOLDFAST_KMS_KEY_OLD_FILE",
     "HOLDFAST_KMS_VAULT_SECRET_ID_FILE",
     "HOLDFAST_KMS_VAULT_TOKEN_FILE",
+    "HOLDFAST_LDAP_LOOKUP_BIND_PASSWORD_FILE",
     "HOLDFAST_AUDIT_WEBHOOK_TOKEN_FILE",
     "HOLDFAST_OPENID_CLIENT_SECRET_FILE",
 ];

@@ -26,6 +26,7 @@ use crate::{
     cluster::{level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses},
     config::redacted,
     events::EventMonitor,
+    ldap::{self, LdapClient},
     metrics::{MetricSources, Metrics},
     node_sizes::NodeSizes,
     openid::OpenIdProviders,
@@ -50,6 +51,9 @@ impl Process {
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
         config.web_identity = openid.for_sts();
+        if let Some(client) = self.ldap_client() {
+            config.ldap = Some(Arc::new(client));
+        }
         // Applications written for MinIO rely on its default, which allows every origin.
         let minio_default = self.config.is_for_minio.then(|| vec!["*".to_owned()]);
         config.cors_origins =
@@ -82,6 +86,19 @@ impl Process {
         let url = self.config.console.public_url.clone().or(own);
         let of_node = || self.config.node_urls().into_iter().next();
         config.origin_endpoint = url.or_else(of_node).unwrap_or_default();
+    }
+
+    fn ldap_client(&self) -> Option<LdapClient> {
+        Some(LdapClient::new(self.config.ldap.clone()?, self.config.connector()))
+    }
+
+    /// Follows the changes in the user directory and in LDAP.
+    fn keep_users_fresh(&self, gateway: &GatewayService) {
+        gateway.users().keep_fresh();
+        if let Some(client) = self.ldap_client() {
+            let users = Arc::downgrade(gateway.users());
+            tokio::spawn(ldap::keep_refreshing(client, users, self.clock.clone()));
+        }
     }
 
     /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
@@ -198,7 +215,7 @@ impl Process {
         }
         let admin = holdfast_admin::install(&gateway, admin);
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
-        gateway.users().keep_fresh();
+        self.keep_users_fresh(&gateway);
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);

@@ -84,6 +84,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "provision",
             "admin",
             "console",
+            "iam",
             "notify",
             "remote",
             "sigv4",

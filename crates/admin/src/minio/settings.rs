@@ -95,16 +95,29 @@ pub(super) async fn secret_answer(
             let settings = settings.ok_or_else(|| {
                 refusals::refused("no identity provider of this name is configured")
             })?;
-            let info = settings.into_iter().map(
-                |(key, value)| json!({ "key": key, "value": value, "isCfg": true, "isEnv": true }),
-            );
-            let info = info.collect::<Vec<_>>();
-            Ok(json!({ "type": "openid", "name": name, "info": info }).to_string())
+            Ok(provider_info("openid", name, settings))
         }
-        // Nothing was ever changed, and LDAP is not asked.
-        "list-config-history-kv" | "idp-config/ldap" => Ok("[]".to_owned()),
+        "idp-config/ldap" => {
+            let shown = |_| json!({ "type": "ldap", "name": UNNAMED, "enabled": true });
+            Ok(admin.users.ldap.iter().map(shown).collect::<Value>().to_string())
+        }
+        "idp-config/ldap/_" if admin.users.ldap.is_some() => {
+            let settings = node_settings(admin).await?.into_iter().filter_map(|(name, value)| {
+                Some((name.strip_prefix("HOLDFAST_LDAP_")?.to_lowercase(), value))
+            });
+            Ok(provider_info("ldap", UNNAMED, settings.collect()))
+        }
+        // Nothing was ever changed.
+        "list-config-history-kv" => Ok("[]".to_owned()),
         _ => Err(refusals::of(request.method, call)),
     }
+}
+
+fn provider_info<K: AsRef<str>>(kind: &str, name: &str, settings: Vec<(K, String)>) -> String {
+    let info = settings.into_iter().map(
+        |(key, value)| json!({ "key": key.as_ref(), "value": value, "isCfg": true, "isEnv": true }),
+    );
+    json!({ "type": kind, "name": name, "info": info.collect::<Value>() }).to_string()
 }
 
 /// This node's OpenID providers by name, each with its settings as MinIO calls them.

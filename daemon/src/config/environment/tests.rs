@@ -115,6 +115,7 @@ fn every_setting_is_known() {
     let sources = [
         include_str!("../audit.rs"),
         include_str!("../cli.rs"),
+        include_str!("../ldap.rs"),
         include_str!("../mod.rs"),
         include_str!("../openid.rs"),
         include_str!("../../main.rs"),

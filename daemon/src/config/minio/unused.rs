@@ -1,7 +1,7 @@
 //! Settings of MinIO that have no effect here, and what that means for whoever set them.
 
 /// What becomes of settings that begin so. The first that fits counts.
-const OTHERS: [(&str, &str); 35] = [
+const OTHERS: [(&str, &str); 36] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
     ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
@@ -11,7 +11,8 @@ const OTHERS: [(&str, &str); 35] = [
     ),
     ("IDENTITY_OPENID_REDIRECT", "the redirect URI is the console's URL and oauth_callback"),
     ("IDENTITY_OPENID", "no configured OpenID provider has such a setting"),
-    ("IDENTITY", "LDAP and identity plugins are not supported"),
+    ("IDENTITY_LDAP", "the LDAP client has no such setting"),
+    ("IDENTITY", "identity plugins are not supported"),
     ("POLICY", "external authorization plugins are not supported"),
     (
         "NOTIFY",

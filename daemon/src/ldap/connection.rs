@@ -1,0 +1,158 @@
+//! One connection to an LDAP server. Result codes are those of RFC 4511, appendix A.
+
+use std::{fmt::Display, net::SocketAddr, panic::AssertUnwindSafe, time::Duration};
+
+use futures::FutureExt as _;
+use holdfast_remote::Connector;
+use ldap3::{
+    Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, SearchResult,
+    StdStream,
+};
+use tokio::net::TcpStream;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::config::ldap::{LdapSettings, LdapTransport};
+
+/// The time for each step. Active Directory can take seconds to expand nested groups.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+const SUCCESS: u32 = 0;
+
+/// referral, noSuchObject and invalidDNSyntax: this server does not have the entry.
+const NO_ENTRY: [u32; 3] = [10, 32, 34];
+
+/// invalidCredentials (49), and the codes with which servers refuse locked and expired accounts.
+const BIND_REFUSED: [u32; 6] = [19, 32, 48, 49, 50, 53];
+
+pub(super) struct LdapConnection {
+    ldap: Ldap,
+    _driver: AbortOnDropHandle<Result<(), LdapError>>,
+}
+
+impl LdapConnection {
+    /// Connects, and binds as the lookup account.
+    pub(super) async fn open(
+        settings: &LdapSettings,
+        connector: &Connector,
+        host: &str,
+        address: SocketAddr,
+    ) -> Result<Self, String> {
+        let stream = guarded(TcpStream::connect(address)).await?;
+        let stream = stream.set_nodelay(true).and_then(|()| stream.into_std());
+        let mut options = LdapConnSettings::new()
+            .set_std_stream(StdStream::Tcp(stream.map_err(|error| error.to_string())?))
+            .set_starttls(settings.transport == LdapTransport::StartTls)
+            .set_no_tls_verify(settings.skips_verification);
+        if settings.transport != LdapTransport::Plain && !settings.skips_verification {
+            options = options.set_config(connector.tls_config().map_err(|it| it.to_string())?);
+        }
+        let scheme = if settings.transport == LdapTransport::Tls { "ldaps" } else { "ldap" };
+        let url = format!("{scheme}://{host}:{}", address.port());
+        let opened = guarded(LdapConnAsync::with_settings(options, &url)).await;
+        let (driver, ldap) = opened.map_err(|cause| {
+            let fix = match cause.contains("certificate") {
+                true => {
+                    "use a host name in its certificate, and put its CA into CAs/ in \
+                         HOLDFAST_CERTS_DIR"
+                }
+                false => {
+                    "check the port, HOLDFAST_LDAP_SERVER_STARTTLS and \
+                          HOLDFAST_LDAP_SERVER_INSECURE"
+                }
+            };
+            format!("start TLS: {cause}; {fix}")
+        })?;
+        let mut connection =
+            Self { ldap, _driver: AbortOnDropHandle::new(tokio::spawn(driver.drive())) };
+        connection.bind_for_lookups(settings).await?;
+        Ok(connection)
+    }
+
+    pub(super) async fn bind_for_lookups(&mut self, settings: &LdapSettings) -> Result<(), String> {
+        let password = settings.bind_password.as_ref().map_or("", |password| &password.0);
+        match self.bind(&settings.bind_dn, password).await? {
+            true => Ok(()),
+            false => Err("it refuses the lookup account; check HOLDFAST_LDAP_LOOKUP_BIND_DN and \
+                          HOLDFAST_LDAP_LOOKUP_BIND_PASSWORD"
+                .to_owned()),
+        }
+    }
+
+    /// Whether the server accepts the password.
+    pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, String> {
+        match guarded(self.ldap.simple_bind(dn, password)).await {
+            Ok(result) if result.rc == SUCCESS => Ok(true),
+            Ok(result) if BIND_REFUSED.contains(&result.rc) => Ok(false),
+            Ok(result) => Err(format!("bind as `{dn}`: {result}")),
+            Err(cause) => Err(format!("bind as `{dn}`: {cause}")),
+        }
+    }
+
+    /// The matching entries in all subtrees. An incomplete result is an error, and so is a missing
+    /// base, because that is also how a server hides what the lookup account may not read.
+    pub(super) async fn search(
+        &mut self,
+        bases: &[String],
+        filter: &str,
+        attribute: &str,
+    ) -> Result<Vec<SearchEntry>, String> {
+        let mut all = Vec::new();
+        for base in bases {
+            let (entries, result) = self.query(base, Scope::Subtree, filter, attribute).await?;
+            if result.rc != SUCCESS {
+                return Err(format!(
+                    "search below `{base}`: {result}; check that this base DN exists, and the \
+                     permissions and limits of the lookup account"
+                ));
+            }
+            all.extend(entries);
+        }
+        // The subtrees may overlap.
+        all.sort_by(|one, other| one.dn.cmp(&other.dn));
+        all.dedup_by(|one, other| one.dn == other.dn);
+        Ok(all)
+    }
+
+    /// The entry with this DN.
+    pub(super) async fn read(
+        &mut self,
+        dn: &str,
+        attribute: &str,
+    ) -> Result<Option<SearchEntry>, String> {
+        let (mut entries, result) =
+            self.query(dn, Scope::Base, "(objectClass=*)", attribute).await?;
+        match result.rc {
+            SUCCESS => Ok(entries.pop()),
+            code if NO_ENTRY.contains(&code) => Ok(None),
+            _ => Err(format!("read `{dn}`: {result}")),
+        }
+    }
+
+    /// Referrals among the entries are dropped: following them would send the password elsewhere.
+    async fn query(
+        &mut self,
+        base: &str,
+        scope: Scope,
+        filter: &str,
+        attribute: &str,
+    ) -> Result<(Vec<SearchEntry>, LdapResult), String> {
+        let attributes = vec![attribute.to_owned()];
+        let search = async {
+            let SearchResult(entries, result) =
+                self.ldap.search(base, scope, filter, attributes).await?;
+            Ok::<_, LdapError>((entries.into_iter().map(SearchEntry::construct).collect(), result))
+        };
+        guarded(search).await.map_err(|cause| format!("search below `{base}`: {cause}"))
+    }
+}
+
+/// Runs a step with a timeout, and catches the panics with which ldap3 reports malformed replies.
+pub(super) async fn guarded<T, E: Display>(
+    step: impl Future<Output = Result<T, E>>,
+) -> Result<T, String> {
+    match tokio::time::timeout(TIMEOUT, AssertUnwindSafe(step).catch_unwind()).await {
+        Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
+        Ok(Err(_)) => Err("the reply is not valid LDAP".to_owned()),
+        Err(_) => Err(format!("no reply within {TIMEOUT:?}")),
+    }
+}

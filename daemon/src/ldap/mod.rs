@@ -1,0 +1,96 @@
+//! The client for LDAP and Active Directory.
+//!
+//! Each sign-in and each admin request opens its own connection. They are rare, and a bind changes
+//! whose connection it is.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `connection` | binds and searches, with timeouts |
+//! | `queries` | finding users and groups |
+//! | `refresh` | the task that keeps the records of LDAP users current |
+
+mod connection;
+mod queries;
+mod refresh;
+
+use std::net::SocketAddr;
+
+use holdfast_iam::directory::{DistinguishedName, LdapUser};
+use holdfast_macros::dyn_async;
+use holdfast_remote::Connector;
+use holdfast_s3_gateway::identity::LdapDirectory;
+use parking_lot::Mutex;
+
+pub(crate) use self::refresh::keep_refreshing;
+use self::{
+    connection::{LdapConnection, guarded},
+    queries::LdapQueries,
+};
+use crate::config::ldap::LdapSettings;
+
+/// Longer login names are refused without a query.
+const NAME_BYTES_MAX: usize = 512;
+
+pub(crate) struct LdapClient {
+    settings: LdapSettings,
+    connector: Connector,
+    /// Tried first, so that a dead server delays only one sign-in.
+    last_reached: Mutex<Option<SocketAddr>>,
+}
+
+impl LdapClient {
+    pub(crate) fn new(settings: LdapSettings, connector: Connector) -> Self {
+        Self { settings, connector, last_reached: Mutex::default() }
+    }
+
+    /// Connects to the first server that accepts the lookup account.
+    async fn connect(&self) -> Result<LdapQueries<'_>, String> {
+        let mut failures = Vec::new();
+        let mut servers = Vec::new();
+        for (host, port) in &self.settings.servers {
+            match guarded(self.connector.resolve(host.trim_matches(['[', ']']), *port)).await {
+                Ok(addresses) => servers.extend(addresses.into_iter().map(|it| (host, it))),
+                Err(cause) => failures.push(format!("{host}: {cause}")),
+            }
+        }
+        let last_reached = *self.last_reached.lock();
+        servers.sort_by_key(|(_, address)| Some(*address) != last_reached);
+        for (host, address) in servers {
+            match LdapConnection::open(&self.settings, &self.connector, host, address).await {
+                Ok(connection) => {
+                    *self.last_reached.lock() = Some(address);
+                    return Ok(LdapQueries { connection, settings: &self.settings });
+                }
+                Err(cause) => failures.push(format!("{host} ({address}): {cause}")),
+            }
+        }
+        Err(format!("cannot use the LDAP server {}", failures.join("; ")))
+    }
+}
+
+#[dyn_async]
+impl LdapDirectory for LdapClient {
+    async fn authenticate(&self, name: &str, password: &str) -> Result<Option<LdapUser>, String> {
+        // Servers accept an empty password as an anonymous bind, and some stop reading at a NUL.
+        let is_password = !password.is_empty() && !password.contains('\0');
+        if !is_password || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+            return Ok(None);
+        }
+        self.connect().await?.authenticate(name, password).await
+    }
+
+    async fn find_user(&self, name: &str) -> Result<Option<LdapUser>, String> {
+        let mut queries = self.connect().await?;
+        match DistinguishedName::parse(name) {
+            Some(dn) => queries.user_by_dn(&dn, "").await,
+            None => queries.user_by_name(name).await,
+        }
+    }
+
+    async fn find_group(
+        &self,
+        dn: &DistinguishedName,
+    ) -> Result<Option<DistinguishedName>, String> {
+        self.connect().await?.group(dn).await
+    }
+}

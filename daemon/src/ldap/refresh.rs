@@ -1,0 +1,70 @@
+//! Keeps the records of LDAP users current. Only a definite answer of the server changes one.
+//!
+//! Every node does this, so that revocation does not depend on any one of them.
+
+use std::sync::{Arc, Weak};
+
+use holdfast_iam::directory::ExternalUser;
+use holdfast_s3_gateway::identity::Users;
+use holdfast_types::seam::Clock;
+
+use super::LdapClient;
+use crate::config::ldap::LdapTransport;
+
+/// Refreshes at startup, which also reports wrong settings, and then at the configured interval.
+pub(crate) async fn keep_refreshing(client: LdapClient, users: Weak<Users>, clock: Arc<dyn Clock>) {
+    if client.settings.transport == LdapTransport::Plain || client.settings.skips_verification {
+        tracing::warn!(
+            "LDAP passwords can be intercepted; turn off HOLDFAST_LDAP_SERVER_INSECURE and \
+             HOLDFAST_LDAP_TLS_SKIP_VERIFY"
+        );
+    }
+    while let Some(users) = users.upgrade() {
+        if let Err(cause) = refresh(&client, users, clock.wall_micros()).await {
+            tracing::warn!("cannot refresh LDAP users, so they keep their permissions: {cause}");
+        }
+        tokio::time::sleep(client.settings.refresh_interval).await;
+    }
+}
+
+async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Result<(), String> {
+    let mut queries = client.connect().await?;
+    queries.check_bases().await?;
+    let before = users.directory().await.map_err(|error| error.to_string())?;
+    let mut changed = Vec::new();
+    let mut outcome = Ok(());
+    for (name, record) in before.external_in_use(now_micros) {
+        let Some(known) = record.to_ldap() else { continue };
+        let mut current = record.clone();
+        match queries.user_by_dn(&known.dn, &known.username).await {
+            Ok(Some(user)) => current = ExternalUser::of_ldap(&user),
+            Ok(None) => current.is_active = false,
+            // One user's failure, such as a size limit, must not shield the following users.
+            Err(cause) => {
+                outcome = Err(format!("`{name}`: {cause}"));
+                let Ok(reconnected) = client.connect().await else { break };
+                queries = reconnected;
+            }
+        }
+        if current != *record {
+            changed.push((name.to_owned(), current));
+        }
+    }
+    if changed.is_empty() {
+        return outcome;
+    }
+    let stored = users.change(|directory, now| {
+        // A sign-in or another node may have stored a newer answer in the meantime.
+        let mut changed = changed.clone();
+        changed.retain(|(name, _)| directory.external().user(name) == before.external().user(name));
+        directory.put_external(&changed, 0, now)?;
+        Ok((changed, false))
+    });
+    for (user, record) in stored.await.map_err(|error| error.to_string())? {
+        match record.is_active {
+            true => tracing::info!(user, "an LDAP user's groups or status changed"),
+            false => tracing::warn!(user, "suspended the credentials of a user who left LDAP"),
+        }
+    }
+    outcome
+}

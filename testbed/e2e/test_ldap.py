@@ -1,0 +1,294 @@
+"""LDAP users against a real OpenLDAP: STS, policies, access keys, the console, refreshes and the import."""
+
+import http.client
+import json
+import os
+import re
+import shutil
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlencode
+
+import boto3
+import pytest
+from botocore.exceptions import ClientError
+from console import console_url
+from harness import BIN, TIMEOUT, Daemon, client, free_port, run, until, wait_ready
+from ldap_server import BASE, GROUPS, LOOKUP, PACKAGE, PASSWORD, PEOPLE, Slapd
+from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
+
+pytestmark = pytest.mark.skipif(not (PACKAGE.exists() and MC and MINIO), reason="needs slapd, mc and MinIO")
+
+ROOT_KEYS = ("ldap-root", "ldap-root-password")
+ROOT_ENV = {"HOLDFAST_ROOT_USER": ROOT_KEYS[0], "HOLDFAST_ROOT_PASSWORD": ROOT_KEYS[1]}
+WRONG = "the user name or password is wrong"
+
+
+class Node:
+    """One node with the bucket `home`."""
+
+    def __init__(self, directory, env):
+        self.port = free_port()
+        self.dir = directory / str(self.port)
+        self.dir.mkdir()
+        self.url = f"http://127.0.0.1:{self.port}"
+        addresses = [f"--address=127.0.0.1:{self.port}", f"--console-address=127.0.0.1:{free_port()}"]
+        self.daemon = Daemon(self.dir, "server", "--allow-root-disk", *addresses, self.dir / "d", env=ROOT_ENV | env)
+
+    def __enter__(self):
+        wait_ready(self.daemon, self.port)
+        client(self.url, *ROOT_KEYS).create_bucket(Bucket="home")
+        return self
+
+    def __exit__(self, *_):
+        self.daemon.stop()
+
+    def adminctl(self, *args, check=True, **env):
+        done = run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | ROOT_ENV | env, check=check)
+        return done.stdout + done.stderr
+
+    def mc(self, *args, keys=ROOT_KEYS, check=True):
+        env = os.environ | {"MC_HOST_new": f"http://{':'.join(keys)}@127.0.0.1:{self.port}"}
+        return run(MC, "--json", "--config-dir", self.dir / "mc", *args, env=env, check=check).stdout
+
+    def sts(self, name, password=PASSWORD, in_query=False, **more):
+        form = {"Action": "AssumeRoleWithLDAPIdentity", "LDAPUsername": name, "LDAPPassword": password}
+        form = urlencode(form | {"Version": "2011-06-15"} | more)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        if in_query:
+            connection.request("POST", f"/?{form}")
+        else:
+            connection.request("POST", "/", form, {"Content-Type": "application/x-www-form-urlencoded"})
+        response = connection.getresponse()
+        return response.status, dict(re.findall(r"<(\w+)>([^<]*)</", response.read().decode()))
+
+    def sign_in(self, name, **more):
+        status, fields = self.sts(name, **more)
+        assert status == 200, (fields, self.daemon.output()[-1000:])
+        return fields["AccessKeyId"], fields["SecretAccessKey"], fields["SessionToken"]
+
+    def create_key(self, *owner, keys=ROOT_KEYS):
+        return keys_in(self.mc("idp", "ldap", "accesskey", "create", "new", *owner, keys=keys))
+
+    def put(self, keys, key="k"):
+        """The error code, or `ok`."""
+        names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
+        s3 = boto3.client("s3", "us-east-1", endpoint_url=self.url, **dict(zip(names, keys, strict=False)))
+        try:
+            s3.put_object(Bucket="home", Key=key, Body=b"")
+        except ClientError as error:
+            return error.response["Error"]["Code"]
+        return "ok"
+
+    def logs(self, text):
+        until(f"the log should have {text}", lambda: text in self.daemon.output(), details=self.daemon.output)
+
+
+def keys_in(output):
+    made = json.loads(output)
+    return made["accessKey"], made["secretKey"]
+
+
+def home_policy(directory, variable, **conditions):
+    statement = {"Effect": "Allow", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::home/${{{variable}}}/*"}
+    path = directory / "policy.json"
+    path.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement | conditions]}))
+    return path
+
+
+@pytest.fixture(scope="module")
+def slapd(tmp_path_factory):
+    server = Slapd(tmp_path_factory.mktemp("slapd"))
+    yield server
+    server.stop()
+    shutil.rmtree(server.dir)
+
+
+@pytest.fixture(scope="module")
+def node(slapd):
+    with Node(slapd.dir, slapd.settings() | {"HOLDFAST_LDAP_REFRESH_INTERVAL": "1s"}) as made:
+        yield made
+
+
+def test_policies_apply_however_names_are_spelled(slapd, node, folder):
+    group = slapd.add_group("R&D (Zürich)", slapd.add_user("zoe", r"Doe\, Zoé (%s*)"))
+    status, refusal = node.sts("zoe")
+    assert (status, refusal["Code"]) == (400, "InvalidParameterValue") and "no policy" in refusal["Message"]
+    condition = {"ForAnyValue:StringEquals": {"ldap:groups": group}, "StringLike": {"ldap:user": f"*,{PEOPLE}"}}
+    node.adminctl("policy", "set", "own", home_policy(folder, "ldap:username", Condition=condition))
+    node.adminctl("policy", "attach", "own", "--to-group", group.upper().replace(",", ", "))
+    keys = node.sign_in(" ZOE", in_query=True)
+    assert [node.put(keys, key) for key in ("zoe/k", "ZOE/k")] == ["ok", "AccessDenied"]
+
+    node.mc("idp", "ldap", "policy", "attach", "new", "readwrite", "--user", rf"CN=doe\2C zo\c3\a9 (%s*),{PEOPLE}")
+    assert node.put(keys) == "ok"
+    found = json.loads(node.mc("idp", "ldap", "policy", "entities", "new", "--user", "zoe"))["result"]["userMappings"]
+    assert found[0]["policies"] == ["readwrite"]
+    assert found[0]["memberOfMappings"] == [{"group": group, "policies": ["own"]}]
+    assert "Zürich" in node.mc("idp", "ldap", "policy", "entities", "new")
+    node.adminctl("policy", "detach", "readwrite", "--from", "zoe")
+    assert node.put(keys) == "AccessDenied"
+    for holder in (["--to", "nobody"], ["--to", group], ["--to-group", f"cn=None,{GROUPS}"], ["--to-group", PEOPLE]):
+        assert "does not exist" in node.adminctl("policy", "attach", "own", *holder, check=False)
+    shown = node.mc("idp", "ldap", "info", "new")
+    assert PEOPLE in shown
+    assert not any(secret in shown + node.daemon.output() for secret in (LOOKUP[1], PASSWORD, "w%C3%B6rd"))
+
+
+def test_wrong_sign_ins_look_alike_and_are_limited(slapd, node):
+    for dn in (slapd.add_user("bob"), slapd.add_user("twin", "One"), slapd.add_user("twin", "Two")):
+        node.adminctl("policy", "attach", "readwrite", "--to", dn)
+    with ThreadPoolExecutor(12) as pool:
+        assert len(set(pool.map(node.sign_in, ["bob"] * 12))) == 12
+    assert node.sts("bob", "")[1]["Code"] == "MissingParameter"
+    names = ["nobody", "bo*", "bob)(uid=*", "bob\0", "\\", "twin"]
+    for attempt in [(name, PASSWORD) for name in names] + [("bob", "\0")] + [("bob", "wrong")] * 4:
+        status, refusal = node.sts(*attempt)
+        assert (status, refusal["Code"]) == (400, "InvalidParameterValue") and WRONG in refusal["Message"], attempt
+    assert 429 in {node.sts("BOB", "wrong")[0] for _ in range(6)}
+
+
+def test_users_manage_only_their_own_keys(slapd, node, folder):
+    slapd.add_user("cleo")
+    slapd.add_user("dan")
+    node.adminctl("policy", "attach", "readwrite", "--to", "cleo")
+    session = node.sign_in("cleo")
+    own = node.create_key(keys=session)
+    other = node.create_key("dan")
+    assert (node.put(own), node.put(other)) == ("ok", "AccessDenied")
+    command = ("idp", "ldap", "accesskey")
+    listed = node.mc(*command, "ls", "new", keys=own)
+    assert own[0] in listed and other[0] not in listed
+    assert other[0] in node.mc(*command, "ls", "new")
+    for name in ("dan", "nobody"):
+        assert "AccessDenied" in node.mc(*command, "create", "new", name, keys=session, check=False)
+    limited = node.sign_in("cleo", Policy=home_policy(folder, "ldap:username").read_text())
+    assert "AccessDenied" in node.mc(*command, "create", "new", keys=limited, check=False)
+    node.mc(*command, "rm", "new", own[0], keys=session)
+    assert node.put(own) == "InvalidAccessKeyId"
+
+
+def test_refresh_follows_the_server_but_not_its_outage(slapd, node):
+    user = slapd.add_user("erin")
+    group = slapd.add_group("Writers", user)
+    node.adminctl("policy", "attach", "readwrite", "--to-group", group)
+    node.adminctl("policy", "attach", "readonly", "--to", user)
+    credentials = [node.sign_in("erin"), node.create_key("erin")]
+
+    def outcomes():
+        return {node.put(keys) for keys in credentials}
+
+    slapd.stop()
+    try:
+        node.logs("cannot use the LDAP server")
+        assert node.sts("erin")[0] == 503
+        assert outcomes() == {"ok"}
+    finally:
+        slapd.start()
+    slapd.replace(user, "userAccountControl", "514")
+    until("a disabled account should be refused", lambda: outcomes().isdisjoint({"ok", "AccessDenied"}))
+    assert WRONG in node.sts("erin")[1]["Message"]
+    slapd.replace(user, "uid", "erin.married")
+    slapd.replace(user, "userAccountControl", "512")
+    until("the credentials should work again", lambda: outcomes() == {"ok"})
+    slapd.replace(group, "member", LOOKUP[0])
+    until("the group's policy should be gone", lambda: outcomes() == {"AccessDenied"})
+    slapd.change(user, "delete")
+    until("a deleted user should be refused", lambda: node.put(credentials[1]) == "InvalidAccessKeyId")
+    assert credentials[1][0] in node.mc("idp", "ldap", "accesskey", "ls", "new", user)
+    assert "readonly" in node.mc("idp", "ldap", "policy", "detach", "new", "readonly", "--user", user)
+
+
+def test_console_accepts_ldap_and_local_users(slapd, node, tabs):
+    node.adminctl("policy", "attach", "consoleAdmin", "--to", slapd.add_user("fay"))
+    node.mc("admin", "user", "add", "new", "local-user", "local-password", keys=node.sign_in("fay"))
+    url = console_url(node.daemon.output())
+    tab = tabs(url)
+    tab.try_sign_in("fay", "wrong")
+    tab.sees(re.compile(WRONG, re.IGNORECASE))
+    tab.sign_in("fay", PASSWORD).open("users")
+    tab.sees("local-user")
+    tabs(url).sign_in("local-user", "local-password")
+
+
+@pytest.mark.parametrize("mode", ["tls", "starttls", "unverified"])
+def test_tls_needs_a_trusted_certificate(slapd, folder, mode):
+    slapd.add_user(mode)
+    (folder / "certs/CAs").mkdir(parents=True)
+    (folder / "password").write_text(LOOKUP[1] + "\n")
+    settings = slapd.settings(
+        "HOLDFAST_LDAP_",
+        # The first server is down.
+        SERVER_ADDR=f"127.0.0.1:{free_port()},127.0.0.1:{slapd.port if mode == 'starttls' else slapd.tls_port}",
+        SERVER_INSECURE="",
+        SERVER_STARTTLS="on" if mode == "starttls" else "",
+        TLS_SKIP_VERIFY="on" if mode == "unverified" else "",
+        LOOKUP_BIND_PASSWORD="",
+        LOOKUP_BIND_PASSWORD_FILE=str(folder / "password"),
+    )
+    if mode != "unverified":
+        with Node(folder, settings) as node:
+            assert node.sts(mode)[0] == 503
+            node.logs("put its CA into CAs/")
+        shutil.copy(slapd.ca, folder / "certs/CAs")
+        settings["HOLDFAST_CERTS_DIR"] = str(folder / "certs")
+    with Node(folder, settings) as node:
+        node.adminctl("policy", "attach", "readwrite", "--to", mode)
+        assert node.put(node.sign_in(mode)) == "ok"
+
+
+def test_wrong_settings_are_named(slapd, folder):
+    for name, value in [
+        ("SERVER_ADDR", f"ldap://127.0.0.1:{slapd.port}"),
+        ("SERVER_INSECURE", "perhaps"),
+        ("USER_DN_SEARCH_FILTER", "(uid=%s"),
+        ("GROUP_SEARCH_FILTER", "(objectClass=*)"),
+        ("GROUP_SEARCH_BASE_DN", ""),
+    ]:
+        daemon = Node(folder, slapd.settings(**{name: value})).daemon
+        assert daemon.ended() != 0
+        assert re.search(f"settings: \\w+{name}", daemon.output())
+    for change, hint in [
+        ({"LOOKUP_BIND_PASSWORD": "mistyped"}, "refuses the lookup account"),
+        ({"USER_DN_SEARCH_BASE_DN": f"ou=Typo,{BASE}"}, "check that this base DN exists"),
+    ]:
+        with Node(folder, slapd.settings(**change)) as node:
+            node.logs(hint)
+            assert node.sts("bob")[0] == 503
+    with Node(folder, slapd.settings(ENABLE="off")) as node:
+        assert node.sts("bob")[0] == 501
+
+
+@pytest.mark.long("it waits for a timeout; CI has a server that is down")
+@pytest.mark.parametrize("reply", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", bytes.fromhex("30050201016100")])
+def test_a_silent_or_broken_server_is_an_outage(slapd, folder, reply):
+    accepted = []
+
+    def serve():
+        # The refresh at startup, and the sign-in.
+        for _ in range(2):
+            accepted.append(listener.accept()[0])
+            accepted[-1].recv(4096)
+            accepted[-1].sendall(reply)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        with Node(folder, slapd.settings(SERVER_ADDR=f"127.0.0.1:{listener.getsockname()[1]}")) as node:
+            assert node.sts("bob")[0] == 503
+            node.logs("cannot refresh LDAP users")
+            assert node.put(ROOT_KEYS) == "ok"
+
+
+def test_import_brings_ldap_policies_and_keys(slapd, folder):
+    user = slapd.add_user("gil", r"Gil\, José")
+    group = slapd.add_group("Movers", user)
+    with running_minio(folder / "minio", **slapd.settings()) as old, Node(folder, slapd.settings()) as node:
+        old.mc("admin", "policy", "create", "old", "own", home_policy(folder, "aws:username"))
+        old.mc("idp", "ldap", "policy", "attach", "old", "own", "--group", group)
+        old.mc("idp", "ldap", "policy", "attach", "old", "diagnostics", "--user", user)
+        key = keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", "gil"))
+        node.adminctl("import", "run", old.url, SOURCE_ACCESS_KEY=ACCESS_KEY, SOURCE_SECRET_KEY=SECRET_KEY)
+        assert [node.put(key, name) for name in ("gil/k", "k")] == ["ok", "AccessDenied"]
+        assert node.put(node.sign_in("gil"), "gil/k") == "ok"
+        assert "diagnostics" in node.mc("idp", "ldap", "policy", "entities", "new", "--user", "gil")
