@@ -20,6 +20,7 @@ const KEPT: [&str; 7] = [
     "expires",
     "x-amz-website-redirect-location",
 ];
+pub(super) const METADATA_PREFIX: &str = "x-amz-meta-";
 const MODE: &str = "x-amz-object-lock-mode";
 const UNTIL: &str = "x-amz-object-lock-retain-until-date";
 const HOLD: &str = "x-amz-object-lock-legal-hold";
@@ -50,6 +51,8 @@ pub(super) struct SourceDetails {
     pub(super) has_unknown_tags: bool,
     /// Whether it may have a retention or legal hold that `details` lacks.
     pub(super) has_unknown_lock: bool,
+    /// Whether it has metadata with an empty name, which Holdfast does not store.
+    pub(super) has_unnamed_metadata: bool,
 }
 
 impl SourceDetails {
@@ -85,11 +88,19 @@ impl SourceDetails {
             Some(algorithm) if algorithm == "AES256" => SourceEncryption::S3,
             Some(_) => SourceEncryption::Kms(get(SSE_KEY).cloned().unwrap_or_default()),
         };
+        let has_unnamed_metadata = all.remove(METADATA_PREFIX).is_some();
         all.retain(|name, value| {
-            name.starts_with("x-amz-meta-") || (KEPT.contains(&name.as_str()) && !value.is_empty())
+            name.starts_with(METADATA_PREFIX)
+                || (KEPT.contains(&name.as_str()) && !value.is_empty())
         });
         let details = VersionDetails { headers: all, tags: BTreeMap::new(), retention, legal_hold };
-        Self { details, encryption, has_unknown_tags: false, has_unknown_lock }
+        Self {
+            details,
+            encryption,
+            has_unknown_tags: false,
+            has_unknown_lock,
+            has_unnamed_metadata,
+        }
     }
 
     /// The details that the copy should have. It keeps those that are unknown at the source.
@@ -142,6 +153,14 @@ pub(super) fn request_headers(details: &VersionDetails) -> Vec<(String, String)>
         headers.push((HOLD.to_owned(), if is_on { "ON" } else { "OFF" }.to_owned()));
     }
     headers
+}
+
+/// The size of the user metadata, as S3 counts it.
+pub(super) fn metadata_bytes(details: &VersionDetails) -> usize {
+    let bytes = |(name, value): (&String, &String)| {
+        Some(name.strip_prefix(METADATA_PREFIX)?.len() + value.len())
+    };
+    details.headers.iter().filter_map(bytes).sum()
 }
 
 /// What differs between two sets of details, if anything does.

@@ -1,6 +1,8 @@
 //! The documents of bucket settings: what Holdfast can take of them, and when two mean the same.
 //! Pure.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::xml::XmlElement;
@@ -30,6 +32,37 @@ pub(super) fn remove_transitions(lifecycle: &mut XmlElement) -> bool {
         !has_transition || rule.children.iter().any(is_action)
     });
     has_removed
+}
+
+/// MinIO accepts elements of a lifecycle rule that exclude each other in S3, if only one of them
+/// says something. This removes the others.
+pub(super) fn remove_empty_alternatives(rule: &mut XmlElement) {
+    let is_empty = |element: &XmlElement| element.canonical().is_empty();
+    if let (Some(prefix), Some(_)) = (rule.child("Prefix"), rule.child("Filter")) {
+        let spare = if is_empty(prefix) { "Prefix" } else { "Filter" };
+        rule.children.retain(|child| child.name != spare || !is_empty(child));
+    }
+    for name in ["Filter", "Expiration"] {
+        if let Some(choice) = rule.child_mut(name).filter(|choice| !is_empty(choice)) {
+            choice.children.retain(|child| child.name == "Tag" || !is_empty(child));
+        }
+    }
+}
+
+/// Removes the bucket tags that only AWS may set. Returns whether there were any.
+pub(super) fn remove_system_tags(tagging: &mut XmlElement) -> bool {
+    let Some(tags) = tagging.child_mut("TagSet") else { return false };
+    let count = tags.children.len();
+    tags.children.retain(|tag| !tag.text_of("Key").to_ascii_lowercase().starts_with("aws:"));
+    tags.children.len() < count
+}
+
+/// MinIO lets notification rules share an ID, which its events never show.
+pub(super) fn remove_repeated_ids(notification: &mut XmlElement) {
+    let mut seen = BTreeSet::new();
+    for rule in &mut notification.children {
+        rule.children.retain(|child| child.name != "Id" || seen.insert(child.text.clone()));
+    }
 }
 
 /// The KMS key in a default encryption setting.

@@ -9,6 +9,7 @@ use http::{HeaderMap, Method};
 
 use super::{
     details::{SourceDetails, parse_micros},
+    encoded_words::decode_metadata,
     source::{SourceBucket, SourceVersion, header_text},
     unknown::UnknownKind,
     xml::XmlElement,
@@ -61,6 +62,7 @@ impl SourceBucket<'_> {
             return Ok(version.details());
         }
         let mut found = SourceDetails::of_headers(headers);
+        decode_metadata(&mut found.details, version.listed.as_ref().map(|it| &it.details));
         let count: usize = header_text(headers, "x-amz-tagging-count").parse().unwrap_or(0);
         match version.listed.as_ref().map(|listed| &listed.details.tags) {
             Some(tags) if tags.len() == count => found.details.tags.clone_from(tags),

@@ -147,6 +147,6 @@ impl PagedLister for KeyLister<'_> {
         key: &str,
         marker: PageMarker,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
-        self.source.page(key, marker, self.max_keys).await
+        self.source.page(key, marker, Some(("max-keys", self.max_keys))).await
     }
 }

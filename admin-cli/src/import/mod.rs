@@ -15,6 +15,8 @@
 //! | `inspect`, `unknown` | tags and locks, and what the source does not show |
 //! | `prerequisites` | the KMS keys and notification targets that the destination must have |
 //! | `documents` | what Holdfast can take of a setting, and when two mean the same |
+//! | `refusals` | what `plan` expects the destination to refuse |
+//! | `seaweedfs`, `encoded_words` | corrections of some servers' listings and metadata |
 //! | `transfer` | the copy of one body |
 //! | `details`, `xml` | metadata, tags and locks as headers; XML as trees |
 //! | `report`, `progress` | what is printed |
@@ -25,6 +27,7 @@ mod destination;
 mod details;
 mod documents;
 mod drives;
+mod encoded_words;
 mod identity;
 mod inspect;
 mod key_file;
@@ -36,9 +39,11 @@ mod order;
 mod pages;
 mod prerequisites;
 mod progress;
+mod refusals;
 mod removals;
 mod replacement;
 mod report;
+mod seaweedfs;
 mod server;
 mod settings;
 mod source;
@@ -341,6 +346,9 @@ impl ImportJob<'_> {
     /// Starts the import of a bucket, or checks that it could be started.
     async fn start(&self, source: &ImportSource, name: &str) -> Result<(), ClientError> {
         let bucket = DestinationBucket { http: &self.destination, name };
+        if self.report.mode == PassMode::Plan {
+            refusals::check_at_destination(bucket, &[], bytes::Bytes::new(), &self.report).await?;
+        }
         let problem = match self.report.mode {
             PassMode::Run => {
                 bucket.create().await?;

@@ -12,9 +12,10 @@ use tokio::sync::Semaphore;
 use super::{
     compare::{KeyStep, steps},
     destination::{DestinationBucket, PlacedVersion},
-    details::{SourceEncryption, difference, listing_agrees},
+    details::{SourceDetails, SourceEncryption, difference, listing_agrees},
     pages::{PageMarker, PagedLister as _},
     prerequisites::ImportPrerequisites,
+    refusals::check_version,
     replacement::{check_replacement, is_overwritten},
     report::{FindingSubject, ImportReport, PassMode},
     source::{SourceBucket, SourceVersion},
@@ -59,7 +60,7 @@ pub(super) struct ObjectPass<'a> {
     report: &'a ImportReport,
     streams: Semaphore,
     failures_in_a_row: Cell<u32>,
-    /// Whether `plan` has tried to read the tags and the lock of a version.
+    /// Whether `plan` has found that the source's key can read a version.
     has_tried_details: Cell<bool>,
     /// The KMS keys that were reported as missing.
     missing_keys: RefCell<BTreeSet<String>>,
@@ -93,6 +94,12 @@ impl<'a> ObjectPass<'a> {
         stored: &[ImportedVersion],
     ) -> Result<Vec<ImportedVersion>, CallError> {
         let mut gone = Vec::new();
+        if source.iter().any(|version| version.is_malformed) {
+            let subject = FindingSubject { bucket: self.source.name, key, version: "" };
+            let message = "the source lists it without a valid time or size; upload it there again";
+            self.report.problem(subject, message);
+            return Ok(gone);
+        }
         for step in steps(source, stored) {
             let id = match &step {
                 KeyStep::Check(_, stored) | KeyStep::Remove(stored) => stored.version.clone(),
@@ -176,6 +183,9 @@ impl<'a> ObjectPass<'a> {
         }
         let wanted = self.source.details(version).await?.or_stored(&stored.details);
         if let Some(why) = difference(&wanted, &stored.details) {
+            if self.report.mode == PassMode::Plan {
+                check_version(version, &wanted)?;
+            }
             if self.report.difference(subject, &why) {
                 self.destination.revise(stored, &wanted).await?;
             }
@@ -198,12 +208,10 @@ impl<'a> ObjectPass<'a> {
         }
         replaces.iter().try_for_each(|stored| check_is_replica(stored))?;
         if self.report.mode == PassMode::Plan {
-            self.warn_of_plan(subject, version);
-            if !version.is_delete_marker && !self.has_tried_details.replace(true) {
-                self.source.details(version).await?;
-            }
+            Box::pin(self.plan_copy(subject, version)).await?;
         }
-        if self.lacks_key(subject, version) && self.report.mode == PassMode::Run {
+        let lacks_key = version.listed.as_ref().is_some_and(|it| self.lacks_key(subject, it));
+        if lacks_key && self.report.mode == PassMode::Run {
             return Ok(());
         }
         if self.report.difference(subject, why) {
@@ -254,9 +262,8 @@ impl<'a> ObjectPass<'a> {
     }
 
     /// Whether a version needs a KMS key that the destination lacks. Each is reported once.
-    fn lacks_key(&self, subject: FindingSubject<'_>, version: &SourceVersion) -> bool {
-        let encryption = version.listed.as_ref().map(|listed| &listed.encryption);
-        let Some(SourceEncryption::Kms(key)) = encryption else { return false };
+    fn lacks_key(&self, subject: FindingSubject<'_>, found: &SourceDetails) -> bool {
+        let SourceEncryption::Kms(key) = &found.encryption else { return false };
         let Some(need) = self.options.prerequisites.missing_key(key) else { return false };
         if self.missing_keys.borrow_mut().insert(key.clone()) {
             self.report.problem(subject, &need);
@@ -264,8 +271,39 @@ impl<'a> ObjectPass<'a> {
         true
     }
 
+    /// Fails if `run` could not copy a version, as far as that shows without reading its body.
+    async fn plan_copy(
+        &self,
+        subject: FindingSubject<'_>,
+        version: &SourceVersion,
+    ) -> Result<(), CallError> {
+        let trusts_listing = self.source.server.shows_all_details && self.has_tried_details.get();
+        let found = match &version.listed {
+            _ if version.is_delete_marker => SourceDetails::default(),
+            Some(listed) if trusts_listing => listed.clone(),
+            _ => {
+                let found = self.source.details(version).await?;
+                self.has_tried_details.set(true);
+                found
+            }
+        };
+        self.warn_of_plan(subject, version, &found);
+        self.lacks_key(subject, &found);
+        check_version(version, &found.details)?;
+        if !LOCAL_CLASSES.contains(&version.storage_class.as_str()) {
+            // The object may be archived, or its tier unreachable.
+            self.source.digest(version, &(0..version.size.min(1))).await?;
+        }
+        Ok(())
+    }
+
     /// Names what an operator should know before a version is copied.
-    fn warn_of_plan(&self, subject: FindingSubject<'_>, version: &SourceVersion) {
+    fn warn_of_plan(
+        &self,
+        subject: FindingSubject<'_>,
+        version: &SourceVersion,
+        found: &SourceDetails,
+    ) {
         let warn = |message: &str| self.report.warn(subject, message);
         if !version.keeps_its_id() {
             warn("its version ID is not a UUID, so it gets a new one");
@@ -278,13 +316,15 @@ impl<'a> ObjectPass<'a> {
                 "in the tier or storage class {class}; it is read from there and stored here"
             ));
         }
-        let Some(listed) = &version.listed else { return };
-        if listed.details.retention.as_ref().is_some_and(|(mode, _)| mode == "COMPLIANCE") {
+        if found.has_unnamed_metadata {
+            warn("its metadata with an empty name is left out");
+        }
+        if found.details.retention.as_ref().is_some_and(|(mode, _)| mode == "COMPLIANCE") {
             warn(
                 "has a compliance retention, so even a trial copy cannot be deleted until it ends",
             );
         }
-        let is_encrypted = listed.encryption != SourceEncryption::None;
+        let is_encrypted = found.encryption != SourceEncryption::None;
         if is_encrypted && self.options.prerequisites.lacks_root_key() {
             warn("is encrypted, but Holdfast has no root key to protect it; set HOLDFAST_KMS_KEY");
         }

@@ -28,6 +28,7 @@ enum SourceAccess {
 pub(super) struct ImportSource {
     access: SourceAccess,
     pub(super) is_minio: bool,
+    pub(super) is_seaweedfs: bool,
     /// Whether it is MinIO and the key may read everything. For other keys, MinIO leaves tags out
     /// of its listings and locks out of its headers, without an error.
     pub(super) shows_all_details: bool,
@@ -73,12 +74,14 @@ impl ImportSource {
         let call = S3Call::new(Method::GET, "/");
         let (head, body) = http.exchange(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
         let body = http.read_whole(body).await?;
+        let server =
+            head.headers.get("server").map(http::HeaderValue::as_bytes).unwrap_or_default();
+        let is_seaweedfs = server.starts_with(b"SeaweedFS");
         let is_minio =
-            head.headers.get("server").is_some_and(|it| it.as_bytes().starts_with(b"MinIO"))
-                || String::from_utf8_lossy(&body).contains(MINIO_OWNER);
+            server.starts_with(b"MinIO") || String::from_utf8_lossy(&body).contains(MINIO_OWNER);
         let catalog = SourceCatalog::default();
         let access = SourceAccess::Server(http);
-        let mut source = Self { access, is_minio, shows_all_details: false, catalog };
+        let mut source = Self { access, is_minio, is_seaweedfs, shows_all_details: false, catalog };
         source.catalog = source.read_catalog().await?;
         let account = source.minio_info("accountinfo").await?;
         // For an access key of a user, MinIO reports the user's policy and not that of the key.
@@ -90,7 +93,7 @@ impl ImportSource {
     pub(super) fn of_drives(drives: MinioDrives) -> Result<Self, CallError> {
         let catalog = SourceCatalog::of_drives(&drives)?;
         let access = SourceAccess::Drives(drives);
-        Ok(Self { access, is_minio: true, shows_all_details: true, catalog })
+        Ok(Self { access, is_minio: true, is_seaweedfs: false, shows_all_details: true, catalog })
     }
 
     pub(super) const fn drives(&self) -> Option<&MinioDrives> {

@@ -9,12 +9,13 @@ use serde_json::Value;
 use super::{
     destination::{DestinationBucket, parse_json, with_md5},
     documents::{
-        arn_of, has_grants, kms_key_in, meaning_of_json, meaning_of_xml, remove_region,
-        remove_transitions, target_of,
+        arn_of, has_grants, kms_key_in, meaning_of_json, meaning_of_xml, remove_empty_alternatives,
+        remove_region, remove_repeated_ids, remove_system_tags, remove_transitions, target_of,
     },
     identity::check_unchanged,
     prerequisites::ImportPrerequisites,
-    report::{FindingSubject, ImportReport},
+    refusals::check_at_destination,
+    report::{FindingSubject, ImportReport, PassMode},
     source::SourceBucket,
     xml::{XmlElement, expect_root},
 };
@@ -160,10 +161,29 @@ impl SettingsPass<'_> {
         if meaning == meaning_of_xml(stored) {
             return Ok(());
         }
-        match meaning.is_empty() {
-            true => self.differs(name, self.delete(name, &found)).await,
-            false => self.differs(name, self.put(name, text.into())).await,
+        if meaning.is_empty() {
+            return self.differs(name, self.delete(name, &found)).await;
         }
+        self.check_in_plan(name, text.as_bytes()).await?;
+        self.differs(name, self.put(name, text.into())).await
+    }
+
+    /// Makes `plan` fail for a document that the destination would refuse.
+    async fn check_in_plan(&self, name: &str, document: &[u8]) -> Result<(), CallError> {
+        if self.report.mode != PassMode::Plan || document.is_empty() {
+            return Ok(());
+        }
+        let file = match name {
+            "publicAccessBlock" => "public-access-block.xml",
+            "ownershipControls" => "ownership-controls.xml",
+            "encryption" => "bucket-encryption.xml",
+            POLICY => "policy.json",
+            _ => &format!("{name}.xml"),
+        };
+        let dialect = if self.source.server.is_minio { "minio" } else { "aws" };
+        let query = [("file", file), ("dialect", dialect)];
+        let document = Bytes::copy_from_slice(document);
+        check_at_destination(self.destination, &query, document, self.report).await
     }
 
     /// Reports a setting whose operation the source does not implement.
@@ -180,7 +200,13 @@ impl SettingsPass<'_> {
     /// Removes from a setting what the destination cannot take, and reports it. Returns false if
     /// nothing of the setting can be imported yet.
     fn adapt(&self, name: &str, setting: &mut XmlElement) -> bool {
+        if name == "lifecycle" {
+            setting.children.iter_mut().for_each(remove_empty_alternatives);
+        }
         match name {
+            "tagging" if remove_system_tags(setting) => {
+                self.report.warn(self.subject(), "its tags that start with aws: are not imported");
+            }
             "lifecycle" if remove_transitions(setting) => {
                 let message = "the transitions in its lifecycle rules are not imported, because \
                                Holdfast has no tiers";
@@ -199,6 +225,7 @@ impl SettingsPass<'_> {
             NOTIFICATION => {
                 setting.children.retain(|rule| self.can_notify(rule));
                 setting.children.iter_mut().for_each(remove_region);
+                remove_repeated_ids(setting);
             }
             _ => {}
         }
@@ -236,6 +263,7 @@ impl SettingsPass<'_> {
         if meaning(&wanted) == meaning(&self.of_destination(POLICY).await?) {
             return Ok(());
         }
+        self.check_in_plan(POLICY, &wanted).await?;
         let change = async {
             match meaning(&wanted) {
                 None => self.delete(POLICY, &wanted).await,

@@ -40,6 +40,8 @@ pub(super) struct SourceVersion {
     /// Without quotes.
     pub(super) etag: String,
     pub(super) storage_class: String,
+    /// Whether its row in the listing lacks a valid time or size.
+    pub(super) is_malformed: bool,
     /// Only MinIO lists them.
     pub(super) listed: Option<SourceDetails>,
     pub(super) on_drives: Option<Rc<VersionOnDrives>>,
@@ -152,18 +154,18 @@ impl<'a> SourceBucket<'a> {
         !self.versioning.text_of("Status").is_empty()
     }
 
-    /// One page of versions. With an empty `max_keys`, the server chooses its size.
+    /// One page of versions. `parameter` is added to the request's query.
     pub(super) async fn page(
         &self,
         prefix: &str,
         marker: PageMarker,
-        max_keys: &str,
+        parameter: Option<(&'static str, &str)>,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
         let call = S3Call::new(Method::GET, &format!("/{}", self.name))
             .query("encoding-type", "url")
-            .optional("prefix", prefix)
-            .optional("max-keys", max_keys)
-            .optional("metadata", if self.server.is_minio { "true" } else { "" });
+            .optional("prefix", prefix);
+        let call =
+            parameter.into_iter().fold(call, |call, (name, value)| call.optional(name, value));
         let (call, root) = if self.has_versions() {
             let call = call.query("versions", "").optional("key-marker", &marker.0);
             (call.optional("version-id-marker", &marker.1), "ListVersionsResult")
@@ -171,8 +173,15 @@ impl<'a> SourceBucket<'a> {
             let call = call.query("list-type", "2").optional("start-after", &marker.1);
             (call.optional("continuation-token", &marker.0), "ListBucketResult")
         };
-        let list = expect_root(&self.server.http()?.fetch(&call, Bytes::new()).await?, root)?;
-        read_page(&list, self.server.is_minio)
+        let http = self.server.http()?;
+        if self.server.is_minio {
+            // MinIO uses the names of metadata as element names, even if XML does not allow them.
+            let xml = http.fetch(&call.clone().query("metadata", "true"), Bytes::new()).await?;
+            if let Ok(list) = expect_root(&xml, root) {
+                return Ok(read_page(&list, true));
+            }
+        }
+        Ok(read_page(&expect_root(&http.fetch(&call, Bytes::new()).await?, root)?, false))
     }
 
     pub(super) fn call(&self, method: Method, key: &str, source_id: &str) -> S3Call {
@@ -190,9 +199,11 @@ impl<'a> SourceBucket<'a> {
         }
     }
 
-    /// SeaweedFS compares `If-Match` with the current version, whichever version is requested.
+    /// SeaweedFS compares `If-Match` with the current version, whichever version is requested. It
+    /// also lists a noncurrent version `null` as the latest.
     fn omits_condition(&self, version: &SourceVersion) -> bool {
-        !self.server.is_minio && self.has_versions() && !version.is_latest
+        let may_be_noncurrent = !version.is_latest || version.id == VersionId::NULL;
+        !self.server.is_minio && self.has_versions() && may_be_noncurrent
     }
 
     /// Starts to read a version, or a range of it. It is not retried. Drives return no headers.
@@ -318,7 +329,10 @@ impl PagedLister for SourceBucket<'_> {
         prefix: &str,
         marker: PageMarker,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
-        let Some(bucket) = &self.on_drives else { return self.page(prefix, marker, "").await };
+        if self.server.is_seaweedfs && self.has_versions() {
+            return self.complete_page(prefix, &marker).await;
+        }
+        let Some(bucket) = &self.on_drives else { return self.page(prefix, marker, None).await };
         let (keys, next) = bucket.page(prefix, &marker).await;
         Ok((keys.into_iter().flat_map(SourceVersion::of_drives).collect(), next))
     }
@@ -354,10 +368,7 @@ fn lacks(what: &str) -> CallError {
     CallError::Invalid(format!("the source reports a version without a valid {what}"))
 }
 
-fn read_page(
-    list: &XmlElement,
-    is_minio: bool,
-) -> Result<(Vec<SourceVersion>, Option<PageMarker>), CallError> {
+fn read_page(list: &XmlElement, is_minio: bool) -> ListedPage<SourceVersion> {
     let is_encoded = list.text_of("EncodingType") == "url";
     let key = |text: &str| if is_encoded { url_decoded(text) } else { text.to_owned() };
     let mut versions = Vec::new();
@@ -377,16 +388,18 @@ fn read_page(
         let size = if is_delete_marker { "0" } else { row.text_of("Size") };
         let etag = if is_delete_marker { "" } else { row.text_of("ETag") };
         let (source_id, id) = ids_of(row.text_of("VersionId"));
+        let modified_micros = parse_micros(row.text_of("LastModified"));
+        let size: Option<u64> = size.parse().ok();
         versions.push(SourceVersion {
             key: key(row.text_of("Key")),
             source_id,
             id,
-            modified_micros: parse_micros(row.text_of("LastModified"))
-                .ok_or_else(|| lacks("time"))?,
+            modified_micros: modified_micros.unwrap_or(0),
             has_whole_seconds: false,
             is_delete_marker,
             is_latest: !row.text_of("IsLatest").eq_ignore_ascii_case("false"),
-            size: size.parse().map_err(|_| lacks("size"))?,
+            size: size.unwrap_or(0),
+            is_malformed: modified_micros.is_none() || size.is_none(),
             etag: etag.trim_matches('"').to_owned(),
             storage_class: row.text_of("StorageClass").to_owned(),
             listed,
@@ -397,7 +410,7 @@ fn read_page(
         "ListBucketResult" => (list.text_of("NextContinuationToken").to_owned(), String::new()),
         _ => (key(list.text_of("NextKeyMarker")), list.text_of("NextVersionIdMarker").to_owned()),
     });
-    Ok((versions, next))
+    (versions, next)
 }
 
 /// The version and variant bits of the UUIDs that stand for other IDs: version 5, name-based.
@@ -439,8 +452,8 @@ mod tests {
         for _ in 0..rounds("import listing", 2_000) {
             let Ok(list) = XmlElement::parse(&mutants.next(&[PAGE.into()])) else { continue };
             let keys = |list: &XmlElement| {
-                let versions = read_page(list, true).ok()?.0;
-                Some(versions.into_iter().map(|version| version.key).collect::<Vec<_>>())
+                let versions = read_page(list, true).0;
+                versions.into_iter().map(|version| version.key).collect::<Vec<_>>()
             };
             if let Ok(again) = XmlElement::parse(list.to_xml().as_bytes()) {
                 assert_eq!(keys(&again), keys(&list));
@@ -462,8 +475,7 @@ mod tests {
 
     #[test]
     fn a_page_of_minio_is_decoded() {
-        let (versions, next) =
-            read_page(&XmlElement::parse(PAGE.as_bytes()).unwrap(), true).unwrap();
+        let (versions, next) = read_page(&XmlElement::parse(PAGE.as_bytes()).unwrap(), true);
         assert_eq!(next, Some(("a b[minio_cache]".to_owned(), "null".to_owned())));
         let SourceVersion { key, etag, modified_micros, listed, .. } = &versions[0];
         assert_eq!((&**key, &**etag, *modified_micros), ("a b+c", "e", 1_500_000));

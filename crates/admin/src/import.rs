@@ -15,7 +15,10 @@ use holdfast_engine::{
     api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
     settings::IMPORTING,
 };
-use holdfast_s3_gateway::{admin::error::AdminResult, bucket_names};
+use holdfast_s3_gateway::{
+    admin::error::{AdminResult, invalid},
+    bucket_names, is_new_bucket_name,
+};
 use holdfast_types::{
     ClusterLevel,
     view::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
@@ -60,6 +63,16 @@ fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
         has_pending_users: texts.contains_key(PENDING_USERS),
         identity: identity.unwrap_or_default(),
     })
+}
+
+/// Fails if no bucket of this name could be created and marked.
+pub(crate) async fn check_start(admin: &Admin, bucket: &str) -> AdminResult<()> {
+    if !is_new_bucket_name(bucket) {
+        let message = "this bucket name is reserved or not valid in S3; copy the objects to a \
+                       bucket with another name, for example with `mc mirror`";
+        return Err(invalid("InvalidBucketName", message));
+    }
+    Ok(admin.store.require_level(ClusterLevel::POOLS, "an import").await?)
 }
 
 /// Marks an empty bucket as importing from `source`, unless it has that mark. An `identity`

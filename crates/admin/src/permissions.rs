@@ -93,6 +93,7 @@ const CALLS: &[(&str, &str)] = &[
     ("idp/*", "admin:ConfigUpdate"),
     ("idp-config/*", "admin:ConfigUpdate"),
     ("set-user-or-group-policy", "admin:AttachUserOrGroupPolicy"),
+    ("v1/import/check", "admin:ImportBucketMetadata"),
     ("v1/users/import", "admin:ImportIAM"),
 ];
 

@@ -66,6 +66,9 @@ impl Administration for AdminService {
             if path == "apply" {
                 return Box::pin(routes::apply::answer(&self.admin, request, &bytes)).await;
             }
+            if path == "import/check" {
+                return Box::pin(routes::import::check(&self.admin, request, &bytes)).await;
+            }
             if path == "events/set" {
                 return routes::events::answer(&self.admin, request, path, &bytes).await;
             }

@@ -101,6 +101,22 @@ impl BucketDocuments<'_> {
         self.set(bucket, kept.setting, text, dialect).await.map_err(AdminError)
     }
 
+    /// As [`Self::write`], but stores nothing. The bucket does not have to exist.
+    ///
+    /// # Errors
+    /// Those that the setting's PUT operation has for the document.
+    pub async fn check(
+        &self,
+        bucket: &str,
+        kept: &KeptSetting,
+        text: &[u8],
+        dialect: Dialect,
+    ) -> AdminResult<()> {
+        let operations = self.operations.with_draft(Arc::default());
+        let draft = BucketDocuments { operations: &operations, permissions: self.permissions };
+        draft.write(bucket, kept, text, dialect).await
+    }
+
     /// Creates a bucket unless it exists.
     ///
     /// # Errors

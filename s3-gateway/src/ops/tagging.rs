@@ -12,6 +12,7 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 use crate::{
     convert::version,
     error::{invalid, s3_error},
+    headers::minio_extensions::is_replica_write,
     identity::rules::names,
     ops::{Gateway, object_metadata::TAGGING, setting_version},
     query,
@@ -39,7 +40,7 @@ pub(crate) async fn put_on_bucket(
 
 /// Checks a bucket's tags, and returns them as they are stored in its settings.
 pub(super) fn bucket_setting(tagging: Tagging) -> S3Result<String> {
-    let tags = checked(pairs(tagging), OF_A_BUCKET_MAX)?;
+    let tags = checked(pairs(tagging), OF_A_BUCKET_MAX, false)?;
     Ok(serde_json::to_string(&tags).expect("texts are JSON"))
 }
 
@@ -57,7 +58,7 @@ pub(crate) async fn put_on_object(
     request: S3Request<PutObjectTaggingInput>,
 ) -> S3Result<S3Response<PutObjectTaggingOutput>> {
     let input = request.input;
-    let tags = checked(pairs(input.tagging), OF_AN_OBJECT_MAX)?;
+    let tags = checked(pairs(input.tagging), OF_AN_OBJECT_MAX, false)?;
     let object = (&input.bucket[..], input.key);
     let version_id = set(gateway, object, input.version_id.as_deref(), tags).await?;
     Ok(S3Response::new(PutObjectTaggingOutput { version_id }))
@@ -112,7 +113,7 @@ pub(crate) fn of_header(headers: &HeaderMap) -> S3Result<Tags> {
     let text = utf8(text.as_bytes());
     let pairs = query::pairs(&text).into_iter();
     let pairs = pairs.map(|(name, value)| (name.into_owned(), value.into_owned()));
-    checked(pairs, OF_AN_OBJECT_MAX)
+    checked(pairs, OF_AN_OBJECT_MAX, is_replica_write(headers))
 }
 
 fn pairs(tagging: Tagging) -> impl Iterator<Item = (String, String)> {
@@ -125,17 +126,22 @@ fn shown(tags: impl IntoIterator<Item = (String, String)>) -> TagSet {
     tags.map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
 }
 
-fn checked(pairs: impl Iterator<Item = (String, String)>, most: usize) -> S3Result<Tags> {
+/// A replica keeps the `aws:` tags and the punctuation that its source has accepted.
+fn checked(
+    pairs: impl Iterator<Item = (String, String)>,
+    most: usize,
+    is_replica: bool,
+) -> S3Result<Tags> {
     let refused = |message: &str| Err(invalid("InvalidTag", message));
     let mut tags = Tags::new();
     for (name, value) in pairs {
-        if name.is_empty() || !is_text(&name, NAME_CHARACTERS_MAX) {
+        if name.is_empty() || !is_text(&name, NAME_CHARACTERS_MAX, is_replica) {
             return refused("The TagKey you have provided is invalid");
         }
-        if name.to_ascii_lowercase().starts_with("aws:") {
+        if !is_replica && name.to_ascii_lowercase().starts_with("aws:") {
             return refused("System tags cannot be added/updated by requester");
         }
-        if !is_text(&value, VALUE_CHARACTERS_MAX) {
+        if !is_text(&value, VALUE_CHARACTERS_MAX, is_replica) {
             return refused("The TagValue you have provided is invalid");
         }
         if tags.insert(name, value).is_some() {
@@ -149,9 +155,12 @@ fn checked(pairs: impl Iterator<Item = (String, String)>, most: usize) -> S3Resu
 }
 
 /// S3: "letters, numbers, and spaces representable in UTF-8, and the following characters: + - = . _ : / @".
-fn is_text(text: &str, characters_max: usize) -> bool {
+fn is_text(text: &str, characters_max: usize, is_replica: bool) -> bool {
     let is_allowed = |character: char| {
-        character.is_alphanumeric() || character == ' ' || "+-=._:/@".contains(character)
+        character.is_alphanumeric()
+            || character == ' '
+            || "+-=._:/@".contains(character)
+            || (is_replica && !character.is_control())
     };
     text.chars().count() <= characters_max && text.chars().all(is_allowed)
 }

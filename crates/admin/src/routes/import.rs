@@ -4,13 +4,16 @@
 //! |---|---|
 //! | `GET import` | an `ImportMarkView` for each bucket that is or was imported |
 //! | `GET import/versions?bucket=&prefix=&key-marker=&version-marker=` | an `ImportedPage` |
+//! | `POST import/check?bucket=&file=&dialect=` | why a bucket or setting is refused, or `null` |
 //! | `POST import/start?bucket=&source=&identity=` | marks an empty bucket as importing |
 //! | `POST import/finish?bucket=&users=pending` | opens it to clients, and closes it to imports |
 
 use bytes::Bytes;
 use holdfast_engine::api::{ListObjects, ListVersions};
+use holdfast_iam::Dialect;
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
+    bucket_documents::KEPT,
     error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
@@ -50,6 +53,28 @@ pub(super) async fn answer(
             Ok(response::text(format!("the import of {bucket} is finished")))
         }
         _ => Err(not_implemented("this method on an admin API path")),
+    }
+}
+
+/// Checks the setting that archives call `file` or, without one, that an import could start.
+pub(crate) async fn check(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    document: &[u8],
+) -> AdminResult<Response<AdminBody>> {
+    let bucket = request.required("bucket")?;
+    let outcome = if let Some(file) = request.parameter("file") {
+        let kept = KEPT.iter().find(|kept| kept.file == file);
+        let kept = kept.ok_or_else(|| not_implemented("this bucket setting"))?;
+        let dialect =
+            if request.value("dialect") == "minio" { Dialect::Minio } else { Dialect::Aws };
+        request.bucket_documents().check(bucket, kept, document, dialect).await
+    } else {
+        import::check_start(admin, bucket).await
+    };
+    match outcome {
+        Err(error) if error.is_temporary() => Err(error),
+        outcome => Ok(json(&outcome.err().map(|error| error.message().to_owned()))),
     }
 }
 

@@ -39,7 +39,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod events;
-mod import;
+pub(crate) mod import;
 pub(crate) mod kms;
 mod pools;
 mod questions;

@@ -1,0 +1,52 @@
+//! Completes the pages of SeaweedFS's listing of versions.
+//!
+//! SeaweedFS walks its directories until a page is full, sorts the page, and continues after its
+//! highest key. The walk reaches `a/b` before `a-b`, and both before `a`. A page that ends at `a/b`
+//! therefore lacks the other two, and the next page skips them.
+
+use holdfast_remote::s3::CallError;
+
+use super::{
+    pages::{ListedPage, PageMarker},
+    source::{SourceBucket, SourceVersion},
+};
+
+impl SourceBucket<'_> {
+    /// A page with all keys between `marker` and the marker of the next page.
+    pub(super) async fn complete_page(
+        &self,
+        prefix: &str,
+        marker: &PageMarker,
+    ) -> Result<ListedPage<SourceVersion>, CallError> {
+        let (mut rows, next) = self.page(prefix, marker.clone(), None).await?;
+        let last = next.as_ref().map_or("", |next| next.0.as_str());
+        let forks = last.char_indices().filter(|&(at, it)| at >= prefix.len().max(1) && it <= '/');
+        for (at, separator) in forks {
+            let stem = &last[..at];
+            if stem >= marker.0.as_str() {
+                let (mut own, _) =
+                    self.page(stem, marker.clone(), Some(("delimiter", "/"))).await?;
+                own.retain(|row| row.key == stem);
+                if own.len() > rows.iter().filter(|row| row.key == stem).count() {
+                    rows.retain(|row| row.key != stem);
+                    rows.extend(own);
+                }
+            }
+            if separator != '/' || last[..=at] <= *marker.0 {
+                continue;
+            }
+            for sibling in (' '..'/').map(|character| format!("{stem}{character}")) {
+                let (found, rest) = Box::pin(self.complete_page(&sibling, marker)).await?;
+                // Siblings that fill a page of their own end this one.
+                rows.retain(|row| {
+                    row.key < sibling || (rest.is_none() && !row.key.starts_with(&sibling))
+                });
+                rows.extend(found);
+                if rest.is_some() {
+                    return Ok((rows, rest));
+                }
+            }
+        }
+        Ok((rows, next))
+    }
+}
