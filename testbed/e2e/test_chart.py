@@ -5,12 +5,14 @@ import json
 import os
 import re
 import shutil
+from base64 import b64decode
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 
 import pytest
 from harness import ROOT, run
+from test_provisioning import SingleNode
 
 kubernetes_validate = pytest.importorskip(
     "kubernetes_validate", reason="packaging/helm/requirements.txt is not installed"
@@ -21,8 +23,24 @@ CHART = ROOT / "packaging/helm/holdfast"
 OLDEST, NEWEST = "1.25", kubernetes_validate.latest_version()
 RULES = (ROOT / "packaging/prometheus/alerts.yaml").read_text()
 PLAIN = {}
+APP_SECRET = {"existingSecret": "{{ .Release.Name }}-app", "existingSecretKey": "password"}
+STATEMENT = {"actions": ["s3:PutObject"], "resources": ["arn:aws:s3:::locked/*"]}
+MINIO_VALUES = {
+    "buckets": [
+        {"name": "locked", "policy": "none", "purge": False, "versioning": False, "objectlocking": True},
+        {"name": "site", "policy": "download", "versioning": False, "objectlocking": False, "quota": 10**9},
+    ],
+    "policies": [
+        {"name": "writer", "statements": [STATEMENT | {"conditions": [{"StringEquals": '"aws:username": "app"'}]}]}
+    ],
+    "users": [
+        {"accessKey": "console", "secretKey": "<0&1>\"'{{é}}", "policy": "consoleAdmin"},
+        {"accessKey": "app", "policy": "writer"} | APP_SECRET,
+    ],
+    "svcaccts": [{"accessKey": "app-key", "user": "console", "policy": {"statements": [STATEMENT]}} | APP_SECRET],
+}
 # Every value that adds something.
-FULL = {
+FULL = MINIO_VALUES | {
     "nodes": 8,
     "drives": {"count": 2, "size": "15.36T", "storageClass": "local", "allowRootDisk": True},
     "image": {"repository": "registry:5000/holdfast", "tag": "9"},
@@ -68,6 +86,10 @@ SLIPS = [
     ({"env": {"TOO_LONG": 10**30}}, "TOO_LONG"),
     ({"ingress": {"enabled": True}}, "ingress.hosts"),
     ({"metrics": {"alertRules": "alerts.yaml"}}, "--set-file"),
+    ({"buckets": [{"name": "logs", "purge": True}]}, "purge would delete"),
+    ({"buckets": [{"name": "logs", "withLock": True}]}, "withLock"),
+    ({"users": [{"accessKey": "app", "secretKey": 12345678}]}, "in quotes"),
+    ({"users": [{"accessKey": "app", "existingSecret": "app"}]}, "existingSecretKey"),
 ]
 
 
@@ -264,3 +286,35 @@ def test_each_pool_is_a_stateful_set_and_all_nodes_list_all_pools(helm):
     assert not selector <= first["template"]["metadata"]["labels"].items()
     retired = stateful_sets({"nodes": 0, "pools": [second]})
     assert {name: volumes(spec) for name, spec in retired.items()} == {"store-b": [argument]}
+
+
+def test_a_node_starts_with_the_buckets_and_users_of_minio_values(helm, start, folder):
+    """Builds the pod's volume from the manifests, as the kubelet would, and starts a node on it."""
+    parts = render(helm, MINIO_VALUES)
+    pod = parts["StatefulSet", "store"]["spec"]["template"]
+    secrets = {
+        "store-provision": {key: b64decode(text) for key, text in parts["Secret", "store-provision"]["data"].items()},
+        "store-app": {"password": b"from-a-secret\n"},
+    }
+    [container] = pod["spec"]["containers"]
+    [volume] = pod["spec"]["volumes"]
+    [mount] = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == volume["name"]]
+    for source in volume["projected"]["sources"]:
+        data = secrets[source["secret"]["name"]]
+        for item in source["secret"].get("items", [{"key": key, "path": key} for key in data]):
+            path = Path(f"{folder}{mount}", item["path"])
+            assert not path.exists(), "Kubernetes refuses duplicate paths"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(data[item["key"]])
+    [variable] = container["env"]
+    node = SingleNode(start, folder)
+    node.restart(**{variable["name"]: f"{folder}{variable['value']}"})
+
+    assert node.s3.get_object_lock_configuration(Bucket="locked")["ObjectLockConfiguration"]
+    assert "Status" not in node.s3.get_bucket_versioning(Bucket="site")
+    assert (node.anonymous("GET", "site"), node.anonymous("GET", "locked")) == (200, 403)
+    assert node.put("console", "<0&1>\"'{{é}}", "site") is None
+    for key in ("app", "app-key"):
+        assert [node.put(key, "from-a-secret", bucket) for bucket in ("locked", "site")] == [None, "AccessDenied"]
+    changed = render(helm, MINIO_VALUES | {"buckets": None})["StatefulSet", "store"]["spec"]["template"]
+    assert changed["metadata"]["annotations"] != pod["metadata"]["annotations"], "new values restart the pods"

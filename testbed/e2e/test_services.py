@@ -141,6 +141,8 @@ SERVICES = [
         ("someuser", "somepassword"),
         {"/data": "holdfast"},
         "healthy",
+        env={"HOLDFAST_DEFAULT_BUCKETS": "first"},
+        made=("first",),
         names=OURS,
         nonroot=True,
         bucket="own",

@@ -41,6 +41,20 @@ encryption:
   # is empty, the root key is derived from the cluster secret. Back up whichever Secret holds it.
   existingSecret: ""
 
+# Buckets and users that the nodes create at startup, with the fields of MinIO's chart. See
+# docs/provisioning.md. A change restarts the pods. Removing an entry deletes nothing.
+#   - {name: backups, policy: none, versioning: true, objectlocking: true}
+buckets: []
+#   - {name: backup, statements: [{actions: ["s3:*"], resources: ["arn:aws:s3:::backups/*"]}]}
+policies: []
+#   - {accessKey: alice, existingSecret: alice, existingSecretKey: password, policy: backup}
+users: []
+#   - {name: operators, members: [alice], policy: diagnostics}
+groups: []
+# Access keys of users.
+#   - {accessKey: nightly, existingSecret: nightly, existingSecretKey: password, user: alice}
+svcaccts: []
+
 # The Service for S3 clients.
 service:
   type: ClusterIP

@@ -1,5 +1,8 @@
 {{- $probe := dict "port" "s3" "scheme" (include "holdfast.scheme" . | upper) }}
 {{- $pools := include "holdfast.pools" . | fromYamlArray }}
+{{- $provision := include "holdfast.provision" . }}
+{{- $annotations := merge (dict) (.Values.podAnnotations | default dict) }}
+{{- with $provision }}{{ $_ := set $annotations "checksum/provision" (sha256sum .) }}{{ end }}
 {{- range $pool := $pools }}
 {{- with $ }}
 ---
@@ -17,7 +20,7 @@ spec:
     matchLabels: {{- merge (include "holdfast.selector" . | fromYaml) $pool.labels | toYaml | nindent 6 }}
   template:
     metadata:
-      {{- include "holdfast.metadata" (list . (merge (dict) $pool.labels (.Values.podLabels | default dict)) .Values.podAnnotations) | nindent 6 }}
+      {{- include "holdfast.metadata" (list . (merge (dict) $pool.labels (.Values.podLabels | default dict)) $annotations) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with HOLDFAST_.
@@ -97,6 +100,10 @@ spec:
             - name: HOLDFAST_ENDPOINT
               value: https://$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9000
             {{- end }}
+            {{- if $provision }}
+            - name: HOLDFAST_PROVISION_FILE
+              value: /etc/holdfast/provision/provision.json
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name | quote }}
               value: {{ include "holdfast.envValue" (list $name $value) }}
@@ -157,8 +164,19 @@ spec:
             - name: certs
               mountPath: /etc/holdfast/certs
             {{- end }}
-      {{- if .Values.tlsSecret }}
+            {{- if $provision }}
+            - name: provision
+              mountPath: /etc/holdfast/provision
+            {{- end }}
+      {{- if or .Values.tlsSecret $provision }}
       volumes:
+        {{- if $provision }}
+        - name: provision
+          projected:
+            defaultMode: 0440
+            sources: {{- include "holdfast.provisionSources" . | nindent 14 }}
+        {{- end }}
+        {{- if .Values.tlsSecret }}
         - name: certs
           secret:
             secretName: {{ .Values.tlsSecret }}
@@ -167,6 +185,7 @@ spec:
               - { key: tls.crt, path: public.crt }
               - { key: tls.key, path: private.key }
               - { key: ca.crt, path: CAs/ca.crt }
+        {{- end }}
       {{- end }}
   volumeClaimTemplates:
     {{- range $drive := untilStep 1 (int (add $pool.drives.count 1)) 1 }}

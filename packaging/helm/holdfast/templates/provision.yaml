@@ -1,0 +1,9 @@
+{{- with include "holdfast.provision" . }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $.Release.Name }}-provision
+  {{- include "holdfast.metadata" (list $) | nindent 2 }}
+data:
+  provision.json: {{ b64enc . }}
+{{- end }}

@@ -1,0 +1,219 @@
+"""Buckets, policies and users from `adminctl apply`, from a file at startup, and from a variable."""
+
+import json
+import os
+import re
+import signal
+
+import pytest
+import urllib3
+from botocore.exceptions import ClientError
+from harness import BIN, ROOT, client, free_port, run, shared, until, wait_ready
+
+KEYS = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "a-long-password"}
+EVERYTHING = (ROOT / "crates/provision/tests/everything.yaml").read_text()
+MANUAL = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/provisioning.md").read_text(), re.DOTALL)[1]
+
+
+class SingleNode:
+    """A node with one drive that restarts with other variables."""
+
+    def __init__(self, start, folder):
+        self.start_daemon = start
+        self.file = folder / "provision.yaml"
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.s3 = client(self.url, *KEYS.values())
+        self.daemon = None
+
+    def launch(self, **env):
+        if self.daemon:
+            self.daemon.stop(signal.SIGKILL)
+        addresses = [f"--address=127.0.0.1:{self.port}", "--console-address=off"]
+        self.daemon = self.start_daemon("server", *addresses, "--allow-root-disk", "data", env=KEYS | env)
+        return self.daemon
+
+    def restart(self, **env):
+        wait_ready(self.launch(**env), self.port)
+
+    def adminctl(self, *args, check=True, **env):
+        return run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | KEYS | env, check=check)
+
+    def apply(self, text, *flags, **env):
+        """Returns the changes."""
+        self.file.write_text(text)
+        report = json.loads(self.adminctl("--json", "apply", self.file, *flags, **env).stdout)
+        return [f"{change['subject']}: {change['action']}" for change in report["changes"]]
+
+    def buckets(self):
+        return [bucket["Name"] for bucket in self.s3.list_buckets()["Buckets"]]
+
+    def put(self, user, password, bucket, key="key"):
+        """Returns the error code, if any."""
+        try:
+            client(self.url, user, password).put_object(Bucket=bucket, Key=key, Body=b"data")
+        except ClientError as error:
+            return error.response["Error"]["Code"]
+        return None
+
+    def anonymous(self, method, path):
+        return urllib3.request(method, f"{self.url}/{path}").status
+
+
+@pytest.fixture
+def node(start, folder):
+    return SingleNode(start, folder)
+
+
+def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
+    node.restart()
+    node.adminctl("events", "set", "hook:webhook", f"endpoint={node.url}/_health/live")
+    planned = node.apply(EVERYTHING, "--dry-run")
+    assert "00123456" not in node.adminctl("apply", node.file, "--dry-run").stdout
+    assert node.buckets() == [] and node.put("alice", "00123456", "records") == "InvalidAccessKeyId"
+    assert node.apply(EVERYTHING) == planned
+    assert node.apply(EVERYTHING) == []
+
+    def get(setting):
+        return getattr(node.s3, f"get_{setting}")(Bucket="records")
+
+    assert get("object_lock_configuration")["ObjectLockConfiguration"] == {"ObjectLockEnabled": "Enabled"}
+    [rule] = get("bucket_lifecycle_configuration")["Rules"]
+    assert rule["Filter"] == {"And": {"Prefix": "a&b/", "Tags": [{"Key": "year", "Value": "007"}]}}
+    assert rule["Expiration"]["Date"].year == 2040
+    assert get("bucket_cors")["CORSRules"][0]["AllowedMethods"] == ["GET", "PUT"]
+    assert get("bucket_tagging")["TagSet"] == [{"Key": "team", "Value": "Zoé"}]
+    [queue] = get("bucket_notification_configuration")["QueueConfigurations"]
+    assert queue["Filter"]["Key"]["FilterRules"] == [{"Name": "suffix", "Value": ".jpg"}]
+    assert get("public_access_block")["PublicAccessBlockConfiguration"]["BlockPublicPolicy"]
+    assert "BucketOwnerEnforced" in str(get("bucket_ownership_controls"))
+    assert json.loads(node.adminctl("--json", "bucket", "usage").stdout)[0]["quota_bytes"] == 2**30
+    assert node.put("alice", "00123456", "records") is None
+    assert node.put("alice", "00123456", "records", "frozen/key") == "AccessDenied"
+    # Only by MinIO's rules does `records/*` cover the listing.
+    assert client(node.url, "alice", "00123456").list_objects_v2(Bucket="records")["KeyCount"] == 1
+    assert node.put("alice-reader", "1.2345e10", "records") == "AccessDenied"
+    reader = client(node.url, "alice-reader", "1.2345e10")
+    assert reader.head_object(Bucket="records", Key="key")["ServerSideEncryption"] == "AES256"
+
+    smaller = """
+    buckets: [{name: records, cors: none, policy: none}]
+    users: [{accessKey: alice, secretKey: another-one}]
+    groups: [{name: staff, members: [], policy: local}]
+    svcaccts: [{accessKey: alice-reader, user: alice, enabled: false}]
+    """
+    assert node.apply(smaller) == [
+        "bucket records: remove cors",
+        "user alice: set the secret key",
+        "group staff: remove alice",
+        "group staff: detach diagnostics",
+        "access key alice-reader: disable",
+    ]
+    assert node.put("alice", "another-one", "records") == "AccessDenied"
+    assert len(node.apply(EVERYTHING, "--dry-run")) == 5, "everything that the smaller file omits is still there"
+
+
+def test_a_bad_file_changes_nothing_and_gets_its_line(node):
+    node.restart()
+    deny = "{Statement: {Effect: Deny, Principal: '*', Action: 's3:PutObject', Resource: 'arn:aws:s3:::locked/*'}}"
+    node.apply(f"""
+    buckets: [{{name: locked, objectlocking: true, policy: {deny}}}]
+    users: [{{accessKey: boss, secretKey: long-enough, policy: consoleAdmin}}]
+    svcaccts: [{{accessKey: robot, secretKey: long-enough, user: boss}}]
+    """)
+    queue = "{QueueArn: 'arn:minio:sqs::gone:webhook', Events: ['s3:ObjectCreated:*']}"
+    rule = "{ApplyServerSideEncryptionByDefault: {SSEAlgorithm: 'aws:kms', KMSMasterKeyID: gone}}"
+    for last_line, cause in [
+        ("- {name: second, purge: true}", "would delete"),
+        ("- {name: My_Bucket}", "lowercase"),
+        ("- {name: minio}", "reserved"),
+        ("- {name: locked, objectlocking: false}", "cannot be disabled"),
+        ("- {name: locked, versioning: false}", "cannot be suspended"),
+        ("- {name: locked, policy: download}", "Deny statements"),
+        ("- {name: second, policy: public, publicAccessBlock: {BlockPublicPolicy: true}}", "blocked"),
+        ("- {name: second, lifecycle: {Rules: [{Status: Enabled, Prefix: a}]}}", "one action"),
+        (f"- {{name: second, policy: {deny}}}", "invalid resource"),
+        (f"- {{name: second, notification: {{QueueConfigurations: [{queue}]}}}}", "does not exist"),
+        (f"- {{name: second, encryption: {{Rules: [{rule}]}}}}", "gone"),
+        ("policies: [{name: p, statements: [{actions: ['s3:GetObjekt'], resources: ['*']}]}]", "did you mean"),
+        ("groups: [{name: staff, policy: missing}]", "`missing` does not exist"),
+        ("svcaccts: [{accessKey: key, secretKey: short, user: first}]", "8 to 128"),
+        ("svcaccts: [{accessKey: robot, secretKey: long-enough, user: first}]", "already exists"),
+    ]:
+        good = "users: [{accessKey: first, secretKey: long-enough}]\nbuckets:\n- name: first\n"
+        node.file.write_text(good + last_line)
+        refused = node.adminctl("apply", node.file, check=False)
+        assert refused.returncode == 1 and "provision.yaml, line 4: " in refused.stderr and cause in refused.stderr
+    node.file.write_text(good)
+    assert "only root" in node.adminctl("--user=boss", "--password=long-enough", "apply", node.file, check=False).stderr
+    assert node.buckets() == ["locked"] and node.put("first", "long-enough", "locked") == "InvalidAccessKeyId"
+
+
+def test_each_version_of_the_file_is_applied_once_at_startup(node):
+    node.file.write_text(MANUAL, encoding="utf-8-sig", newline="\r\n")
+    env = {"HOLDFAST_PROVISION_FILE": str(node.file), "HOLDFAST_CLUSTER_SECRET": "a" * 32}
+    node.restart(**env, BACKUP_PASSWORD="password-1")
+    assert node.put("backup", "password-1", "backups") is None
+    assert node.put("backup", "password-1", "assets") == "AccessDenied"
+    assert node.s3.head_object(Bucket="backups", Key="key")["ObjectLockMode"] == "GOVERNANCE"
+
+    # A new secret is a new version, and a node with the old one does not undo it.
+    for password in ("password-2", "password-1"):
+        node.restart(**env, BACKUP_PASSWORD=password)
+        assert node.put("backup", "password-2", "backups") is None
+
+    # A version from adminctl counts too, also after the cluster secret is rotated.
+    assert node.apply(MANUAL + "# edited", BACKUP_PASSWORD="password-2") == []
+    env["HOLDFAST_CLUSTER_SECRET"] = "b" * 32
+    node.restart(HOLDFAST_CLUSTER_SECRET="b" * 32, HOLDFAST_CLUSTER_SECRET_OLD="a" * 32)
+    node.adminctl("user", "remove", "backup")
+    node.restart(**env, BACKUP_PASSWORD="password-2")
+    assert node.put("backup", "password-2", "backups") == "InvalidAccessKeyId"
+    assert "user backup: create" in node.apply(MANUAL, BACKUP_PASSWORD="password-1")
+    assert "password-" not in node.daemon.output()
+
+
+def test_a_mistake_stops_only_a_cluster_that_is_not_in_use(node):
+    node.file.write_text("buckets: [{name: first}]\ngroups: [{name: staff, members: [nobody]}]\n")
+    bad_file = {"HOLDFAST_PROVISION_FILE": str(node.file)}
+    bad_list = {"MINIO_DEFAULT_BUCKETS": "second,Third"}
+    assert node.launch(**bad_file).ended() == 1 and node.launch(**bad_list).ended() == 1
+    assert "invalid MINIO_DEFAULT_BUCKETS" in node.daemon.output()
+    node.restart(HOLDFAST_DEFAULT_BUCKETS="used")
+    node.restart(**bad_file, **bad_list)
+    assert node.buckets() == ["used"]
+    causes = ["line 2: group staff: user `nobody` does not exist", 'invalid bucket name "Third"']
+    until("both should be logged again", lambda: all(node.daemon.output().count(cause) == 2 for cause in causes))
+
+
+def test_default_buckets_get_their_policy_only_when_they_are_created(node):
+    env = {"MINIO_DEFAULT_BUCKETS": "closed, site:download;inbox:upload open:public"}
+    node.restart(**env)
+    statuses = {name: (node.anonymous("GET", name), node.anonymous("PUT", f"{name}/key")) for name in node.buckets()}
+    assert statuses == {"closed": (403, 403), "site": (200, 403), "inbox": (403, 200), "open": (200, 200)}
+    warning = "bucket open lets anonymous clients list, read, write and delete"
+    until("the public bucket should be logged", lambda: warning in node.daemon.output())
+    assert node.apply("buckets: [{name: open, policy: none}]") == ["bucket open: remove policy"]
+    node.restart(**env)
+    assert node.anonymous("GET", "open") == 403
+
+
+def test_nodes_that_start_together_apply_the_file_once(folder):
+    (folder / "provision.yaml").write_text(MANUAL)
+    env = {"HOLDFAST_PROVISION_FILE": str(folder / "provision.yaml"), "BACKUP_PASSWORD": "password-1"}
+    with shared(4, 1, env=env | {"HOLDFAST_DEFAULT_BUCKETS": "extra"}) as cluster:
+        for endpoint in cluster.endpoints:
+            client(endpoint, "backup", "password-1").put_object(Bucket="backups", Key="key")
+        cluster.s3().head_bucket(Bucket="extra")
+        assert sum(cluster.log(node).count("applied the provisioning file") for node in (1, 2, 3, 4)) == 1
+
+
+@pytest.mark.long("it waits for a lease to expire; CI starts nodes together without killing one")
+def test_a_node_that_is_killed_while_it_applies_finishes_after_its_restart(node):
+    names = [f"bucket-{number:03}" for number in range(500)]
+    node.file.write_text(json.dumps({"buckets": [{"name": name, "objectlocking": True} for name in names]}))
+    daemon = node.launch(HOLDFAST_PROVISION_FILE=str(node.file))
+    until("the first bucket should be created", lambda: "provisioned bucket" in daemon.output())
+    node.restart(HOLDFAST_PROVISION_FILE=str(node.file))
+    until("all buckets should exist", lambda: node.buckets() == names)
+    assert node.apply(node.file.read_text()) == []
