@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 
@@ -211,7 +212,7 @@ def test_a_failed_import_at_startup_waits_for_the_operator(start, folder):
     daemon = node.start()
     until("the import should fail", lambda: "is incomplete" in daemon.output(), details=daemon.output)
     assert "problem: plain/headers" in daemon.output() and not is_ready(node.port)
-    run(BIN / "adminctl", "import", "finish", "--force", "--drives", folder / "old/d1", env=node.env)
+    run(BIN / "adminctl", *re.search("`adminctl (import finish --force .*)`", daemon.output())[1].split(), env=node.env)
     wait_ready(daemon, node.port)
     assert versions(node.s3) == [row for row in expected if row[1] != "headers"]
     daemon.stop()

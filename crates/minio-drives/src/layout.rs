@@ -101,29 +101,27 @@ impl MinioDrives {
 
     /// `format.json` describes only one pool, so it cannot show that another was left out.
     fn check_pools(&mut self, found: usize) -> Result<(), MinioError> {
-        let names = self.system_object("pool.bin").and_then(|file| match file {
-            Some(file) => active_pools(&file),
-            None => Ok(Vec::new()),
+        let file = self.system_object("pool.bin").unwrap_or_else(|error| {
+            self.warnings.push(format!("a pool may be missing: {error}"));
+            None
         });
-        match names {
-            Ok(names) if names.len() > found => {
-                let names = names.join(" ");
-                let need = format!("MinIO had the pools {names}; name the drives of all of them");
-                return Err(refusal(&need, &self.warnings));
-            }
-            Ok(_) => {}
-            Err(error) => self.warnings.push(format!("a pool may be missing: {error}")),
+        let Some(file) = file else { return Ok(()) };
+        let document = document(&file).map_err(|error| error.at("pool.bin"))?;
+        let pools = items(field(&document, "pls"));
+        let active: Vec<_> = pools
+            .iter()
+            .filter(|pool| *field(field(pool, "dec"), "cmp") != ValueRef::Boolean(true))
+            .map(|pool| String::from_utf8_lossy(bytes(field(pool, "cl"))))
+            .collect();
+        let need = format!("MinIO had the pools {}; name all their drives", active.join(" "));
+        if active.len() > found {
+            return Err(refusal(&need, &self.warnings));
+        }
+        if pools.len() > found {
+            self.warnings.push(format!("a missing pool is taken to be decommissioned: {need}"));
         }
         Ok(())
     }
-}
-
-/// The arguments of the pools whose decommissioning is not complete.
-fn active_pools(file: &[u8]) -> Result<Vec<String>, MinioError> {
-    let document = document(file)?;
-    let pools = items(field(&document, "pls")).iter();
-    let active = pools.filter(|pool| *field(field(pool, "dec"), "cmp") != ValueRef::Boolean(true));
-    Ok(active.map(|pool| String::from_utf8_lossy(bytes(field(pool, "cl"))).into()).collect())
 }
 
 fn refusal(problem: &str, warnings: &[String]) -> MinioError {

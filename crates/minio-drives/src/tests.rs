@@ -172,6 +172,18 @@ fn the_newest_pool_wins() {
     }
 }
 
+/// MinIO of 2025-01-20 wrote these files, the last two while the other server was offline.
+#[test]
+fn tiered_versions_and_pending_deletes_are_not_imported() {
+    let obstacles = |name: &str| {
+        let file = fs::read(format!("tests/fixtures/{name}.meta")).unwrap();
+        Vec::from_iter(xl_meta::parse(&file).unwrap().into_iter().map(|it| it.obstacle))
+    };
+    assert!(matches!(obstacles("tiered")[..], [Some(MinioError::Unsupported(_))]));
+    assert_eq!(obstacles("deleted-from-tier"), []);
+    assert!(matches!(obstacles("delete-not-replicated")[..], [Some(MinioError::Leftover(_))]));
+}
+
 /// Half of the mutants get a valid checksum, so that their numbers reach the reader of bodies.
 #[test]
 fn fuzzed_metadata_is_refused_or_read_without_a_panic() {

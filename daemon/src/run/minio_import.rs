@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(PartialEq, Eq)]
 enum ImportStage {
     NotStarted,
-    Importing,
+    Importing { source: String },
     Finished,
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
 async fn import(process: &Process, running: &Running, drives: &str) -> Result<(), FatalError> {
     tracing::info!("importing MinIO's data from {drives}; clients get 503 until that is finished");
     let has_copied = run_step(process, "run", drives).await?;
-    match stage(running).await? {
+    let source = match stage(running).await? {
         // MinIO had no buckets.
         ImportStage::NotStarted if has_copied => return Ok(()),
         ImportStage::NotStarted => {
@@ -59,16 +59,17 @@ async fn import(process: &Process, running: &Running, drives: &str) -> Result<()
                 "fix that and start the node again, or remove HOLDFAST_IMPORT_FROM",
             ));
         }
-        _ if has_copied && run_step(process, "finish", drives).await? => return Ok(()),
-        _ => {}
+        ImportStage::Importing { source } => source,
+        ImportStage::Finished => return Ok(()),
+    };
+    if has_copied && run_step(process, "finish", drives).await? {
+        return Ok(());
     }
-    let quoted: Vec<_> = drives.split_whitespace().map(|path| format!("'{path}'")).collect();
     tracing::error!(
         "the import from MinIO is incomplete, so the node is not ready. Fix the problems above and \
-         restart it, or accept them with `adminctl import finish --force --drives {}`",
-        quoted.join(" ")
+         restart it, or accept them with `adminctl import finish --force {source}`"
     );
-    while stage(running).await? == ImportStage::Importing {
+    while let ImportStage::Importing { .. } = stage(running).await? {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
@@ -77,10 +78,10 @@ async fn import(process: &Process, running: &Running, drives: &str) -> Result<()
 async fn stage(running: &Running) -> Result<ImportStage, FatalError> {
     let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
     marks.retain(|mark| mark.source.starts_with("drives:"));
-    Ok(match marks.iter().all(|mark| mark.is_finished) {
-        _ if marks.is_empty() => ImportStage::NotStarted,
-        true => ImportStage::Finished,
-        false => ImportStage::Importing,
+    Ok(match marks.iter().find(|mark| !mark.is_finished) {
+        Some(mark) => ImportStage::Importing { source: mark.source.clone() },
+        None if marks.is_empty() => ImportStage::NotStarted,
+        None => ImportStage::Finished,
     })
 }
 
