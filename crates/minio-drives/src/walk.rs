@@ -71,7 +71,7 @@ impl MinioKeyWalk {
     }
 
     /// Fills the next batch. Fails if a set may have entries that it lacks.
-    fn scan(&self, directory: &mut WalkDirectory) -> Result<(), MinioError> {
+    fn fill_batch(&self, directory: &mut WalkDirectory) -> Result<(), MinioError> {
         directory.is_last_batch = true;
         let mut outcome = Ok(());
         for index in directory.sets.clone() {
@@ -142,7 +142,7 @@ impl Iterator for MinioKeyWalk {
             let mut directory = self.stack.pop()?;
             if directory.batch.is_empty()
                 && !directory.is_last_batch
-                && let Err(error) = self.scan(&mut directory)
+                && let Err(error) = self.fill_batch(&mut directory)
             {
                 let found = problem(directory.path.clone(), error);
                 self.stack.push(directory);
