@@ -157,6 +157,22 @@ def test_the_issuer_and_the_client_select_the_provider(cluster, providers, staff
     assert not re.search("OPENID.*(no effect|not a known)", cluster.log(1))
 
 
+@pytest.mark.parametrize(
+    ("changes", "cause"),
+    [
+        (minio_settings("_B", CLIENT_ID=""), "needs both MINIO_IDENTITY_OPENID_CONFIG_URL_B and"),
+        (minio_settings("_B", CLIENT_ID="a"), "name the same client"),
+        (minio_settings("_B", CLAIM_USERINFO="maybe"), "MINIO_IDENTITY_OPENID_CLAIM_USERINFO_B is maybe"),
+        ({"HOLDFAST_CONSOLE_SESSION_DURATION": "5m"}, "at least 15m"),
+    ],
+)
+def test_invalid_settings_are_named(staff, tmp_path, changes, cause):
+    env = minio_settings("_A", CONFIG_URL=staff.url, CLIENT_ID="a")
+    env |= minio_settings("_B", CONFIG_URL=staff.url, CLIENT_ID="b") | changes
+    done = run(BIN / "holdfastd", "server", f"--address=127.0.0.1:{free_port()}", tmp_path, env=env, check=False)
+    assert done.returncode and cause in done.stdout + done.stderr
+
+
 def test_each_provider_for_people_has_a_button(tab, staff):
     tab.page.goto(tab.url)
     buttons = tab.page.get_by_role("button", name="Sign in with")

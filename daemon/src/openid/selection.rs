@@ -34,7 +34,7 @@ impl OpenIdProviders {
 
     /// The providers as the console uses them.
     pub(crate) fn for_console(&self) -> Vec<Arc<dyn LoginProvider>> {
-        self.0.iter().map(|it| -> Arc<dyn LoginProvider> { it.clone() }).collect()
+        self.0.iter().map(|it| it.clone() as Arc<dyn LoginProvider>).collect()
     }
 
     async fn select(&self, token: &str) -> Result<&OpenId, WebIdentityError> {
