@@ -66,7 +66,7 @@ pub(super) fn report_unread(
             return true;
         }
         MinioError::Leftover(what) => {
-            report.problem(subject, &format!("{what}; {}", kind.problem()))
+            report.problem(subject, &format!("{what}; {}", kind.problem()));
         }
         error => report.problem(subject, &error.to_string()),
     }

@@ -54,6 +54,12 @@ fn with_block(file: &[u8], change: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     [&file[..8], &[0xc6], &length, &block, &[0xce], &checksum, &rest[5..]].concat()
 }
 
+/// Truncating the file instead would make ext4 flush it each time.
+fn rewrite(path: &Path, bytes: &[u8]) {
+    fs::remove_file(path).unwrap();
+    fs::write(path, bytes).unwrap();
+}
+
 fn replace(path: &Path, from: &[u8], to: &[u8]) {
     let changed = with_block(&fs::read(path).unwrap(), |mut block| {
         let at = block.windows(from.len()).position(|it| it == from).unwrap();
@@ -199,7 +205,7 @@ fn fuzzed_metadata_is_refused_or_read_without_a_panic() {
                 0 => mutants.next(&original),
                 _ => with_block(&original[0], |block| mutants.next(&[block])),
             };
-            fs::write(&path, mutant).unwrap();
+            rewrite(&path, &mutant);
             let found = drives.key(bucket, key);
             assert!(round % 2 == 1 || found.versions.len() + found.problems.len() > 0);
             for version in &found.versions {
@@ -220,7 +226,7 @@ fn fuzzed_formats_are_refused_or_opened_without_a_panic() {
     let original = [fs::read(&path).unwrap()];
     let mutants = Mutants::new(1);
     for _ in 0..rounds("MinIO's format.json", 2_000) {
-        fs::write(&path, mutants.next(&original)).unwrap();
+        rewrite(&path, &mutants.next(&original));
         if let Ok(drives) = recorded.open("d1") {
             assert_eq!(drives.buckets().unwrap().len(), 4);
         }
