@@ -35,6 +35,11 @@ def test_drives_that_were_taken_offline_are_not_called_lost(tabs):
             expect(tab.page.locator("body")).not_to_contain_text(NOISE)
         expect(tab.button("Recover")).to_have_count(0)
         tab.check_accessibility()
+        for drive in drives:
+            cluster.adminctl("drive", "online", drive)
+        cluster.wait_healthy()
+        tab.open("buckets")
+        expect(tab.page.get_by_label("Cluster health")).to_be_empty()
 
 
 @pytest.mark.long("CI checks an outage of one node's drives")

@@ -5,6 +5,7 @@ mod request;
 use clap::Subcommand;
 use holdfast_diagnosis::{self as problems, Problem, fullest};
 use holdfast_types::{
+    ClusterLevel,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
@@ -149,8 +150,8 @@ fn overview(
         false => stop.text(),
     };
     // A node that could not read the stored level reports the first one.
-    let level = match has_outage {
-        true => format!("{} (last known)", cluster.level),
+    let level = match has_outage && cluster.level < ClusterLevel::NEWEST {
+        true => "unknown without a quorum".to_owned(),
         false => level::summary(cluster.level),
     };
     format!("capacity  {}\nproblems  {worst}\nstop      {stop}\nlevel     {level}", capacity.text())

@@ -11,6 +11,7 @@ import { versioningOf } from "./versioning.js";
 const OBJECTS_MAX = 10_000;
 const FAILURES_SHOWN = 100;
 const PARALLEL = 4;
+const SUSPENDED = "Versioning is suspended, so an old version with the ID null is replaced.";
 
 /**
  * @typedef {object} CopyJob Copies entries, with `to` in the place of `from` in their keys.
@@ -56,6 +57,14 @@ export function copy(bucket, prefix, entries, onChanged) {
   const toBucket = input({ value: bucket, required: true, pattern: "[^\\/]+" });
   const name = keyInput(from);
   name.required = isOne;
+  const notes = h("div");
+  const warn = () =>
+    versioningOf(toBucket.value.trim()).then(
+      (versioning) => fill(notes, versioning === "Suspended" && warning(SUSPENDED)),
+      () => {},
+    );
+  toBucket.addEventListener("change", warn);
+  warn();
   const job = () => ({
     bucket,
     entries,
@@ -69,6 +78,7 @@ export function copy(bucket, prefix, entries, onChanged) {
     h("p", {}, isOne ? mono(`${bucket}/${from}`) : plural(entries.length, "selected item")),
     field("To bucket", toBucket),
     field(isOne ? "New name" : "To folder", name, hint),
+    notes,
   ];
   openCopyDialog("Copy", content, job, () => onChanged?.());
 }
@@ -97,8 +107,7 @@ async function renameWarnings(bucket, { key, size }) {
   return [
     versioning === "Enabled" &&
       warning("Versions, with their retention and legal holds, stay under the old name."),
-    versioning === "Suspended" &&
-      warning("Versioning is suspended, so an old version with the ID null is replaced."),
+    versioning === "Suspended" && warning(SUSPENDED),
     !allowed.acl && h("small", {}, "You may not read ACLs, so a public ACL becomes private."),
   ];
 }

@@ -114,7 +114,8 @@ export function readFooter(data) {
         const element = schema[next++];
         const { 1: type, 3: repetition, 4: name, 5: children } = element;
         const isHidden = hiddenLevels > 0 && count === 1;
-        const path = isHidden ? parent : `${parent && `${parent}.`}${decoder.decode(name)}`;
+        const own = isHidden ? "" : `${parent && "."}${decoder.decode(name)}`;
+        const path = (parent + own).slice(0, 200);
         const meaning = meaningOf(element);
         const stored = PHYSICAL[type];
         const shown = meaning && meaning !== stored ? `${meaning} (${stored})` : stored;

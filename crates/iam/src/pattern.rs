@@ -139,7 +139,7 @@ impl Pattern {
 
     /// The pattern with its wildcards as `*` and `?`, and with the values of its variables. `None`
     /// if a variable has no value, or if the text is longer than any ARN of an object.
-    pub fn to_text(&self, context: PolicyContext<'_>) -> Option<String> {
+    pub(crate) fn to_text(&self, context: PolicyContext<'_>) -> Option<String> {
         let spell = |run: &PatternRun| -> String {
             let parts = run.iter().map(|part| match part {
                 PatternPart::Text(text) => text.as_str(),

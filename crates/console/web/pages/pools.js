@@ -144,7 +144,9 @@ function moveSection(view, can) {
         ["Buckets left", `${number(counters.buckets_left)} of ${number(counters.buckets)}`],
       ])
     : h("p", {}, muted("No move is in progress."));
-  const obstacles = view.obstacles.map((it) => h("p", { class: "callout warn" }, visible(it)));
+  const obstacles = view.obstacles.map((it) =>
+    h("p", { class: "callout warn" }, visible(sentence(it))),
+  );
   const advice =
     counters.blockers.some((it) => it.key) &&
     h(

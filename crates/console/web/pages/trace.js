@@ -1,6 +1,6 @@
 // The requests of all nodes as they finish.
 
-import { request } from "../api.js";
+import { request, session } from "../api.js";
 import { host } from "../cluster.js";
 import { errorBox, openDialog } from "../dialogs.js";
 import {
@@ -105,6 +105,13 @@ export default async function render({ main, signal }) {
   }
   /** @param {RequestView} item A request, or a notice about a node. */
   function take(item) {
+    // The health banner of this very page sends these.
+    if (
+      item.path === "/_admin/v1/cluster" &&
+      item.user_agent === navigator.userAgent &&
+      item.user === session.user
+    )
+      return;
     if (item.request_id) {
       seen++;
       arrived.push(item);
