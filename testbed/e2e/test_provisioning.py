@@ -110,7 +110,13 @@ def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
         "access key alice-reader: disable",
     ]
     assert node.put("alice", "another-one", "records") == "AccessDenied"
-    assert len(node.apply(EVERYTHING, "--dry-run")) == 5, "everything that the smaller file omits is still there"
+    # Whatever either file omits stays as it is, including the state of the key.
+    assert node.apply(EVERYTHING, "--dry-run") == [
+        "bucket records: set cors",
+        "user alice: set the secret key",
+        "group staff: add alice",
+        "group staff: attach diagnostics",
+    ]
 
 
 def test_a_bad_file_changes_nothing_and_gets_its_line(node):

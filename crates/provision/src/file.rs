@@ -1,4 +1,7 @@
 //! The top level of a provisioning file, and its users, groups and access keys.
+//!
+//! In these entries, a field without a value is an error. It may be a password that YAML took for
+//! a comment, or a list whose last member was removed and must not keep its access unnoticed.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -83,8 +86,8 @@ fn read_user(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<UserSpec>
     Ok(UserSpec {
         name: entry.required_text("accessKey")?,
         secret: read_secret(entry, sources)?,
-        policies: entry.get("policy").map(FileValue::names).transpose()?,
-        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+        policies: entry.map()?.get("policy").map(FileValue::names).transpose()?,
+        is_enabled: entry.map()?.get("enabled").map(FileValue::flag).transpose()?,
     })
 }
 
@@ -92,9 +95,9 @@ fn read_group(entry: &FileValue) -> Parsed<GroupSpec> {
     entry.check_fields(&["name", "members", "policy", "enabled"])?;
     Ok(GroupSpec {
         name: entry.required_text("name")?,
-        members: entry.get("members").map(FileValue::names).transpose()?,
-        policies: entry.get("policy").map(FileValue::names).transpose()?,
-        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+        members: entry.map()?.get("members").map(FileValue::names).transpose()?,
+        policies: entry.map()?.get("policy").map(FileValue::names).transpose()?,
+        is_enabled: entry.map()?.get("enabled").map(FileValue::flag).transpose()?,
     })
 }
 
@@ -105,13 +108,12 @@ fn read_key(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<AccessKeyS
         name: entry.required_text("accessKey")?,
         secret: read_secret(entry, sources)?,
         user: entry.required_text("user")?.value,
-        policy: entry.get("policy").map(policies::read_inline).transpose()?,
-        is_enabled: entry.get("enabled").map(FileValue::flag).transpose()?,
+        policy: entry.map()?.get("policy").map(policies::read_inline).transpose()?,
+        is_enabled: entry.map()?.get("enabled").map(FileValue::flag).transpose()?,
     })
 }
 
 fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<SecretText>> {
-    // A field without a value is an error here: YAML reads `#password` as a comment.
     let mut given = entry.map()?.iter().filter(|(name, _)| SECRET_FIELDS.contains(&name.as_str()));
     let Some((name, field)) = given.next() else { return Ok(None) };
     if let Some((other, second)) = given.next() {

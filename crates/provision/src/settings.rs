@@ -3,6 +3,7 @@
 //! The tables give only names and types, so that a misplaced field is reported with its line. The
 //! node validates the values, as it does for an S3 request.
 
+use humantime::{format_rfc3339, parse_rfc3339_weak};
 use quick_xml::escape::escape;
 
 use self::XmlShape::{Date, Flag, Map, Number, Renamed, Repeated, Text, Wrapped};
@@ -208,10 +209,19 @@ fn to_xml(name: &str, shape: &XmlShape, value: &FileValue) -> Parsed<String> {
             let wrong = |_| value.error(format!("{name} must be a whole number, without a unit"));
             value.text()?.parse::<u64>().map_err(wrong)?.to_string()
         }
-        Date if !value.text()?.contains('T') => format!("{}T00:00:00Z", escape(value.text()?)),
-        Text | Date => escape(value.text()?).into_owned(),
+        Date => timestamp(value)?,
+        Text => escape(value.text()?).into_owned(),
     };
     Ok(format!("<{name}>{content}</{name}>"))
+}
+
+/// Like aws-cli, this accepts a day or a time in UTC.
+fn timestamp(value: &FileValue) -> Parsed<String> {
+    let text = value.text()?.trim_end_matches("+00:00");
+    let time =
+        parse_rfc3339_weak(text).or_else(|_| parse_rfc3339_weak(&format!("{text}T00:00:00")));
+    let time = time.map_err(|_| value.error("expected a date in UTC, such as 2030-12-31"))?;
+    Ok(format_rfc3339(time).to_string())
 }
 
 fn fields_to_xml(fields: &[JsonField], value: &FileValue) -> Parsed<String> {

@@ -61,7 +61,7 @@ impl FileValue {
     pub(crate) fn list(&self) -> Parsed<&[Self]> {
         match &self.content {
             ValueContent::List(items) => Ok(items),
-            _ => Err(self.expected("a list, whose items start with `- `")),
+            _ => Err(self.expected("a list: items that start with `- `, or `[]` for none")),
         }
     }
 

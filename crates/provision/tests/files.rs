@@ -72,6 +72,8 @@ fn mistakes_have_a_line_and_a_cause_but_no_secret() {
         (rule("Filter: {Key: a}"), 5, "unknown field \"Key\""),
         (rule("Filter:\n            Prefix:"), 6, "no value"),
         (rule("Expiration: {Days: 30d}"), 5, "whole number"),
+        (rule("Expiration: {Date: 01/02/2040}"), 5, "such as 2030-12-31"),
+        (user("policy:"), 3, "`[]` for none"),
         (user("secretKey: #sesame"), 3, "in quotes"),
         (user("secretKey: &sesame"), 3, "in quotes"),
         (user("secretKey: !sesame"), 3, "quote a value"),
