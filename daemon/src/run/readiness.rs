@@ -44,8 +44,9 @@ impl Process {
             tokio::time::sleep(2 * Knobs::default().probe_every).await;
         }
         running.level.catch_up_at_startup().await;
-        provision(self, running).await?;
         import_once(self, running).await?;
+        // The file may refer to imported users, and takes precedence over imported settings.
+        provision(self, running).await?;
         running.make_asked_buckets().await;
         running.router.set_ready(true);
         self.tell("READY=1");
