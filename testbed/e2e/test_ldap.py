@@ -215,7 +215,6 @@ def test_console_accepts_ldap_and_local_users(slapd, node, tabs):
 @pytest.mark.parametrize("mode", ["tls", "starttls", "unverified"])
 def test_tls_needs_a_trusted_certificate(slapd, folder, mode):
     slapd.add_user(mode)
-    (folder / "certs/CAs").mkdir(parents=True)
     (folder / "password").write_text(LOOKUP[1] + "\n")
     settings = slapd.settings(
         "HOLDFAST_LDAP_",
@@ -230,9 +229,8 @@ def test_tls_needs_a_trusted_certificate(slapd, folder, mode):
     if mode != "unverified":
         with Node(folder, settings) as node:
             assert node.sts(mode)[0] == 503
-            node.logs("put its CA into CAs/")
-        shutil.copy(slapd.ca, folder / "certs/CAs")
-        settings["HOLDFAST_CERTS_DIR"] = str(folder / "certs")
+            node.logs("UnknownIssuer")
+        settings["SSL_CERT_FILE"] = str(slapd.ca)
     with Node(folder, settings) as node:
         node.adminctl("policy", "attach", "readwrite", "--to", mode)
         assert node.put(node.sign_in(mode)) == "ok"
@@ -261,6 +259,7 @@ def test_wrong_settings_are_named(slapd, folder):
 
 
 @pytest.mark.long("it waits for a timeout; CI has a server that is down")
+@pytest.mark.provokes(r"panicked at \S*/ldap3-")
 @pytest.mark.parametrize("reply", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", bytes.fromhex("30050201016100")])
 def test_a_silent_or_broken_server_is_an_outage(slapd, folder, reply):
     accepted = []
@@ -280,15 +279,21 @@ def test_a_silent_or_broken_server_is_an_outage(slapd, folder, reply):
             assert node.put(ROOT_KEYS) == "ok"
 
 
-def test_import_brings_ldap_policies_and_keys(slapd, folder):
-    user = slapd.add_user("gil", r"Gil\, José")
-    group = slapd.add_group("Movers", user)
+@pytest.mark.parametrize("source", ["server", pytest.param("drives", marks=pytest.mark.long("CI imports online"))])
+def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
+    name = f"gil-{source}"
+    user = slapd.add_user(name, rf"Gil\, José {source}")
+    group = slapd.add_group(f"Movers {source}", user)
     with running_minio(folder / "minio", **slapd.settings()) as old, Node(folder, slapd.settings()) as node:
         old.mc("admin", "policy", "create", "old", "own", home_policy(folder, "aws:username"))
         old.mc("idp", "ldap", "policy", "attach", "old", "own", "--group", group)
         old.mc("idp", "ldap", "policy", "attach", "old", "diagnostics", "--user", user)
-        key = keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", "gil"))
-        node.adminctl("import", "run", old.url, SOURCE_ACCESS_KEY=ACCESS_KEY, SOURCE_SECRET_KEY=SECRET_KEY)
-        assert [node.put(key, name) for name in ("gil/k", "k")] == ["ok", "AccessDenied"]
-        assert node.put(node.sign_in("gil"), "gil/k") == "ok"
-        assert "diagnostics" in node.mc("idp", "ldap", "policy", "entities", "new", "--user", "gil")
+        key = keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", name))
+        if source == "drives":
+            old.stop()
+            node.adminctl("import", "run", "--drives", old.dir / "data")
+        else:
+            node.adminctl("import", "run", old.url, SOURCE_ACCESS_KEY=ACCESS_KEY, SOURCE_SECRET_KEY=SECRET_KEY)
+        assert [node.put(key, path) for path in (f"{name}/k", "k")] == ["ok", "AccessDenied"]
+        assert node.put(node.sign_in(name), f"{name}/k") == "ok"
+        assert "diagnostics" in node.mc("idp", "ldap", "policy", "entities", "new", "--user", name)

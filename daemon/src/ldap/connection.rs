@@ -3,7 +3,7 @@
 use std::{fmt::Display, net::SocketAddr, panic::AssertUnwindSafe, time::Duration};
 
 use futures::FutureExt as _;
-use holdfast_remote::Connector;
+use holdfast_remote::{Connector, within};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, SearchResult,
     StdStream,
@@ -52,8 +52,8 @@ impl LdapConnection {
         let (driver, ldap) = opened.map_err(|cause| {
             let fix = match cause.contains("certificate") {
                 true => {
-                    "use a host name in its certificate, and put its CA into CAs/ in \
-                         HOLDFAST_CERTS_DIR"
+                    "use a host name in its certificate, and name its CA in SSL_CERT_FILE or \
+                         put it into CAs/"
                 }
                 false => {
                     "check the port, HOLDFAST_LDAP_SERVER_STARTTLS and \
@@ -150,9 +150,9 @@ impl LdapConnection {
 pub(super) async fn guarded<T, E: Display>(
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, String> {
-    match tokio::time::timeout(TIMEOUT, AssertUnwindSafe(step).catch_unwind()).await {
-        Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
-        Ok(Err(_)) => Err("the reply is not valid LDAP".to_owned()),
-        Err(_) => Err(format!("no reply within {TIMEOUT:?}")),
-    }
+    let caught = AssertUnwindSafe(step).catch_unwind().map(|caught| match caught {
+        Ok(outcome) => outcome.map_err(|error| error.to_string()),
+        Err(_) => Err("the reply is not valid LDAP".to_owned()),
+    });
+    within(TIMEOUT, caught).await
 }

@@ -237,7 +237,7 @@ impl DirectoryEdit<'_> {
             }
             (Holder::User(user), None) => self.edit_user(user, |user| user.policies = wanted)?,
             (Holder::Group(group), None) => {
-                self.edit_group(group, |group| group.policies = wanted)?
+                self.edit_group(group, |group| group.policies = wanted)?;
             }
         }
         Ok(Changed { takes_rights, policies })
