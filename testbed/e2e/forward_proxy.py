@@ -25,7 +25,7 @@ class RecordingHandler(BaseHTTPRequestHandler):
     do_POST = do_HEAD = do_CONNECT = do_GET
 
     def serve(self, body: bytes) -> None:
-        status, headers = self.server.response
+        status, headers = self.server.by_path.get(self.path, self.server.response)
         self.respond(status, {name: value.format(path=self.path) for name, value in headers.items()})
 
     def respond(self, status: int, headers: dict[str, str], body: bytes = b"") -> None:
@@ -79,6 +79,7 @@ class ScriptedServer(ThreadingHTTPServer):
         self.seen: list[str] = []
         self.statuses: set[int] = set()
         self.response: tuple[int, dict[str, str]] = (200, {})
+        self.by_path: dict[str, tuple[int, dict[str, str]]] = {}
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)

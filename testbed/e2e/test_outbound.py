@@ -115,6 +115,23 @@ def test_vault_redirects_are_followed_unless_they_loop_or_leave_tls(node, vault,
         assert plain.seen == []
 
 
+@pytest.mark.long
+def test_logins_that_are_redirected_to_a_stopped_vault_do_not_count_towards_a_lockout(node, vault):
+    login = "/v1/auth/approle/login"
+    with ScriptedServer() as standby:
+        standby.by_path[login] = (307, {"Location": f"http://127.0.0.1:{free_port()}{login}"})
+        standby.response = (307, {"Location": vault.url + "{path}"})
+        node.start(**vault.approle_settings() | {"HOLDFAST_KMS_VAULT_URL": standby.url})
+
+        def has_tried_often():
+            assert "after its redirect" in node.refused("kms", "create", "default")
+            return standby.seen.count(login) > 5
+
+        until("the node should keep trying", has_tried_often)
+        standby.by_path.clear()
+        until("it should log in", lambda: node.adminctl("kms", "create", "default", check=False).returncode == 0)
+
+
 def test_a_long_retry_after_of_vault_stops_further_requests(node, folder):
     with ScriptedServer() as server:
         server.response = (429, {"Retry-After": "3600"})
@@ -128,8 +145,8 @@ def test_a_long_retry_after_of_vault_stops_further_requests(node, folder):
 def test_requests_wait_for_the_rate_limit_of_vault(node, vault, has_retry_after):
     node.start_with_object(**vault.approle_settings())
     vault.call("sys/quotas/config", enable_rate_limit_response_headers=has_retry_after)
-    vault.call("sys/quotas/rate-limit/slow", path="transit/", rate=1, interval="1s")
-    for _ in range(2):
+    vault.call("sys/quotas/rate-limit/slow", path="transit/", rate=2, interval="1s")
+    for _ in range(4):
         node.adminctl("kms", "rotate", "default")
     node.put("new")
     assert node.get("new") == 200

@@ -32,7 +32,7 @@ class VaultApi:
         self.call("sys/auth/approle", type="approle")
         self.call("auth/approle/role/holdfast", token_policies="holdfast")
 
-    def call(self, path: str, method: str = "POST", **fields: Any) -> Any:
+    def call(self, path: str, /, method: str = "POST", **fields: Any) -> Any:
         body = json.dumps(fields).encode() if method == "POST" else None
         request = urllib.request.Request(
             f"{self.url}/v1/{path}", body, {"X-Vault-Token": self.root_token}, method=method

@@ -16,7 +16,7 @@ use holdfast_minio_drives::{
 };
 use holdfast_placement::notation::expand;
 use holdfast_remote::{
-    BoxError, StreamedBody,
+    StreamFailure, StreamedBody,
     s3::{CallBody, CallError},
 };
 use holdfast_sigv4::sent::utf8;
@@ -166,7 +166,7 @@ impl VersionOnDrives {
         let frames = self
             .chunks(range)
             .map_ok(Frame::data)
-            .map_err(move |error| BoxError::from(failure.get_or_init(|| error).clone()));
+            .map_err(move |error| StreamFailure::from(failure.get_or_init(|| error).clone()));
         Ok(CallBody::Streamed(StreamedBody::new(StreamBody::new(frames)), range.end - range.start))
     }
 

@@ -31,10 +31,10 @@ const DISCARD_BYTES_MAX: usize = 64 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error of a [`StreamedBody`].
-pub type BoxError = Box<dyn Error + Send + Sync>;
+pub type StreamFailure = Box<dyn Error + Send + Sync>;
 
 /// A request body that can be sent only once.
-pub type StreamedBody = UnsyncBoxBody<Bytes, BoxError>;
+pub type StreamedBody = UnsyncBoxBody<Bytes, StreamFailure>;
 
 /// Why there is no response.
 #[derive(Debug, thiserror::Error)]

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    BoxError, OutboundGuard, ProxySettings, TlsSettings, TrustedCas,
+    OutboundGuard, ProxySettings, StreamFailure, TlsSettings, TrustedCas,
     network::{TargetNetwork, TargetStream, TcpNetwork},
     origin::UrlOrigin,
     proxy::ForwardProxy,
@@ -216,7 +216,7 @@ async fn open_tunnel(
     stream: Box<dyn TargetStream>,
     proxy: &ForwardProxy,
     target: &str,
-) -> Result<Box<dyn TargetStream>, BoxError> {
+) -> Result<Box<dyn TargetStream>, StreamFailure> {
     let mut request = Request::connect(target).header(header::HOST, target);
     if let Some(authorization) = &proxy.authorization {
         request = request.header(header::PROXY_AUTHORIZATION, authorization);

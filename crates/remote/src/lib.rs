@@ -27,7 +27,7 @@ mod trust;
 mod unverified;
 
 pub use self::{
-    client::{BoxError, HttpClient, HttpError, HttpResponse, StreamedBody},
+    client::{HttpClient, HttpError, HttpResponse, StreamFailure, StreamedBody},
     connector::{Connector, within},
     guard::OutboundGuard,
     proxy::ProxySettings,

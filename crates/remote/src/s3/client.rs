@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, ServerRole};
 use crate::{
-    BoxError, HttpClient, HttpError, StreamedBody,
+    HttpClient, HttpError, StreamFailure, StreamedBody,
     client::{whole_body, with_cause},
 };
 
@@ -201,7 +201,9 @@ fn build_request(
             let head = call.signed(endpoint, &sign::sha256_hex(&bytes), bytes.len() as u64);
             return head.body(whole_body(bytes));
         }
-        CallBody::Relayed(body, length) => (body.map_err(BoxError::from).boxed_unsync(), length),
+        CallBody::Relayed(body, length) => {
+            (body.map_err(StreamFailure::from).boxed_unsync(), length)
+        }
         CallBody::Streamed(body, length) => (body, length),
     };
     let watched = stream.map_frame(move |frame| {
