@@ -39,6 +39,10 @@ def fill_objects(s3: Any) -> None:
         s3.put_object(Bucket="plain", Key=key, Body=b"" if key.endswith("/") else key.encode())
     for key, size in {"zero": 0, "blocks": (1 << 20) + 77, "packed.log": 2_500_000}.items():
         s3.put_object(Bucket="plain", Key=key, Body=pattern(size))
+    # After a copy onto itself, the drives record wrong shard indexes.
+    for key, size in {"recopied": 300_000, "recopied-inline": 99}.items():
+        s3.put_object(Bucket="plain", Key=key, Body=pattern(size))
+        s3.copy_object(Bucket="plain", Key=key, CopySource=f"plain/{key}", MetadataDirective="REPLACE")
     later = datetime(2099, 1, 1, tzinfo=UTC)
     headers = {"ContentType": "a/b", "CacheControl": "no-cache", "Expires": later, "Metadata": {"colour": "red"}}
     s3.put_object(Bucket="plain", Key="headers", Body=pattern(999), Tagging="a=b%20c&d=", **headers)

@@ -49,7 +49,7 @@ impl MinioDrives {
         let mut buckets: BTreeMap<String, bool> = BTreeMap::new();
         for set in &*self.sets {
             let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-            for drive in &set.drives {
+            for drive in set.drives.values() {
                 for name in bucket_names(drive).map_err(|error| MinioError::io(drive, &error))? {
                     *counts.entry(name).or_default() += 1;
                 }

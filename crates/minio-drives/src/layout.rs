@@ -31,7 +31,8 @@ pub struct MinioDrives {
 pub(crate) struct MinioSet {
     /// The number of its drives, including those that are missing.
     pub(crate) size: usize,
-    pub(crate) drives: Vec<PathBuf>,
+    /// By their slot, which is their position in `format.json`.
+    pub(crate) drives: BTreeMap<usize, PathBuf>,
 }
 
 impl MinioSet {
@@ -82,16 +83,18 @@ impl MinioDrives {
         let pools: BTreeSet<_> = found.iter().map(|(_, format)| &format.pool).collect();
         let mut sets = Vec::new();
         for ids in pools.iter().copied().flatten() {
-            let drives = ids.iter().filter_map(|id| by_id.remove(id)).collect();
+            let slots = ids.iter().enumerate();
+            let drives = slots.filter_map(|(slot, id)| Some((slot, by_id.remove(id)?))).collect();
             let set = MinioSet { size: ids.len(), drives };
-            let MinioSet { size, drives } = &set;
+            let size = set.size;
+            let drives = Vec::from_iter(set.drives.values());
             let has =
                 format!("an erasure set has {} of its {size} drives {drives:?}", drives.len());
             if drives.len() < set.half() {
                 let need = format!("{has}, and needs at least {}; add the others", set.half());
                 return Err(refusal(&need, &warnings));
             }
-            warnings.extend((drives.len() < *size).then_some(has));
+            warnings.extend((drives.len() < size).then_some(has));
             sets.push(set);
         }
         let mut drives = Self { deployment_id: deployment_id.clone(), warnings, sets: sets.into() };

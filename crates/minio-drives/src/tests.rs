@@ -33,7 +33,10 @@ impl RecordedDrives {
     /// The file or directory on every drive that has it.
     fn copies(&self, path: &str) -> Vec<PathBuf> {
         let drives = fs::read_dir(self.path("")).unwrap();
-        drives.map(|drive| drive.unwrap().path().join(path)).filter(|it| it.exists()).collect()
+        let mut copies: Vec<_> = drives.map(|drive| drive.unwrap().path().join(path)).collect();
+        copies.retain(|copy| copy.exists());
+        copies.sort();
+        copies
     }
 }
 
@@ -183,7 +186,7 @@ fn the_newest_pool_wins() {
 fn tiered_versions_and_pending_deletes_are_not_imported() {
     let obstacles = |name: &str| {
         let file = fs::read(format!("tests/fixtures/{name}.meta")).unwrap();
-        Vec::from_iter(xl_meta::parse(&file).unwrap().into_iter().map(|it| it.obstacle))
+        Vec::from_iter(xl_meta::parse(&file, 0).unwrap().into_iter().map(|it| it.obstacle))
     };
     assert!(matches!(obstacles("tiered")[..], [Some(MinioError::Unsupported(_))]));
     assert_eq!(obstacles("deleted-from-tier"), []);

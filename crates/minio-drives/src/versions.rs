@@ -153,8 +153,9 @@ pub(crate) fn read_key<'a>(
 fn read_set(set: &MinioSet, directory: &Path) -> Result<Vec<SetVerdict>, MinioError> {
     let mut groups: BTreeMap<XlIdentity, (usize, Vec<DriveCopy>)> = BTreeMap::new();
     let mut errors = Vec::new();
-    for directory in set.drives.iter().map(|drive| drive.join(directory)) {
-        let versions = read_metadata(&directory).map_err(|error| errors.push(error));
+    for (slot, drive) in &set.drives {
+        let directory = drive.join(directory);
+        let versions = read_metadata(&directory, *slot).map_err(|error| errors.push(error));
         for (position, version) in versions.into_iter().flatten().enumerate() {
             let group = groups.entry(version.identity.clone()).or_insert((position, Vec::new()));
             group.1.push((directory.clone(), version));
@@ -180,10 +181,10 @@ fn read_set(set: &MinioSet, directory: &Path) -> Result<Vec<SetVerdict>, MinioEr
     Ok(verdicts.collect())
 }
 
-fn read_metadata(directory: &Path) -> Result<Vec<XlVersion>, MinioError> {
+fn read_metadata(directory: &Path, slot: usize) -> Result<Vec<XlVersion>, MinioError> {
     let path = directory.join(METADATA_FILE);
     match fs::read(&path) {
-        Ok(file) => xl_meta::parse(&file).map_err(|error| error.at(path.display())),
+        Ok(file) => xl_meta::parse(&file, slot).map_err(|error| error.at(path.display())),
         Err(error) if is_absent(&error) => Ok(Vec::new()),
         Err(error) => Err(MinioError::io(&path, &error)),
     }

@@ -77,7 +77,7 @@ impl MinioKeyWalk {
         for index in directory.sets.clone() {
             let set = &self.sets[index];
             let mut readable = set.drives.len();
-            for drive in &set.drives {
+            for drive in set.drives.values() {
                 let path = drive.join(&self.bucket).join(&directory.path);
                 let Err(error) = self.scan_drive(&path, index, directory) else { continue };
                 readable -= usize::from(!is_absent(&error));
@@ -122,7 +122,7 @@ impl MinioKeyWalk {
             }
             [name, _, key] if name.starts_with("part.") => {
                 let metadata = Path::new(&self.bucket).join(key).join(METADATA_FILE);
-                let mut drives = sets.iter().flat_map(|index| &self.sets[*index].drives);
+                let mut drives = sets.iter().flat_map(|index| self.sets[*index].drives.values());
                 if drives.any(|drive| drive.join(&metadata).exists()) {
                     return None;
                 }
@@ -197,10 +197,11 @@ mod tests {
     fn keys_come_in_order_with_any_batch_size_and_prefix() {
         let keys = ["a", "a-b", "a/", "a/b", "a/b/c", "a/c", "a0", "b", "é/x"];
         let top = tempfile::tempdir().unwrap();
-        let sets = ["0", "1"].map(|name| MinioSet { size: 1, drives: vec![top.path().join(name)] });
+        let sets = ["0", "1"]
+            .map(|name| MinioSet { size: 1, drives: [(0, top.path().join(name))].into() });
         for (at, key) in keys.into_iter().enumerate() {
             let name = if key == "a/" { "a__XLDIR__" } else { key };
-            let directory = sets[at % 2].drives[0].join("bucket").join(name);
+            let directory = sets[at % 2].drives[&0].join("bucket").join(name);
             fs::create_dir_all(&directory).unwrap();
             fs::write(directory.join(METADATA_FILE), "").unwrap();
         }

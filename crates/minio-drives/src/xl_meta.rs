@@ -61,7 +61,8 @@ pub(crate) struct XlVersion {
     pub(crate) inline_offset: Option<u64>,
 }
 
-pub(crate) fn parse(file: &[u8]) -> Result<Vec<XlVersion>, MinioError> {
+/// `slot` is the position of the file's drive in its set.
+pub(crate) fn parse(file: &[u8], slot: usize) -> Result<Vec<XlVersion>, MinioError> {
     let rest = file.strip_prefix(b"XL2 ").ok_or_else(|| MinioError::malformed("file header"))?;
     let mut rest = rest.strip_prefix(&[1, 0, 3, 0]).ok_or_else(other_release)?;
     let mut block = take_binary(&mut rest)?;
@@ -78,7 +79,7 @@ pub(crate) fn parse(file: &[u8]) -> Result<Vec<XlVersion>, MinioError> {
     let mut versions = Vec::new();
     for _ in 0..count {
         let _header = take_binary(&mut block)?;
-        versions.extend(parse_version(&take(&mut take_binary(&mut block)?)?, &inline)?);
+        versions.extend(parse_version(&take(&mut take_binary(&mut block)?)?, &inline, slot)?);
     }
     Ok(versions)
 }
@@ -101,6 +102,7 @@ fn inline_offsets(file: &[u8], section: &[u8]) -> BTreeMap<Vec<u8>, u64> {
 fn parse_version(
     entry: &ValueRef<'_>,
     inline: &BTreeMap<Vec<u8>, u64>,
+    slot: usize,
 ) -> Result<Option<XlVersion>, MinioError> {
     let (map, is_object) = match field(entry, "Type").as_u64() {
         Some(1) => (field(entry, "V2Obj"), true),
@@ -117,10 +119,7 @@ fn parse_version(
     }
     let id = uuid(map, "ID")?;
     let coding = is_object.then(|| parse_coding(map, find("compression").is_some())).transpose()?;
-    let shard_index = match &coding {
-        Some(it) => number(map, "EcIndex", 1..=(it.data_shards + it.parity_shards) as u64)? - 1,
-        None => 0,
-    };
+    let shard_index = coding.as_ref().map_or(Ok(0), |coding| shard_index(map, coding, slot))?;
     let unsupported = |why: &str| Some(MinioError::Unsupported(why.to_owned()));
     let obstacle = if find("purgestatus").is_some_and(|status| !status.is_empty()) {
         Some(MinioError::Leftover("its deletion was waiting to be replicated".to_owned()))
@@ -135,7 +134,7 @@ fn parse_version(
         identity: XlIdentity { modified_nanos: number(map, "MTime", 0..=u64::MAX)?, id, coding },
         metadata: pairs(field(map, "MetaUsr")),
         obstacle,
-        shard_index: shard_index as usize,
+        shard_index,
         inline_offset: inline.get(format_id(id).as_bytes()).copied(),
     }))
 }
@@ -164,6 +163,15 @@ fn parse_coding(map: &ValueRef<'_>, is_compressed: bool) -> Result<XlCoding, Min
         is_compressed,
         parts,
     })
+}
+
+/// `EcIndex` cannot be used, because a copy of an object onto itself overwrites it with the slot.
+fn shard_index(map: &ValueRef<'_>, coding: &XlCoding, slot: usize) -> Result<usize, MinioError> {
+    let valid = 1..=(coding.data_shards + coding.parity_shards) as u64;
+    match items(field(map, "EcDist")).get(slot).and_then(ValueRef::as_u64) {
+        Some(number) if valid.contains(&number) => Ok(number as usize - 1),
+        _ => Err(MinioError::malformed("EcDist")),
+    }
 }
 
 fn number(map: &ValueRef<'_>, name: &str, valid: RangeInclusive<u64>) -> Result<u64, MinioError> {
