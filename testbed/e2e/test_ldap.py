@@ -154,7 +154,8 @@ def test_users_manage_only_their_own_keys(slapd, node, folder):
     slapd.add_user("dan")
     node.adminctl("policy", "attach", "readwrite", "--to", "cleo")
     session = node.sign_in("cleo")
-    own = node.create_key(keys=session)
+    # This is the request of `create-with-login`, which needs a terminal.
+    own = node.create_key(session[0], keys=session)
     other = node.create_key("dan")
     assert (node.put(own), node.put(other)) == ("ok", "AccessDenied")
     command = ("idp", "ldap", "accesskey")
@@ -284,7 +285,8 @@ def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
     name = f"gil-{source}"
     user = slapd.add_user(name, rf"Gil\, José {source}")
     group = slapd.add_group(f"Movers {source}", user)
-    with running_minio(folder / "minio", **slapd.settings()) as old, Node(folder, slapd.settings()) as node:
+    unencrypted = slapd.settings() | {"MINIO_KMS_SECRET_KEY": ""}
+    with running_minio(folder / "minio", **unencrypted) as old, Node(folder, slapd.settings()) as node:
         old.mc("admin", "policy", "create", "old", "own", home_policy(folder, "aws:username"))
         old.mc("idp", "ldap", "policy", "attach", "old", "own", "--group", group)
         old.mc("idp", "ldap", "policy", "attach", "old", "diagnostics", "--user", user)

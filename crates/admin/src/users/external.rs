@@ -45,7 +45,10 @@ impl UserLookup<'_> {
         let record = self.directory.external().user(self.directory.name_of(&own));
         let own_name = record.and_then(ExternalUser::to_ldap).map(|user| user.username);
         let is_login_name = self.is_login_name(name);
+        // `mc idp ldap accesskey create-with-login` names the caller by the temporary access key.
+        let is_signer = name == self.request.signer && matches!(own, Parent::Federated(_));
         if name.is_empty()
+            || is_signer
             || is_login_name && own_name.is_some_and(|it| it.eq_ignore_ascii_case(name))
         {
             return Ok(own);
