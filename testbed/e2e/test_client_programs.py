@@ -65,10 +65,12 @@ def test_mc_mirrors_and_finds_tags(node, mc):
     put_tagged(node.s3(), "original", "file")
     mc("mirror", "-a", "store/original", "other/copy")
     assert minio_py(node, root_keys(node)).get_object_tags("copy", "file") == TAGS
+    mc("cp", "-a", "store/original/file", "other/copy/single")
+    assert minio_py(node, root_keys(node)).get_object_tags("copy", "single") == TAGS
     assert mc("find", "store/original", "--tags", "keep=ever").split() == ["store/original/file"]
 
 
-def test_listings_show_only_the_tags_that_the_caller_may_read(node):
+def test_listings_and_reads_show_only_the_tags_that_the_caller_may_read(node):
     s3 = node.s3()
     create_versioned(s3, "tagged")
     for key in ("open", "open", "secret"):
@@ -79,9 +81,13 @@ def test_listings_show_only_the_tags_that_the_caller_may_read(node):
         for action, key in (("s3:GetObjectTagging", "secret"), ("s3:GetObjectVersionTagging", "open"))
     ]
     s3.put_bucket_policy(Bucket="tagged", Policy=json.dumps({"Version": "2012-10-17", "Statement": denials}))
-    for versions, shown in ((False, [True, False]), (True, [True, False, False])):
-        rows = minio_py(node, keys).list_objects("tagged", include_user_meta=True, include_version=versions)
-        assert [bool(row.tags) for row in rows] == shown
+    ann = minio_py(node, keys)
+    assert [bool(row.tags) for row in ann.list_objects("tagged", include_user_meta=True)] == [True, False]
+    versions = ann.list_objects("tagged", include_version=True, extra_query_params={"metadata": "true"})
+    assert [bool(row.tags) for row in versions] == [True, False, False]
+    access = {"x-amz-tagging-directive": "ACCESS"}
+    for key, headers, is_shown in (("open", access, True), ("open", {}, False), ("secret", access, False)):
+        assert ("x-amz-tagging" in ann.stat_object("tagged", key, extra_headers=headers).metadata) == is_shown
 
 
 def test_rclone_saves_versions_that_were_written_within_a_second(node, rclone, tmp_path):

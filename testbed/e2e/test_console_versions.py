@@ -128,3 +128,12 @@ def test_restore_spares_an_upload_that_replaced_the_null_marker(tab, s3):
     tab.click("Restore")
     tab.submit("Restore")
     assert read(s3, "paused", "k") == b"new"
+
+
+def test_a_folder_shows_an_object_behind_many_delete_markers(tab, s3):
+    create_versioned(s3, "littered")
+    for batch in range(6):
+        s3.delete_objects(Bucket="littered", Delete={"Objects": [{"Key": f"{batch}-{n}"} for n in range(1000)]})
+    s3.put_object(Bucket="littered", Key="survivor")
+    tab.open("objects", bucket="littered")
+    tab.sees("survivor")

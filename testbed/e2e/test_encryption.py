@@ -179,7 +179,6 @@ def test_a_policy_that_demands_encryption_allows_the_parts_of_an_encrypted_uploa
 
 
 def test_an_sse_c_upload_is_completed_without_the_key_unless_it_has_checksums(s3, bucket):
-    """s3fs 1.90 sends the key with every request of an upload but the last."""
     at = {"Bucket": bucket, "Key": "k"}
     bodies = [random.randbytes(PART), b"end"]
 

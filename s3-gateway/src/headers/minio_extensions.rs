@@ -45,6 +45,11 @@ pub(crate) fn wants_attributes(uri: &Uri) -> bool {
     value(&query, "metadata") == Some("true")
 }
 
+/// Whether a GET or HEAD asks for the object's tags, as `mc cp -a` and `mc mirror -a` do.
+pub(crate) fn wants_tags(headers: &HeaderMap) -> bool {
+    headers.get("x-amz-tagging-directive").is_some_and(|sent| sent.as_bytes() == b"ACCESS")
+}
+
 /// Whether a request stores a version as another store had it.
 pub(crate) fn is_replica_write(headers: &HeaderMap) -> bool {
     headers.get(replica::REQUEST).is_some_and(|sent| sent.as_bytes() == b"true")

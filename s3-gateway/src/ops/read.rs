@@ -9,6 +9,7 @@ use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
     api::{self, ByteStream, ObjectRead, Wanted},
+    attributes::encode_tags,
     meta::{Checksum, ObjectMeta, REDIRECT},
 };
 use http::{HeaderMap, HeaderValue};
@@ -21,6 +22,7 @@ use crate::{
     error::{invalid, s3_error},
     headers::{
         conditions::{self, Validator},
+        minio_extensions,
         original_headers::{AskedExpires, OriginalHeaders},
     },
     ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
@@ -212,6 +214,11 @@ async fn headers(
         && Box::pin(gateway.may_also("s3:GetObjectTagging", object)).await?
     {
         headers.insert("x-amz-tagging-count", count.into());
+        if minio_extensions::wants_tags(&gateway.authority.facts.headers) {
+            let tags =
+                encode_tags(&meta.tags).try_into().expect("encoded tags are printable ASCII");
+            headers.insert("x-amz-tagging", tags);
+        }
     }
     Ok(headers)
 }
