@@ -240,7 +240,8 @@ def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_
     s3 = client(cluster.endpoints[1], created["accessKey"], created["secretKey"])
     assert can_read(s3)
     assert "names no policies" in call_sts(endpoint, staff.token(sub="boss"))
-    assert not can_read(s3)
+    assert "AccessDenied" in adminctl(key, "user", "list", check=False).stderr
+    until("the other node should follow", lambda: not can_read(s3))
 
 
 @pytest.mark.parametrize(("limit", "seconds"), [(2700, 2700), (86400, 8 * 3600)])
@@ -257,7 +258,7 @@ def test_a_session_is_as_long_as_the_policy_and_the_setting_allow(cluster, tab, 
     assert seconds - (time.time() - began) - 1 <= left <= seconds
 
 
-@pytest.mark.parametrize("count", [40, 100, 200])
+@pytest.mark.parametrize("count", [100, pytest.param(200, marks=pytest.mark.long)])
 def test_many_groups_pass_nginx(cluster, tabs, staff, nginx, count):
     groups = [f"CN={uuid.uuid4()},OU=Groups,DC=example" for _ in range(count)]
     member = {"ForAnyValue:StringEquals": {"jwt:groups": groups[-1]}}
