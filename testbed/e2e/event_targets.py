@@ -6,6 +6,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -42,6 +43,7 @@ class WebhookHandler(BaseHTTPRequestHandler):
         self.server.authorization = self.headers["Authorization"]
         if status == 200:
             self.server.messages.append(message)
+        time.sleep(self.server.delay)
         self.send_response(status)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -51,7 +53,7 @@ class WebhookHandler(BaseHTTPRequestHandler):
 
 
 class Webhook(ThreadingHTTPServer):
-    """Responds with `status`, and keeps what it accepts. It always fails on the key `poison`."""
+    """Responds with `status` after `delay` seconds, and keeps what it accepts. It fails on the key `poison`."""
 
     request_queue_size = 128
 
@@ -59,6 +61,7 @@ class Webhook(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), WebhookHandler)
         self.messages: list[dict[str, Any]] = []
         self.status = 200
+        self.delay = 0.0
         self.authorization: str | None = None
         self.url = f"{'https' if certs else 'http'}://127.0.0.1:{self.server_port}/in"
         if certs:

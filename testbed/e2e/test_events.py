@@ -192,6 +192,19 @@ def test_the_manuals_example_runs_a_job(nodes, folder):
         until("the job should run", lambda: "processing photos/cat.jpg" in (folder / "log").read_text())
 
 
+@pytest.mark.long("the engine's tests have a slow target in virtual time")
+def test_a_slow_webhook_gets_each_event_once(nodes, hook):
+    s3 = prepare(nodes, "slow", hook)
+    set_rule(s3, "slow", "slow:webhook")
+    hook.delay = 16
+    keys = [f"{number:02}" for number in range(20)]
+    for key in keys:
+        s3.put_object(Bucket="slow", Key=key)
+    hook.expect({(PUT, key) for key in keys})
+    until("no event should wait", lambda: state(nodes, "slow")["waiting"] == 0)
+    assert sorted(map(key_of, hook.messages)) == keys
+
+
 def test_a_hanging_target_and_a_rejected_event_delay_nothing_else(nodes, hook):
     s3 = prepare(nodes, "mixed", hook)
     with socket.create_server(("127.0.0.1", 0)) as silent:

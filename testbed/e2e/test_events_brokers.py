@@ -4,7 +4,7 @@ import base64
 import json
 
 import pytest
-from event_targets import KAFKA, NATS, Kafka, NatsClient, Webhook, key_of, serving, set_rule
+from event_targets import JAVA, KAFKA, NATS, Kafka, NatsClient, Webhook, key_of, serving, set_rule
 from harness import free_port, run, shared, until
 
 KEYS = [f"dir/é {'x' * number}" for number in range(12)]
@@ -84,6 +84,21 @@ def test_nats_gets_events_with_and_without_jetstream(nodes, folder):
         assert "authorization" in nodes.adminctl("events", "test", "core:nats", check=False).stderr.lower()
 
 
+@pytest.mark.skipif(not NATS, reason="nats-server is not installed")
+def test_a_self_signed_broker_needs_tls_skip_verify(nodes, folder):
+    port = free_port()
+    files = ["-keyout", folder / "key", "-out", folder / "crt"]
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=other", *files)
+    command = [NATS, "-a", "127.0.0.1", "-p", port, "--tls", "--tlscert", folder / "crt", "--tlskey", folder / "key"]
+    with serving(command, port, folder / "log"):
+        nodes.adminctl("events", "set", "self:nats", f"address=127.0.0.1:{port}", "subject=a", "token=secret")
+        assert "certificate" in nodes.adminctl("events", "test", "self:nats", check=False).stderr
+        skip = ["events", "set", "self:nats", "tls_skip_verify=on"]
+        assert "needs token again" in nodes.adminctl(*skip, check=False).stderr
+        nodes.adminctl(*skip, "token=secret")
+        nodes.adminctl("events", "test", "self:nats")
+
+
 @pytest.mark.long("CI tests NATS and webhooks")
 @pytest.mark.skipif(not KAFKA.exists(), reason="Kafka is not installed")
 def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
@@ -93,7 +108,7 @@ def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
     targets = {
         "open": [f"brokers=127.0.0.1:{kafka.port}"],
         "plain": secure,
-        "scram": [*secure, "sasl_mechanism=sha512"],
+        "scram": [*secure, "sasl_mechanism=SCRAM-SHA-512"],
     }
     for name, settings in targets.items():
         upload(nodes, name, "kafka", *settings, "topic=events")
@@ -109,3 +124,18 @@ def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
     ours = {(partition, json.loads(value)["Key"]) for partition, _, value in records if value != "java"}
     assert {path for _, path in ours} == paths
     assert ours == {(partition, key) for partition, key, value in records if value == "java"}
+
+
+@pytest.mark.long("CI tests NATS and webhooks")
+@pytest.mark.skipif(not KAFKA.exists(), reason="Kafka is not installed")
+def test_a_kafka_quota_and_a_small_batch_limit_cause_no_duplicates(nodes, folder):
+    kafka = Kafka(folder, nodes.dir / "certs")
+    kafka.file.write_text(kafka.file.read_text() + "message.max.bytes=2000\n")
+    with kafka.running():
+        address = f"127.0.0.1:{kafka.port}"
+        quota = ["--alter", "--add-config", "producer_byte_rate=600", "--client", "holdfast"]
+        run(*JAVA, "kafka.admin.ConfigCommand", "--bootstrap-server", address, *quota)
+        upload(nodes, "quota", "kafka", f"brokers={address}", "topic=events")
+        wait_delivered(nodes, "quota")
+        offsets = kafka.tool("GetOffsetShell", "--topic", "events").splitlines()
+    assert sum(int(line.split(":")[2]) for line in offsets if line.startswith("events:")) == len(KEYS)

@@ -425,3 +425,42 @@ def test_users_arrive_after_a_cut_over_bucket_by_bucket(job, folder):
         assert users() == ["anna"]
         job.step("run", "--update-users")
         assert users() == ["anna", "bert"]
+
+
+def test_objects_and_rules_that_only_minio_accepts_are_imported(job):
+    job.create("plain")
+    job.put("breaks-xml", Metadata={"owner's": "1"})
+    job.put("system-tag", Tagging="aws:source=backup")
+    rule = {"ID": "r", "Status": "Enabled", "Prefix": "tmp/", "Filter": {}, "Expiration": {"Days": 3}}
+    job.old.put_bucket_lifecycle_configuration(Bucket=job.bucket, LifecycleConfiguration={"Rules": [rule]})
+    for name in ("plan", "run", "finish"):
+        job.step(name)
+    assert job.is_equal()
+    assert job.new.get_bucket_lifecycle_configuration(Bucket=job.bucket)["Rules"][0]["Prefix"] == "tmp/"
+
+
+def test_plan_names_all_that_run_refuses_and_the_rest_is_copied(job):
+    job.create("a", "encoded", "future", "large", "sizeless", "z")
+
+    def edit(row):
+        if b"<Key>future<" in row:
+            return re.sub(rb"<LastModified>\d+", b"<LastModified>2098", row)
+        return re.sub(rb"<Size>\d+", b"<Size>-1", row) if b"<Key>sizeless<" in row else row
+
+    def change(exchange):
+        edit_rows(exchange, lambda rows: map(edit, rows))
+        titles = {"large": "x" * 3000, "encoded": " ".join(["=?UTF-8?q?=C3=A9?="] * 200)}
+        if title := titles.get(exchange.path.split("/")[-1]):
+            exchange.headers["x-amz-meta-title"] = title
+        if "lifecycle" in exchange.query:
+            exchange.status = 200
+            exchange.body = b"<LifecycleConfiguration><Rule><Status>Enabled</Status></Rule></LifecycleConfiguration>"
+
+    job.proxy.hides_minio = True
+    job.proxy.change = change
+    planned = problems(job.step("plan", code=1))
+    assert job.bucket not in [bucket["Name"] for bucket in job.new.list_buckets()["Buckets"]]
+    assert "At least one action" in planned[0][1]
+    refused = problems(job.step("run", code=1))
+    assert {key for key, _ in planned} == {key for key, _ in refused} == {"", "future", "large", "sizeless"}
+    assert list(job.copies()) == ["a", "encoded", "z"]
