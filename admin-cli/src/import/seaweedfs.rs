@@ -41,7 +41,8 @@ impl SourceBucket<'_> {
                 rows.retain(|row| {
                     row.key < sibling || (rest.is_none() && !row.key.starts_with(&sibling))
                 });
-                rows.extend(found);
+                // The prefix `a.` also finds `a`, whose versions are stored in `a.versions`.
+                rows.extend(found.into_iter().filter(|row| row.key.starts_with(&sibling)));
                 if rest.is_some() {
                     return Ok((rows, rest));
                 }
