@@ -65,9 +65,13 @@ impl ShardFiles {
         let mut results = vec![None; data_shards + parity_shards];
         let mut failures = vec![format!("too few intact shards, of which it needs {data_shards}")];
         for shard in &self.shards {
-            let name = if shard.inline_offset.is_some() { METADATA_FILE } else { &part_file };
-            let path = shard.directory.join(name);
-            match read(&path, shard.inline_offset.unwrap_or(0)) {
+            let part_path = shard.directory.join(&part_file);
+            // The inline shard of an overwritten version `null` can stay behind.
+            let (path, offset) = match shard.inline_offset.filter(|_| !part_path.exists()) {
+                Some(offset) => (shard.directory.join(METADATA_FILE), offset),
+                None => (part_path, 0),
+            };
+            match read(&path, offset) {
                 Ok(result) => results[shard.index] = Some(result),
                 Err(error) => failures.push(format!("{}: {error}", path.display())),
             }
