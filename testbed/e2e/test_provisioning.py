@@ -72,6 +72,7 @@ def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
     assert "00123456" not in node.adminctl("apply", node.file, "--dry-run").stdout
     assert node.buckets() == [] and node.put("alice", "00123456", "records") == "InvalidAccessKeyId"
     assert node.apply(EVERYTHING) == planned
+    assert "group CN=Ops,DC=example: attach readonly" in planned
     assert node.apply(EVERYTHING) == []
 
     def get(setting):
@@ -142,6 +143,7 @@ def test_a_bad_file_changes_nothing_and_gets_its_line(node):
         (f"- {{name: second, notification: {{QueueConfigurations: [{queue}]}}}}", "does not exist"),
         (f"- {{name: second, encryption: {{Rules: [{rule}]}}}}", "gone"),
         ("policies: [{name: p, statements: [{actions: ['s3:GetObjekt'], resources: ['*']}]}]", "did you mean"),
+        ("groups: [{name: 'cn=ops,dc=example', members: [first]}]", "only policy can be set"),
         ("groups: [{name: staff, policy: missing}]", "`missing` does not exist"),
         ("svcaccts: [{accessKey: key, secretKey: short, user: first}]", "8 to 128"),
         ("svcaccts: [{accessKey: robot, secretKey: long-enough, user: first}]", "already exists"),

@@ -55,6 +55,8 @@ groups:
   - name: staff
     members: [alice]
     policy: local, diagnostics
+  - name: CN=Ops,DC=example
+    policy: readonly
 
 svcaccts:
   - accessKey: alice-reader

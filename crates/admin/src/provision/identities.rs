@@ -73,6 +73,11 @@ impl IdentityEditor<'_> {
 
     fn match_user(&mut self, spec: &UserSpec) -> Result<(), ChangeError> {
         let name = self.start("user", &spec.name);
+        let holder = Holder::User(name.to_owned());
+        if holder.dn().is_some() {
+            let has_other_fields = spec.secret.is_some() || spec.is_enabled.is_some();
+            return self.match_ldap(holder, spec.policies.as_ref(), has_other_fields);
+        }
         let old = self.directory.user(name).cloned();
         let secret = self.new_secret(name, spec.secret.as_ref(), old.is_some());
         if old.is_none() || secret.is_some() {
@@ -83,11 +88,16 @@ impl IdentityEditor<'_> {
         let enable = |is_enabled| Change::EnableUser { user: name.to_owned(), is_enabled };
         self.match_state(old.as_ref().is_none_or(|it| it.is_enabled), spec.is_enabled, enable)?;
         let attached = old.map(|user| user.policies).unwrap_or_default();
-        self.match_attached(&Holder::User(name.to_owned()), &attached, spec.policies.as_ref())
+        self.match_attached(&holder, &attached, spec.policies.as_ref())
     }
 
     fn match_group(&mut self, spec: &GroupSpec) -> Result<(), ChangeError> {
         let name = self.start("group", &spec.name);
+        let holder = Holder::Group(name.to_owned());
+        if holder.dn().is_some() {
+            let has_other_fields = spec.members.is_some() || spec.is_enabled.is_some();
+            return self.match_ldap(holder, spec.policies.as_ref(), has_other_fields);
+        }
         let old = self.directory.group(name).cloned();
         let add = |users| Change::AddMembers { group: name.to_owned(), users };
         let remove = |users| Change::RemoveMembers { group: name.to_owned(), users };
@@ -104,7 +114,22 @@ impl IdentityEditor<'_> {
             self.change_names("remove", &members - &wanted.value, remove)?;
         }
         let attached = old.map(|group| group.policies).unwrap_or_default();
-        self.match_attached(&Holder::Group(name.to_owned()), &attached, spec.policies.as_ref())
+        self.match_attached(&holder, &attached, spec.policies.as_ref())
+    }
+
+    fn match_ldap(
+        &mut self,
+        holder: Holder,
+        wanted: Option<&Located<BTreeSet<String>>>,
+        has_other_fields: bool,
+    ) -> Result<(), ChangeError> {
+        if has_other_fields {
+            let (Holder::User(name) | Holder::Group(name)) = holder;
+            let why = "it is an LDAP DN, for which only policy can be set";
+            return Err(ChangeError::InvalidName { name, why });
+        }
+        let attached = self.directory.external().attached(&holder).map(|it| it.policies.clone());
+        self.match_attached(&holder, &attached.unwrap_or_default(), wanted)
     }
 
     fn match_key(&mut self, spec: &AccessKeySpec) -> Result<(), ChangeError> {

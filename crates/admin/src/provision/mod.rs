@@ -19,9 +19,10 @@ mod ledger;
 use std::sync::Arc;
 
 use holdfast_engine::StoreError;
-use holdfast_iam::directory::Directory;
-use holdfast_provision::{ApplyReport, BucketSpec, Difference, Manifest};
+use holdfast_iam::directory::{Directory, DistinguishedName};
+use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest};
 use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_types::ClusterLevel;
 
 pub use self::error::ProvisionError;
 use self::{buckets::BucketPlan, ledger::ProvisionLedger};
@@ -39,6 +40,7 @@ pub(crate) async fn apply(
     }
     let mut directory = Arc::unwrap_or_clone(admin.users.directory().await?);
     let (mut of_users, _) = identities::edit(&mut directory, manifest, admin.clock.wall_micros())?;
+    check_level_for_ldap(admin, manifest).await?;
     if !is_dry_run {
         // Buckets come first, because their policies may deny something to the new users.
         for bucket in &buckets {
@@ -111,6 +113,20 @@ pub async fn is_in_use(admin: &Admin) -> Result<bool, StoreError> {
 /// When the cluster is unavailable.
 pub async fn reencrypt_ledger(admin: &Admin) -> AdminResult<()> {
     ProvisionLedger(admin).reencrypt().await
+}
+
+/// The directory's write checks this too, but only after the buckets are written.
+async fn check_level_for_ldap(admin: &Admin, manifest: &Manifest) -> Result<(), ProvisionError> {
+    let users = manifest.users.iter().map(|user| &user.name);
+    let names = users.chain(manifest.groups.iter().map(|group| &group.name));
+    let dns = names.filter(|name| DistinguishedName::parse(&name.value).is_some());
+    let Some(line) = dns.map(|name| name.line).min() else { return Ok(()) };
+    match admin.store.require_level(ClusterLevel::RECOVERY, "a policy for an LDAP DN").await {
+        Err(error @ StoreError::LevelTooLow { .. }) => {
+            Err(ProvisionError::Invalid(LineError { line, cause: error.to_string() }))
+        }
+        checked => Ok(checked?),
+    }
 }
 
 async fn write_bucket(admin: &Admin, plan: &BucketPlan<'_>) -> Result<(), StoreError> {
