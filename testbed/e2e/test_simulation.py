@@ -65,6 +65,13 @@ def test_a_run_without_any_seed_does_not_pass():
     assert done.returncode != 0 and "no seed was run" in done.stderr
 
 
+@pytest.mark.parametrize(("option", "value"), [("faults", "kill"), ("workloads", "objects")])
+def test_options_that_cancel_each_other_are_refused(option, value):
+    command = [BIN / "testbed", "simulate", "--seeds=1", f"--{option}={value}", f"--without-{option}={value}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=900)
+    assert done.returncode != 0 and "leaves none" in done.stderr
+
+
 def test_two_runs_of_a_seed_are_equal():
     simulate("--seeds 1 --twice --shapes 3x1 --workloads uploads,copies,events,locks,encryption,buckets,pools")
 

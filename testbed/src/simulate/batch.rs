@@ -48,6 +48,7 @@ pub(crate) struct Args {
 
 /// Runs the seeds, and returns whether all of them passed.
 pub(crate) fn run(args: &Args) -> Result<bool> {
+    args.selection.check()?;
     let program = std::env::current_exe()?.with_file_name("holdfast-sim");
     let path = program.display();
     ensure!(program.exists(), "{path} is missing; run `cargo build -p holdfast-sim`");

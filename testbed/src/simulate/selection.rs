@@ -125,6 +125,21 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    /// Refuses options that would run something other than what they name.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        let is_left_out = |workload| self.without_workloads.contains(workload);
+        anyhow::ensure!(
+            self.workloads.is_empty() || !self.workloads.iter().all(is_left_out),
+            "--without-workloads leaves none of --workloads"
+        );
+        let is_left_out = |fault| self.without_faults.contains(fault);
+        anyhow::ensure!(
+            self.faults.is_empty() || !self.faults.iter().all(is_left_out),
+            "--without-faults leaves none of --faults; for a run without faults, use --faults none"
+        );
+        Ok(())
+    }
+
     /// The arguments that give this selection.
     pub(super) fn arguments(&self) -> Vec<String> {
         let options: [(&str, Vec<String>); 11] = [

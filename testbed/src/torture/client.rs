@@ -40,6 +40,9 @@ use crate::{
 /// a node, so that what a node can still decide is decided.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
+/// A request for a multipart upload may first wait 35 s for a completion whose node has died.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A node that did not answer is left alone this long, as a load balancer would.
 const SHUN: Duration = Duration::from_millis(1_500);
 
@@ -217,7 +220,9 @@ impl Worker {
         let called = book.now();
         let number = self.record_request(method.clone(), key, query, called);
         let client = &mut self.clients[self.node].0;
-        let result = client.ask(method.clone(), key, query, headers, payload, TIMEOUT).await;
+        let is_upload = query.iter().any(|(name, _)| *name == "uploadId");
+        let timeout = if is_upload { UPLOAD_TIMEOUT } else { TIMEOUT };
+        let result = client.ask(method.clone(), key, query, headers, payload, timeout).await;
         let result = result.map(|answer| with_late_status(&method, answer));
         let returned = book.now();
         self.shared.availability().complete(number, returned, failure_of(&result));
@@ -274,6 +279,9 @@ impl Worker {
                 Purpose::DeleteVersion
             }
             _ if parameter("versionId").is_some() => Purpose::OtherWrite,
+            // Of an upload's requests, only the completion writes a version.
+            _ if parameter("uploads").is_some() => Purpose::OtherWrite,
+            _ if parameter("uploadId").is_some() && method != Method::POST => Purpose::OtherWrite,
             writes => writes,
         };
         let path = format!("{}/{}", self.bucket, parameter("prefix").unwrap_or(key));
