@@ -72,7 +72,7 @@ const CONDITIONS: &str = r#"
     Null                         | aws:UserAgent         | true             | yes | no
     StringEquals                 | aws:principaltype     | "AssumedRole"    | no  | yes
     StringEquals                 | jwt:groups            | "ops"            | no  | yes
-    StringEquals                 | ldap:username         | "alice"          | -   | yes
+    StringEquals                 | ldap:username         | "alice"          | no  | yes
     StringEquals                 | s3:prefix             | "${aws:groups}"  | no  | yes
     StringNotEquals              | s3:LocationConstraint | "eu"             | -   | yes
     NumericNotEquals             | s3:max-keys           | 5                | yes | no

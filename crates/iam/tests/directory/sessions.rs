@@ -34,7 +34,9 @@ fn opened(session: &SessionKeys) -> Session {
 /// Who signs by a session: his name, `*` for root, `!` for a limit, and policies.
 fn signs(directory: &Directory, session: &Session, now: u64) -> Option<String> {
     let caller = directory.session(session, now)?;
-    assert!(!caller.may_change_keys() && !caller.may_open_sessions());
+    let is_sign_in = matches!(session.parent, Parent::Federated(_)) && session.policy.is_none();
+    assert_eq!(caller.may_change_keys(), is_sign_in);
+    assert!(!caller.may_open_sessions());
     let policies: Vec<&str> = caller.policies.iter().map(|named| named.name).collect();
     let root = if caller.is_root_child { "*" } else { "" };
     let limit = if caller.limit.is_some() { "!" } else { "" };
