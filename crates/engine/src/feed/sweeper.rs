@@ -37,6 +37,10 @@ const TURN_MICROS: u64 = 30_000_000;
 /// Records of the first page of a pass, and of the first probe.
 const FIRST_PAGE_RECORDS: usize = 4;
 
+/// Records of the first page if the target took the last one. A slow webhook gets few pages in a
+/// turn, so each must fill its connections.
+const RESUMED_PAGE_RECORDS: usize = 32;
+
 /// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
 const PAGE_RECORDS_MAX: usize = 512;
 
@@ -46,6 +50,8 @@ struct BacklogProbe {
     start: Bytes,
     /// Records of the last one. It doubles, so that a long run of rejected events is passed soon.
     records: usize,
+    /// Whether the target took events of the last page, so that no probe is needed.
+    is_accepting: bool,
 }
 
 pub(super) struct Sweeper {
@@ -111,7 +117,7 @@ async fn drain(
     probe: &mut BacklogProbe,
 ) -> Result<(), StoreError> {
     let mut next = Some(RecordRange::of(target, due_before(sets)));
-    let mut limit = FIRST_PAGE_RECORDS;
+    let mut limit = if probe.is_accepting { RESUMED_PAGE_RECORDS } else { FIRST_PAGE_RECORDS };
     let mut has_failed = false;
     while let Some(range) = next.filter(|_| is_own_turn(set)) {
         // Claims are deleted after their records, so they are read before them.
@@ -123,8 +129,9 @@ async fn drain(
             limit = limit.max(claimed.len()).min(PAGE_RECORDS_MAX);
             continue;
         }
-        if deliver(sets, sink, target, &records).await {
-            limit = (2 * limit).min(PAGE_RECORDS_MAX);
+        probe.is_accepting = deliver(sets, sink, target, &records).await;
+        if probe.is_accepting {
+            limit = (2 * limit).clamp(RESUMED_PAGE_RECORDS, PAGE_RECORDS_MAX);
         } else if has_failed {
             probe.start = next.map(|range| range.start).unwrap_or_default();
             return Ok(());
