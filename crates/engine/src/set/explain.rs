@@ -41,7 +41,15 @@ impl<M: Machine> QuorumCoordinator<M> {
         let client = self.staged.as_ref().and_then(|staged| staged.draft.client.clone());
         let scope = match (newer, client) {
             (Some(newer), Some(client)) => {
-                client.reconsider(newer, self.set.index(), &self.route.key).await.ok()?
+                match client.reconsider(newer, self.set.index(), &self.route.key).await {
+                    Ok(scope) => scope,
+                    Err(refusal) => {
+                        // Kept for `ended`, which seals the write and reports this cause.
+                        self.bucket.advance();
+                        self.bucket.decided(Err(refusal));
+                        return None;
+                    }
+                }
             }
             _ => newer.unwrap_or(self.bucket.stamp()),
         };
