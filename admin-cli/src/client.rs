@@ -120,6 +120,9 @@ impl ClientError {
                 "check that holdfastd is running there (with TLS for https://; --ca sets the CA \
                  certificate), or pass another node as --endpoint"
             }
+            Self::Refused { message, .. } if message.contains("adminctl level raise") => {
+                "then run the command again"
+            }
             Self::Refused { code, .. } => fix_for_code(code),
             Self::Strange { .. } => {
                 "check that --endpoint is a node that runs the same Holdfast version as adminctl"
