@@ -15,9 +15,6 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
-/// The error of a write whose key was handed over to another pool between two of its rounds.
-const MOVED: &str = "the key moved to another pool during the write";
-
 /// How the failure of a request without a complete response begins.
 pub(super) const NO_RESPONSE: &str = "no response";
 
@@ -192,9 +189,6 @@ impl Availability {
             {
                 Some("exception: quick restarts")
             }
-            _ if message.contains(MOVED) && self.during(&request.time).next().is_some() => {
-                Some("exception: moved key")
-            }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion
                 if request.method == Method::PUT && message.starts_with("outcome unknown") =>
@@ -362,15 +356,6 @@ mod tests {
             run.record(request(Purpose::OtherWrite, time, Some("set 0 lacks drives")));
             assert_eq!(run.check(Shape::of(4, 4)).1.is_empty(), is_explained, "{outages:?}");
         }
-    }
-
-    #[test]
-    fn a_moved_key_explains_a_failure_only_during_an_outage() {
-        let mut run = Availability::default();
-        run.record(request(Purpose::NewVersion, 10..20, Some(MOVED)));
-        assert_eq!(run.check(Shape::of(4, 1)).1.len(), 1);
-        run.begin(Outage::Node(2), 12);
-        assert_eq!(run.check(Shape::of(4, 1)).0["exception: moved key"], 1);
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl KeyRing {
         if id.is_none() {
             self.require_level().await?;
             if name == self.default_key() {
-                Box::pin(self.create(name)).await?;
+                Box::pin(self.create_on_first_use(name)).await?;
                 id = self.current(name).await?;
             }
         }
@@ -65,6 +65,15 @@ impl KeyRing {
         }
         let id = id.ok_or_else(|| StoreError::NoSuchKmsKey { name: name.to_owned() })?;
         Ok((id, self.key(name, id).await?))
+    }
+
+    /// Nodes race for this. It does not matter whose write took effect, so an unknown outcome is
+    /// no reason to fail the client's request.
+    async fn create_on_first_use(&self, name: &str) -> Result<bool, StoreError> {
+        match self.create(name).await {
+            Err(StoreError::Unknown { .. }) => self.create(name).await,
+            outcome => outcome,
+        }
     }
 
     /// Creates a key. Returns `false` if it exists already.
