@@ -213,17 +213,46 @@ def test_a_user_manages_keys_in_the_console_and_signs_out_at_the_provider(cluste
     assert ">kim<" in call_sts(cluster.endpoints[0], staff.sign_outs.pop()["id_token_hint"])
 
 
-def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_policy(cluster, staff, tmp_path):
+@pytest.fixture
+def mc(cluster, tmp_path):
+    def call(keys, *args, check=True):
+        env = os.environ | {"MC_HOST_store": cluster.endpoints[0].replace("//", f"//{':'.join(keys)}@")}
+        return json.loads(run(find_mc(), "--json", "--config-dir", tmp_path, *args, env=env, check=check).stdout)
+
+    return call
+
+
+def test_a_key_never_gets_the_permissions_of_another_client(cluster, providers, mc):
+    endpoint = cluster.endpoints[0]
+
+    def session(client_id):
+        return credentials(endpoint, providers["pods"].token(sub="job", aud="account", azp=client_id))
+
+    def create_key(keys):
+        created = mc(keys, "admin", "accesskey", "create", "store")
+        return created["accessKey"], client(endpoint, created["accessKey"], created["secretKey"])
+
+    writer = session("store")
+    name, s3 = create_key(writer)
+    reader = session("readers")
+    assert not can_read(s3)
+    s3.put_object(Bucket="docs", Key="written")
+
+    mc(reader, "admin", "accesskey", "rm", "store", name)
+    name, s3 = create_key(reader)
+    for command in (["create", "store"], ["edit", "store", name, "--secret-key", "a-new-secret"]):
+        assert "client `readers`" in str(mc(writer, "admin", "accesskey", *command, check=False))
+    session("store")
+    assert can_read(s3)
+
+
+def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_policy(cluster, staff, mc):
     endpoint = cluster.endpoints[0]
 
     def adminctl(keys, *args, check=True):
         names = ("HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD", "HOLDFAST_SESSION_TOKEN")
         env = os.environ | dict(zip(names, keys, strict=False))
         return run(BIN / "adminctl", "--json", "--endpoint", endpoint, *args, env=env, check=check)
-
-    def mc(keys, *args):
-        env = os.environ | {"MC_HOST_store": endpoint.replace("//", f"//{':'.join(keys)}@")}
-        return json.loads(run(find_mc(), "--json", "--config-dir", tmp_path, *args, env=env).stdout)
 
     session = credentials(endpoint, staff.token(sub="boss", policy="consoleAdmin"))
     adminctl(session, "user", "add", "newcomer", "--policy", "readonly")
@@ -242,6 +271,7 @@ def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_
     assert "names no policies" in call_sts(endpoint, staff.token(sub="boss"))
     assert "AccessDenied" in adminctl(key, "user", "list", check=False).stderr
     until("the other node should follow", lambda: not can_read(s3))
+    assert created["accessKey"] in str(mc(session, "idp", "openid", "accesskey", "ls", "store", "boss"))
 
 
 @pytest.mark.parametrize(("limit", "seconds"), [(2700, 2700), (86400, 8 * 3600)])

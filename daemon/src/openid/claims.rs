@@ -81,6 +81,7 @@ pub(super) fn judge(
         );
         return Err(WebIdentityError::NoPolicies {
             user: format!("{provider}/{subject}"),
+            client: client_id.to_owned(),
             message,
         });
     }

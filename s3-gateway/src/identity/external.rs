@@ -26,7 +26,8 @@ pub trait LdapDirectory: Send + Sync + 'static {
 }
 
 impl Users {
-    /// Gives the access keys of an OpenID user the policies and claims of this sign-in.
+    /// Gives the access keys of an OpenID user the policies and claims of this sign-in, unless they
+    /// were created through another client.
     pub(crate) async fn record_openid_login(
         &self,
         name: &str,
@@ -34,10 +35,15 @@ impl Users {
         claims: &BTreeMap<String, String>,
     ) -> Result<(), StoreError> {
         let user = ExternalUser::of_openid(policies, claims);
-        if self.directory().await?.external().user(name).is_none_or(|known| *known == user) {
+        let is_outdated = |directory: &Directory| {
+            let known = directory.external().user(name);
+            known.is_some_and(|known| known.client() == user.client() && *known != user)
+        };
+        let directory = self.directory().await?;
+        if !is_outdated(&directory) {
             return Ok(());
         }
-        self.put_external(name, user, 0).await
+        self.put_external_if(name, user.clone(), 0, is_outdated).await
     }
 
     /// Makes sure that an LDAP user's record is current, and is kept until a session expires.
@@ -55,18 +61,22 @@ impl Users {
         if self.find(current).await?.is_some() {
             return Ok(());
         }
-        self.put_external(name, user, expires_micros + RECORD_RESERVE_MICROS).await
+        self.put_external_if(name, user, expires_micros + RECORD_RESERVE_MICROS, |_| true).await
     }
 
-    async fn put_external(
+    async fn put_external_if(
         &self,
         name: &str,
         user: ExternalUser,
         sessions_end_micros: u64,
+        is_needed: impl Fn(&Directory) -> bool + Send + Sync,
     ) -> Result<(), StoreError> {
         let users = [(name.to_owned(), user)];
         let put = self.change(|directory, now| {
-            Ok((directory.put_external(&users, sessions_end_micros, now)?, false))
+            if is_needed(directory) {
+                directory.put_external(&users, sessions_end_micros, now)?;
+            }
+            Ok(((), false))
         });
         put.await.map_err(|error| match error {
             UsersError::Store(error) => error,

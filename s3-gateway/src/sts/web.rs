@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_iam::directory::{Directory, Parent, sessions::SessionRequest};
+use holdfast_iam::directory::{Directory, ExternalUser, Parent, sessions::SessionRequest};
 use holdfast_macros::dyn_async;
 use s3s::S3Result;
 
@@ -49,6 +49,8 @@ pub enum WebIdentityError {
     NoPolicies {
         /// `PROVIDER/SUBJECT`.
         user: String,
+        /// The client ID that the token matched.
+        client: String,
         /// The cause and the fix.
         message: String,
     },
@@ -137,10 +139,12 @@ impl TokenService {
         // SDKs send a token file as it is, with its final newline.
         let access_token = field("WebIdentityAccessToken").map(str::trim);
         let said = provider.verify(token.trim(), access_token).await;
-        if let Err(WebIdentityError::NoPolicies { user, .. }) = &said {
-            self.users.record_openid_login(user, &[], &BTreeMap::new()).await.map_err(s3_error)?;
+        if let Err(WebIdentityError::NoPolicies { user, client, .. }) = &said {
+            let claims = BTreeMap::from([(ExternalUser::CLIENT_CLAIM.to_owned(), client.clone())]);
+            self.users.record_openid_login(user, &[], &claims).await.map_err(s3_error)?;
         }
-        let said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
+        let mut said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
+        said.claims.insert(ExternalUser::CLIENT_CLAIM.to_owned(), said.audience.clone());
         let user = format!("{}/{}", said.provider, said.subject);
         let recorded = self.users.record_openid_login(&user, &said.policies, &said.claims).await;
         recorded.map_err(s3_error)?;

@@ -71,10 +71,8 @@ impl UserLookup<'_> {
             return Err(invalid("InvalidArgument", message));
         }
         let record = match self.request.permissions.caller() {
-            // An existing record is at least as new as the session.
             Caller::Session(session) if session.parent == parent && parent.is_openid() => {
-                let known = self.directory.external().user(self.directory.name_of(&parent));
-                known.is_none().then(|| ExternalUser::of_openid(&session.policies, &session.claims))
+                Some(ExternalUser::of_openid(&session.policies, &session.claims))
             }
             _ if parent.is_ldap() && parent != self.parent("").await? => {
                 Some(ExternalUser::of_ldap(&self.ldap_user(name).await?))

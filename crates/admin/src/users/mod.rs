@@ -260,6 +260,7 @@ fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
         ChangeError::InvalidName { .. }
         | ChangeError::HasExpired { .. }
         | ChangeError::ExpiresTooLate => ("InvalidArgument", S::BAD_REQUEST),
+        ChangeError::KeysOfOtherClient { .. } => ("AccessDenied", S::FORBIDDEN),
         ChangeError::PolicyInUse { .. }
         | ChangeError::PolicyBuiltIn { .. }
         | ChangeError::TooManyKeys { .. }

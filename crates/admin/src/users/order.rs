@@ -25,6 +25,8 @@ pub(crate) enum OrderPrecondition {
     User(String),
     /// The access key is this one's.
     KeyOf(String, Parent),
+    /// The OpenID user has no access keys from a client other than this one.
+    KeysFromClient(Parent, String),
 }
 
 impl DirectoryOrder {
@@ -48,8 +50,12 @@ impl DirectoryOrder {
         now: u64,
     ) -> Result<Changed, ChangeError> {
         self.expected.iter().try_for_each(|expected| expected.check(directory))?;
-        if self.external_owner.is_some() {
-            directory.put_external(self.external_owner.as_slice(), 0, now)?;
+        if let Some((name, record)) = &self.external_owner {
+            // A stored record from the same OpenID client is at least as new as the session.
+            let stored_client = directory.external().user(name).and_then(ExternalUser::client);
+            if stored_client.is_none() || stored_client != record.client() {
+                directory.put_external(self.external_owner.as_slice(), 0, now)?;
+            }
         }
         let mut all = Changed::default();
         for change in &self.changes {
@@ -83,6 +89,14 @@ impl OrderPrecondition {
                 let key = directory.key(access_key).filter(|key| key.parent == *parent);
                 let missing = || ChangeError::NoSuchKey { access_key: access_key.clone() };
                 key.map(drop).ok_or_else(missing)
+            }
+            Self::KeysFromClient(parent, client) => {
+                let record = directory.external().user(directory.name_of(parent));
+                let stored = record.and_then(ExternalUser::client).unwrap_or_default();
+                if stored == client || directory.keys_of(parent).is_empty() {
+                    return Ok(());
+                }
+                Err(ChangeError::KeysOfOtherClient { client: stored.to_owned() })
             }
         }
     }

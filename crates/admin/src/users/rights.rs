@@ -10,7 +10,7 @@
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::{
     Effect,
-    directory::{Change, ChangeError, Directory, KeyUpdate, NewKey, Parent},
+    directory::{Change, ChangeError, Directory, ExternalUser, KeyUpdate, NewKey, Parent},
 };
 use holdfast_s3_gateway::{
     admin::{
@@ -105,10 +105,12 @@ pub(super) async fn check_order(
         match change {
             Change::AddKey(NewKey { parent, .. }) | Change::EndSessions { parent, .. } => {
                 check_keys_of(permissions, directory, parent, action, Touch::Change).await?;
+                order.expected.extend(same_client(permissions, parent, change)?);
             }
             Change::UpdateKey { access_key, .. } | Change::RemoveKey { access_key } => {
                 let parent =
                     parent_of(permissions, directory, access_key, action, Touch::Change).await?;
+                order.expected.extend(same_client(permissions, &parent, change)?);
                 order.expected.push(OrderPrecondition::KeyOf(access_key.clone(), parent));
             }
             Change::PutUser { user, secret: Some(_), is_enabled: None | Some(true) }
@@ -122,6 +124,24 @@ pub(super) async fn check_order(
         }
     }
     Ok(order)
+}
+
+/// The precondition for an OpenID user who creates or edits their own key. All their keys share one
+/// record, so a session from a client with fewer permissions must not get hold of one.
+fn same_client(
+    permissions: &Permissions,
+    owner: &Parent,
+    change: &Change,
+) -> AdminResult<Option<OrderPrecondition>> {
+    let Caller::Session(session) = permissions.caller() else { return Ok(None) };
+    if session.parent != *owner || !owner.is_openid() || only_takes(change) {
+        return Ok(None);
+    }
+    let client = session.claims.get(ExternalUser::CLIENT_CLAIM).ok_or_else(|| {
+        let why = "an older release issued these temporary credentials; sign in again";
+        refused(permissions, action_of(change), why)
+    })?;
+    Ok(Some(OrderPrecondition::KeysFromClient(owner.clone(), client.clone())))
 }
 
 /// Checks that whoever asks signs by no limited or temporary key.

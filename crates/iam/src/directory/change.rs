@@ -265,6 +265,15 @@ pub enum ChangeError {
     /// The key of an OpenID user would be valid for too long.
     #[error("an OpenID user's access key must expire within 90 days; choose an earlier time")]
     ExpiresTooLate,
+    /// An OpenID user has keys from another client, which may grant other permissions.
+    #[error(
+        "this user's access keys belong to the OpenID client `{client}`; sign in with that \
+         client, or remove them first"
+    )]
+    KeysOfOtherClient {
+        /// Its client ID.
+        client: String,
+    },
     /// One user's keys take too much.
     #[error("user `{user}` has too many access keys; remove unused ones")]
     TooManyKeys {

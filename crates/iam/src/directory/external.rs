@@ -40,6 +40,10 @@ pub struct ExternalUser {
 }
 
 impl ExternalUser {
+    /// The claim with the ID of the OpenID client that a sign-in used. Nodes set it, because `aud`
+    /// can name several clients or none. It is not a condition key.
+    pub const CLIENT_CLAIM: &str = "client";
+
     /// The record of an OpenID user.
     #[must_use]
     pub fn of_openid(policies: &[String], claims: &BTreeMap<String, String>) -> Self {
@@ -53,6 +57,12 @@ impl ExternalUser {
     #[must_use]
     pub fn claim(&self, key: &str) -> Option<&str> {
         self.claims.get(key).map(String::as_str)
+    }
+
+    /// The OpenID client whose sign-ins set the permissions of the user's access keys.
+    #[must_use]
+    pub fn client(&self) -> Option<&str> {
+        self.claim(Self::CLIENT_CLAIM)
     }
 
     /// The record of an LDAP user.

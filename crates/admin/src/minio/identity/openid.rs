@@ -21,9 +21,10 @@ pub(super) async fn list_keys(
     let named: Vec<&str> = named.map(|(_, user)| &**user).collect();
     let mut parents: Vec<Parent> = if request.is_true("all") || !named.is_empty() {
         keys::check_lists_all(request).await?;
-        let users = external.users().filter(|(name, user)| {
-            let subject = user.claim("jwt:sub").unwrap_or_default();
-            named.is_empty() || named.contains(name) || named.contains(&subject)
+        let users = external.users().filter(|(name, _)| {
+            // The record of a user who lost all policies has no `jwt:sub`.
+            let has_subject = |subject: &&str| name.ends_with(&format!("/{subject}"));
+            named.is_empty() || named.contains(name) || named.iter().any(has_subject)
         });
         users.map(|(name, _)| Parent::Federated(name.into())).collect()
     } else {
