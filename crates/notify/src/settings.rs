@@ -338,7 +338,9 @@ impl TargetSettings {
         }
         let places = kind.keys().filter(|row| row.1 == KeyRole::Address || row.0 == "tls");
         let moved = places.map(|row| row.0).find(|key| self.text(key) != changed.text(key));
-        let is_exposed = changed.skips_verification() && !self.skips_verification();
+        let is_exposed = kind != TargetKind::Webhook
+            && changed.skips_verification()
+            && !self.skips_verification();
         let moved = moved.or(is_exposed.then_some(SKIP_VERIFY.0));
         let is_secret = |key: &&String| kind.role(key) == Some(KeyRole::Secret);
         let kept = self.0.keys().filter(is_secret).find(|key| !changes.0.contains_key(*key));
