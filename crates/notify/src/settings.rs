@@ -319,7 +319,7 @@ impl TargetSettings {
         changes: &Self,
         guard: &OutboundGuard,
     ) -> Result<Self, String> {
-        let changes = normalize(changes.clone());
+        let changes = Self(normalize(changes.0.clone()));
         let mut changed = self.clone();
         for (key, value) in &changes.0 {
             match kind.role(key) {

@@ -1,16 +1,16 @@
 //! Rewrites the other spellings of settings that MinIO accepts into the one that is stored.
 
+use std::collections::BTreeMap;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
-
-use crate::settings::TargetSettings;
 
 /// The printable ASCII characters that a request's path and query cannot have.
 const ESCAPED: &AsciiSet = &AsciiSet::EMPTY.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
-pub(crate) fn normalize(mut settings: TargetSettings) -> TargetSettings {
+pub(crate) fn normalize(mut settings: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut credentials = None;
-    for (key, value) in &mut settings.0 {
+    for (key, value) in &mut settings {
         match key.as_str() {
             "endpoint" => (*value, credentials) = split_url(value.trim()),
             "brokers" | "address" => *value = value.trim_matches([',', ' ']).to_owned(),
@@ -20,9 +20,9 @@ pub(crate) fn normalize(mut settings: TargetSettings) -> TargetSettings {
     }
     // As a token, the password is never shown, and never sent to another address.
     if let Some(credentials) = credentials
-        && settings.text("auth_token").is_empty()
+        && settings.get("auth_token").is_none_or(String::is_empty)
     {
-        settings.0.insert("auth_token".to_owned(), credentials);
+        settings.insert("auth_token".to_owned(), credentials);
     }
     settings
 }
@@ -53,8 +53,9 @@ mod tests {
             ("sasl_mechanism", "SCRAM-SHA-512", "sha512", ""),
             ("brokers", "a:1,b:2,", "a:1,b:2", ""),
         ] {
-            let settings = normalize(TargetSettings([(key.into(), given.into())].into()));
-            assert_eq!([settings.text(key), settings.text("auth_token")], [stored, token]);
+            let settings = normalize([(key.into(), given.into())].into());
+            assert_eq!(settings[key], stored);
+            assert_eq!(settings.get("auth_token").map_or("", String::as_str), token);
             assert_eq!(normalize(settings.clone()), settings);
         }
     }

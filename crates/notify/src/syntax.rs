@@ -107,7 +107,7 @@ impl EnvironmentTargets {
                     }
                 }
                 if let (Ok(name), true) = (name, settings.is_on("enable")) {
-                    found.targets.insert(name, normalize(settings));
+                    found.targets.insert(name, TargetSettings(normalize(settings.0)));
                     found.used.append(&mut used);
                 }
             }
