@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import ssl
+import time
 import urllib.error
 from contextlib import ExitStack
 
@@ -73,6 +74,23 @@ def test_every_client_trusts_the_cas_directory_and_a_new_ca_needs_no_restart(nod
         node.start(**settings, **all_callers(server.url, folder))
         expect_all_callers(node, server)
         assert proxy.seen == [], "loopback is direct"
+
+
+def test_a_self_signed_certificate_must_be_trusted_and_current_and_name_the_host(node, folder, tls):
+    (folder / "CAs").mkdir()
+    new = "openssl req -x509 -subj /CN=server -key private.key -addext basicConstraints=CA:TRUE"
+    for path, host in [("CAs/good", "IP:127.0.0.1"), ("CAs/misnamed", "DNS:other.test"), ("unknown", "IP:127.0.0.1")]:
+        run(*new.split(), "-addext", f"subjectAltName={host}", "-out", path, cwd=folder)
+    run("openssl", "x509", "-in", "unknown", "-signkey", "private.key", "-days", 0, "-out", "CAs/expired", cwd=folder)
+    time.sleep(1.1)
+    with ScriptedServer(tls) as server:
+        node.start(**webhook(server.url), SSL_CERT_DIR=str(folder / "CAs"))
+        for path, cause in [("unknown", "CA:TRUE"), ("CAs/misnamed", "for that host"), ("CAs/expired", "has expired")]:
+            tls.load_cert_chain(folder / path, folder / "private.key")
+            assert cause in node.refused("events", "test", "hook:webhook")
+        tls.load_cert_chain(folder / "CAs/good", folder / "private.key")
+        node.adminctl("events", "test", "hook:webhook")
+        assert server.seen == ["/events"]
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])

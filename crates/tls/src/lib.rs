@@ -17,6 +17,7 @@
 //! | `review` | warnings about expiry, missing names and incomplete chains |
 //! | `x509` | the fields of a certificate that those warnings need |
 //! | [`roots`] | authorities, and the client's configuration that trusts them |
+//! | `self_signed` | servers whose own certificate is trusted |
 //! | [`error`] | [`TlsError`]: cause and cure |
 //! | [`peer`] | why a handshake failed, in words |
 //! | `testing` | certificates made on the spot (feature `testing`) |
@@ -27,6 +28,7 @@ mod identity;
 pub mod peer;
 mod review;
 pub mod roots;
+mod self_signed;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod x509;

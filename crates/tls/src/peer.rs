@@ -53,9 +53,9 @@ fn explain_certificate(why: &CertificateError, url: &str, authorities: &str) -> 
                  among its subject alternative names"
             )
         }
-        CertificateError::Other(why) if why.to_string().contains("CaUsedAsEndEntity") => format!(
+        _ if crate::self_signed::is_marked_as_ca(why) => format!(
             "the certificate of {url} is a CA certificate (CA:TRUE); issue a server certificate \
-             for the node"
+             or, unless it is a node of this cluster, put this one into {authorities}"
         ),
         other => format!("the certificate of {url} is not accepted: {other}"),
     }

@@ -8,11 +8,12 @@ use std::{
 
 use rustls::{
     ClientConfig, RootCertStore,
+    client::WebPkiServerVerifier,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
-use crate::{TlsError, provider};
+use crate::{TlsError, provider, self_signed::SelfSignedVerifier};
 
 /// The most bytes of a PEM file. The bundle of a whole operating system has a quarter of that.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -87,8 +88,9 @@ pub(crate) fn trust(store: &mut RootCertStore, path: &Path, pem: &[u8]) -> Resul
 pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConfig>, TlsError> {
     let Some(path) = ca else { return client_config_with_system(&[], alpn) };
     let mut store = RootCertStore::empty();
-    trust(&mut store, path, &read(path)?)?;
-    Ok(trusting(store, alpn))
+    let pem = read(path)?;
+    trust(&mut store, path, &pem)?;
+    Ok(trusting_self_signed(store, certificates(path, &pem)?, alpn))
 }
 
 /// A client's configuration that trusts the operating system's CAs, and those in some PEM files and
@@ -105,16 +107,31 @@ pub fn client_config_with_system(
         Err(_) => vec![path.clone()],
     });
     let system = SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
-    let mut store = RootCertStore::empty();
+    let mut trusted = Vec::new();
     for path in files.chain(system) {
         let found = read(&path).and_then(|pem| certificates(&path, &pem));
-        store.add_parsable_certificates(found.unwrap_or_default());
+        trusted.extend(found.unwrap_or_default());
     }
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(trusted.iter().cloned());
     if store.is_empty() {
         let path = paths.first().cloned().unwrap_or_else(|| SYSTEM_BUNDLES[0].into());
         return Err(TlsError::NoAuthorities { path });
     }
-    Ok(trusting(store, alpn))
+    Ok(trusting_self_signed(store, trusted, alpn))
+}
+
+/// As [`trusting`], but a server may also present one of `trusted`, the store's own certificates.
+fn trusting_self_signed(
+    store: RootCertStore,
+    trusted: Vec<CertificateDer<'static>>,
+    alpn: &[&[u8]],
+) -> Arc<ClientConfig> {
+    let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider());
+    let standard = standard.build().expect("the callers refuse an empty store");
+    let mut config = Arc::unwrap_or_clone(trusting(RootCertStore::empty(), alpn));
+    config.dangerous().set_certificate_verifier(Arc::new(SelfSignedVerifier { standard, trusted }));
+    Arc::new(config)
 }
 
 /// `config` with a client certificate, for servers that require one.
