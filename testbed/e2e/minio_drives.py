@@ -61,7 +61,6 @@ def fill_objects(s3: Any) -> None:
         s3.put_object(Bucket="history", Key=key, Body=pattern(200_001))
         s3.delete_object(Bucket="history", Key=key)
     s3.put_object(Bucket="history", Key="doc", Body=b"current")
-    # The inline shards of the first version `null` stay in the metadata.
     s3.put_object(Bucket="history", Key="grown", Body=b"versioned")
     s3.put_bucket_versioning(Bucket="history", VersioningConfiguration={"Status": "Suspended"})
     s3.put_object(Bucket="history", Key="grown", Body=b"inline")

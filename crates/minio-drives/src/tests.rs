@@ -164,6 +164,16 @@ fn a_stale_drive_restores_neither_tags_nor_objects() {
 }
 
 #[test]
+fn the_inline_shard_of_an_overwritten_version_is_ignored() {
+    let recorded = RecordedDrives::unpack("single");
+    let path = recorded.path("d1/plain/blocks/xl.meta");
+    rewrite(&path, &[&fs::read(&path).unwrap()[..], b"\x01\x81\xa4null\xc4\x03old"].concat());
+    assert!(xl_meta::parse(&fs::read(&path).unwrap(), 0).unwrap()[0].inline_offset.is_some());
+    let found = recorded.open("").unwrap().key("plain", "blocks");
+    assert!(body(&found.versions[0]).unwrap() == pattern(0..(1 << 20) + 77));
+}
+
+#[test]
 fn the_newest_pool_wins() {
     let recorded = RecordedDrives::unpack("pools");
     // `d0` was written before `dA`. Each goes into one pool, under the same key.
