@@ -176,9 +176,9 @@ export default async function render({ main, params, signal }) {
     const isOneObject = isOne && chosen[0].size !== undefined;
     // The buttons of the previous selection must not stay while the node is asked.
     fill(selectionBar);
-    const allowed = await (isOne
-      ? may(questionsFor(chosen[0].key + (isOneObject ? "" : "*"))).catch(() => permissions)
-      : permissions);
+    const asked = isOne ? may(questionsFor(chosen[0].key + (isOneObject ? "" : "*"))) : permissions;
+    // Without a response, using a control shows the error.
+    const allowed = await asked.catch(() => ({ get: true, put: true, remove: true }));
     if (selection !== chosen) return;
     const mayRename = isOne && allowed.get && allowed.put && allowed.remove;
     const actions = [
@@ -241,6 +241,7 @@ export default async function render({ main, params, signal }) {
       if (allowed.put)
         top.lastElementChild?.append(...uploadControls(main, signal, bucket, prefix));
     },
+    (error) => top.after(errorBox("Reading your permissions failed", error)),
   );
   await load();
 }
