@@ -38,6 +38,7 @@ const FILES: &[(&str, &str)] = embed![
     "health.js",
     "icon.svg",
     "index.html",
+    "ldap-policies.js",
     "lifecycle-rule.js",
     "lifecycle.js",
     "main.js",

@@ -123,11 +123,11 @@ export function checklist(title, names, current = []) {
 
 /**
  * Attaches and detaches policies as a checklist says.
- * @param {object} holder @param {ReturnType<typeof checklist>} list
+ * @param {object} holder @param {ReturnType<typeof checklist>} list @param {Query} [query]
  */
-export async function savePolicies(holder, list) {
-  if (list.added().length) await change("attach", { holder, policies: list.added() });
-  if (list.removed().length) await change("detach", { holder, policies: list.removed() });
+export async function savePolicies(holder, list, query) {
+  if (list.added().length) await change("attach", { holder, policies: list.added() }, query);
+  if (list.removed().length) await change("detach", { holder, policies: list.removed() }, query);
 }
 
 /** @param {boolean} isEnabled */

@@ -18,7 +18,7 @@ const brand = () => [h("img", { src: "icon.svg", alt: "", width: 24, height: 24 
 function enter(state, problem) {
   leavePage();
   for (const dialog of document.querySelectorAll("dialog")) dialog.close();
-  Object.assign(session, state.session ?? { csrf_token: "none" });
+  Object.assign(session, state.session ?? { csrf_token: "none" }, { has_ldap: state.has_ldap });
   if (state.session) showShell();
   else showSignIn(state.providers ?? [], state.has_ldap ?? false, problem);
 }

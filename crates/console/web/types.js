@@ -27,6 +27,7 @@
  * @property {string} user
  * @property {string} account The name in policies and on access keys.
  * @property {boolean} is_sso
+ * @property {boolean} has_ldap Whether the node has an LDAP server.
  * @property {string} access_key
  * @property {boolean} is_root
  * @property {boolean} is_temporary

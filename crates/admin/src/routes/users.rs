@@ -11,6 +11,7 @@
 //! | `POST` | |
 //! |---|---|
 //! | `users` | carries out a [`UserOrder`] |
+//! | `users?ldap=true` | the same, but the holder of policies is never a local user or group |
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
 //! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
@@ -291,5 +292,6 @@ async fn holder_of(
         PolicyHolder::User(user) => Holder::User(user),
         PolicyHolder::Group(group) => Holder::Group(group),
     };
-    resolve_holder(users, request, holder, NameScope::Any, "admin:UpdatePolicyAssociation").await
+    let scope = if request.is_true("ldap") { NameScope::Ldap } else { NameScope::Any };
+    resolve_holder(users, request, holder, scope, "admin:UpdatePolicyAssociation").await
 }

@@ -1,7 +1,7 @@
 // Policies, and the question "may this user do that?".
 
 import { change, confirmRemoval, filteredTable, finish, IAM, lookUp, nameList } from "../access.js";
-import { getJson, may, request } from "../api.js";
+import { getJson, may, request, session } from "../api.js";
 import { requireUnchanged } from "../conflicts.js";
 import { errorBox, openDialog, sentence } from "../dialogs.js";
 import {
@@ -19,6 +19,7 @@ import {
   textButton,
   visible,
 } from "../dom.js";
+import { ldapHolders, ldapSection } from "../ldap-policies.js";
 import { describePolicy, policyEditor, policyOf, statementsOf } from "../policy.js";
 
 const EXAMPLE = [
@@ -40,6 +41,7 @@ export default async function render({ main, signal }) {
     may({
       create: ["admin:CreatePolicy"],
       remove: ["admin:DeletePolicy"],
+      attach: ["admin:UpdatePolicyAssociation"],
       explain: ["admin:GetPolicy"],
     }),
   ]);
@@ -107,10 +109,12 @@ export default async function render({ main, signal }) {
       ];
     },
   );
+  const holders = ldapHolders(policies);
   fill(
     main,
     heading("Policies", allowed.create && button("Create policy", () => edit(), "plus", "primary")),
     list,
+    (session.has_ldap || holders.length > 0) && ldapSection(holders, policies, allowed.attach),
     allowed.explain && checker(),
   );
 }
