@@ -83,8 +83,17 @@ impl<'a> LdapQueries<'a> {
         Ok(None)
     }
 
-    async fn only_entry(&mut self, name: &str) -> Result<Option<SearchEntry>, String> {
-        let mut entries = self.entries_named(name).await?;
+    /// The entry that `typed` finds, unless another one has the same login name. A filter that also
+    /// accepts a mail address would otherwise give two people one `ldap:username`.
+    async fn only_entry(&mut self, typed: &str) -> Result<Option<SearchEntry>, String> {
+        let mut entries = self.entries_named(typed).await?;
+        if let [entry] = entries.as_slice()
+            && let Some(name) = self.login_attribute().name_in(entry).filter(|name| name != typed)
+        {
+            let mut others = self.entries_named(&name).await?;
+            others.retain(|other| other.dn != entry.dn);
+            entries.extend(others);
+        }
         if let [first, second, ..] = entries.as_slice() {
             tracing::warn!(
                 "the LDAP users `{}` and `{}` have the same login name, so neither can sign in; \
