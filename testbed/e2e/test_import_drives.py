@@ -5,6 +5,8 @@ import os
 import re
 import shutil
 import signal
+from contextlib import suppress
+from urllib.request import urlopen
 
 import pytest
 from harness import BIN, client, free_port, is_ready, run, shared, until, wait_ready
@@ -164,7 +166,12 @@ class ComposeNode:
             "MINIO_BROWSER": "off",
             "HOLDFAST_IMPORT_FROM": str(folder / "old/d1"),
         }
-        self.start = lambda: start("server", "--allow-root-disk", folder / "new", env=self.env)
+        self.start = lambda env=self.env: start("server", "--allow-root-disk", folder / "new", env=env)
+
+    def start_without_import(self):
+        daemon = self.start({name: value for name, value in self.env.items() if name != "HOLDFAST_IMPORT_FROM"})
+        wait_ready(daemon, self.port)
+        return daemon
 
 
 def open_if_read(pipe):
@@ -218,3 +225,41 @@ def test_a_failed_import_at_startup_waits_for_the_operator(start, folder):
     daemon.stop()
     shutil.rmtree(folder / "old")
     wait_ready(node.start(), node.port)
+
+
+@pytest.mark.parametrize("has_started_before", [False, True])
+def test_provisioning_overrides_the_import_before_clients_are_served(start, folder, has_started_before):
+    """In MinIO, `plain` is public and `history` is private."""
+    expected = unpack("single", folder)
+    manifest = folder / "provision.yaml"
+    manifest.write_text("buckets: [{name: plain, policy: none}]")
+    node = ComposeNode(start, folder)
+    node.env |= {"MINIO_DEFAULT_BUCKETS": "history:public,fresh", "HOLDFAST_PROVISION_FILE": str(manifest)}
+    if has_started_before:
+        node.start_without_import().stop()
+    daemon = node.start()
+
+    def is_ready_and_private():
+        was_ready = is_ready(node.port)
+        for path in ("plain/d0", "history/doc"):
+            with suppress(OSError), urlopen(f"http://127.0.0.1:{node.port}/{path}"):
+                pytest.fail(f"{path} is public")
+        return was_ready
+
+    until("the node should be ready", is_ready_and_private, details=daemon.output)
+    assert versions(node.s3) == expected
+    node.s3.head_bucket(Bucket="fresh")
+    daemon.stop()
+    daemon = node.start()
+    until("a restart should not apply the file", lambda: "was applied before" in daemon.output())
+
+
+def test_the_import_at_startup_continues_after_a_trial_with_one_bucket(start, folder):
+    expected = unpack("single", folder)
+    node = ComposeNode(start, folder)
+    daemon = node.start_without_import()
+    for name in ("run", "finish"):
+        run(BIN / "adminctl", "import", name, "--bucket", "locked", "--drives", folder / "old", env=node.env)
+    daemon.stop()
+    wait_ready(node.start(), node.port)
+    assert versions(node.s3) == expected

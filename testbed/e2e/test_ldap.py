@@ -213,6 +213,44 @@ def test_console_accepts_ldap_and_local_users(slapd, node, tabs):
     tabs(url).sign_in("local-user", "local-password")
 
 
+def test_console_attaches_policies_to_ldap_users_and_groups(slapd, node, tabs):
+    user = slapd.add_user("hana")
+    group = slapd.add_group("Editors", user)
+    key = node.create_key("hana")
+    namesake = ("hana", "local-password")
+    node.mc("admin", "user", "add", "new", *namesake)
+    tab = tabs(console_url(node.daemon.output())).sign_in(*ROOT_KEYS)
+    for kind, name, dn in [("user", "hana", user), ("group", group.upper(), group)]:
+        tab.open("policies")
+        tab.click("Attach policies")
+        tab.field("Type").select_option(kind)
+        tab.field("readwrite").check()
+        tab.field("Name").fill("nobody")
+        tab.click("Save")
+        tab.sees("does not exist")
+        tab.field("Name").fill(name)
+        tab.submit("Save")
+        assert (node.put(key), node.put(namesake)) == ("ok", "AccessDenied")
+        tab.page.locator("section tr", has_text=dn).get_by_role("button", name="Edit").click()
+        tab.check_accessibility()
+        tab.field("readwrite").uncheck()
+        tab.submit("Save")
+        assert node.put(key) == "AccessDenied"
+
+
+def test_a_mail_address_does_not_lead_to_another_users_name(slapd, folder):
+    """Two domains can have the same login name, which would give both users one home folder."""
+    with Node(folder, slapd.settings(USER_DN_SEARCH_FILTER="(|(uid=%s)(mail=%s))")) as node:
+        user = slapd.add_user("smith", "Jo Smith")
+        slapd.replace(user, "mail", "jo@example.org")
+        node.adminctl("policy", "set", "own", home_policy(folder, "ldap:username"))
+        node.adminctl("policy", "attach", "own", "--to", user)
+        assert node.put(node.sign_in("jo@example.org"), "smith/k") == "ok"
+        slapd.add_user("smith", "Al Smith")
+        assert node.sts("jo@example.org")[0] == 400
+        node.logs("have the same login name")
+
+
 @pytest.mark.parametrize("mode", ["tls", "starttls", "unverified"])
 def test_tls_needs_a_trusted_certificate(slapd, folder, mode):
     slapd.add_user(mode)
@@ -299,3 +337,19 @@ def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
         assert [node.put(key, path) for path in (f"{name}/k", "k")] == ["ok", "AccessDenied"]
         assert node.put(node.sign_in(name), f"{name}/k") == "ok"
         assert "diagnostics" in node.mc("idp", "ldap", "policy", "entities", "new", "--user", name)
+
+
+def test_the_import_at_startup_suspends_users_who_have_left(slapd, folder):
+    users = [slapd.add_user(name) for name in ("stays", "leaves")]
+    keys = []
+    with running_minio(folder / "minio", MINIO_KMS_SECRET_KEY="", **slapd.settings()) as old:
+        for user in users:
+            old.mc("idp", "ldap", "policy", "attach", "old", "readwrite", "--user", user)
+        for name in ("stays", "leaves"):
+            keys.append(keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", name)))
+    slapd.change(users[1], "delete")
+    source = {"HOLDFAST_IMPORT_FROM": str(old.dir / "data")}
+    with Node(folder, source | slapd.settings()) as node:
+        assert [node.put(key) for key in keys] == ["ok", "InvalidAccessKeyId"]
+    with Node(folder, source) as node:
+        node.logs("MinIO had LDAP users")

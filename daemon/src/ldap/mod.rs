@@ -21,7 +21,7 @@ use holdfast_remote::Connector;
 use holdfast_s3_gateway::identity::LdapDirectory;
 use parking_lot::Mutex;
 
-pub(crate) use self::refresh::keep_refreshing;
+pub(crate) use self::refresh::{keep_refreshing, refresh_once};
 use self::{
     connection::{LdapConnection, guarded},
     queries::LdapQueries,

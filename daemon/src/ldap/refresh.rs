@@ -20,10 +20,15 @@ pub(crate) async fn keep_refreshing(client: LdapClient, users: Weak<Users>, cloc
         );
     }
     while let Some(users) = users.upgrade() {
-        if let Err(cause) = refresh(&client, users, clock.wall_micros()).await {
-            tracing::warn!("cannot refresh LDAP users, so they keep their permissions: {cause}");
-        }
+        refresh_once(&client, users, &*clock).await;
         tokio::time::sleep(client.settings.refresh_interval).await;
+    }
+}
+
+/// Refreshes now, and logs a failure.
+pub(crate) async fn refresh_once(client: &LdapClient, users: Arc<Users>, clock: &dyn Clock) {
+    if let Err(cause) = refresh(client, users, clock.wall_micros()).await {
+        tracing::warn!("cannot refresh LDAP users, so they keep their permissions: {cause}");
     }
 }
 

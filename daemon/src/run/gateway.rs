@@ -88,7 +88,7 @@ impl Process {
         config.origin_endpoint = url.or_else(of_node).unwrap_or_default();
     }
 
-    fn ldap_client(&self) -> Option<LdapClient> {
+    pub(super) fn ldap_client(&self) -> Option<LdapClient> {
         Some(LdapClient::new(self.config.ldap.clone()?, self.config.connector()))
     }
 

@@ -3,10 +3,10 @@
 //! The work is done by `adminctl import`, which can be killed and repeated. Its end is recorded in
 //! a document of the cluster, because the marks of buckets disappear when clients delete them.
 
-use std::{env, io, process::Stdio, time::Duration};
+use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
-use holdfast_admin::import_marks;
-use holdfast_engine::{ObjectStore as _, StoreError, api::Document};
+use holdfast_admin::{import_marks, provision};
+use holdfast_engine::{ObjectStore as _, api::Document};
 use holdfast_types::OperationId;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{Process, Running};
-use crate::failure::FatalError;
+use crate::{failure::FatalError, ldap};
 
 /// It exists once the import is finished, and contains the setting's value.
 const FINISHED_DOCUMENT: &str = "minio-import";
@@ -39,18 +39,22 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
         if stage(running).await? != ImportStage::Finished {
             import(process, running, drives).await?;
         }
+        Box::pin(check_ldap_users(process, running)).await;
         let recording = store.replace_document(FINISHED_DOCUMENT, absent, drives.clone().into());
         recording.await.map_err(store_failure)?;
     }
     tracing::info!("the import from MinIO is finished; HOLDFAST_IMPORT_FROM can be removed");
-    running.router.set_importing(false);
     Ok(())
 }
 
 async fn import(process: &Process, running: &Running, drives: &str) -> Result<(), FatalError> {
     tracing::info!("importing MinIO's data from {drives}; clients get 503 until that is finished");
     let has_copied = run_step(process, "run", drives).await?;
-    let source = match stage(running).await? {
+    let reached = stage(running).await?;
+    if has_copied || reached != ImportStage::NotStarted {
+        forget_provisioning(process, running).await?;
+    }
+    let source = match reached {
         // MinIO had no buckets.
         ImportStage::NotStarted if has_copied => return Ok(()),
         ImportStage::NotStarted => {
@@ -75,10 +79,34 @@ async fn import(process: &Process, running: &Running, drives: &str) -> Result<()
     Ok(())
 }
 
+/// An earlier start may have applied the file, whose settings the import has just replaced.
+async fn forget_provisioning(process: &Process, running: &Running) -> Result<(), FatalError> {
+    let Some((_, Ok(manifest))) = &process.config.provision.file else { return Ok(()) };
+    let admin = running.router.admin().expect("S3 is opened before the import");
+    let forgotten = provision::forget_applied(&admin, manifest).await;
+    forgotten.map_err(|error| store_failure(error.message()))
+}
+
+/// Imported access keys have the groups that MinIO last saw, and their owners may have left since.
+async fn check_ldap_users(process: &Process, running: &Running) {
+    let users = running.router.gateway().expect("S3 is opened before the import").users();
+    if let Some(client) = process.ldap_client() {
+        ldap::refresh_once(&client, users.clone(), &*process.clock).await;
+    } else if let Ok(directory) = users.directory().await
+        && directory.external().users().any(|(_, user)| user.to_ldap().is_some())
+    {
+        tracing::warn!(
+            "MinIO had LDAP users, but HOLDFAST_LDAP_SERVER_ADDR is not set; they cannot sign in, \
+             and the access keys of those who leave keep working"
+        );
+    }
+}
+
 async fn stage(running: &Running) -> Result<ImportStage, FatalError> {
     let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
     marks.retain(|mark| mark.source.starts_with("drives:"));
-    Ok(match marks.iter().find(|mark| !mark.is_finished) {
+    // After `finish --bucket`, the users and the other buckets are still to be imported.
+    Ok(match marks.iter().find(|mark| !mark.is_finished || mark.has_pending_users) {
         Some(mark) => ImportStage::Importing { source: mark.source.clone() },
         None if marks.is_empty() => ImportStage::NotStarted,
         None => ImportStage::Finished,
@@ -130,7 +158,7 @@ async fn log_lines(step: &str, output: impl AsyncRead + Unpin) -> io::Result<()>
     Ok(())
 }
 
-fn store_failure(error: StoreError) -> FatalError {
+fn store_failure(error: impl Display) -> FatalError {
     FatalError::new(
         format!("cannot access the state of the import from MinIO: {error}"),
         "check the drives and start the node again",

@@ -48,6 +48,7 @@ impl Process {
         // The file may refer to imported users, and takes precedence over imported settings.
         provision(self, running).await?;
         running.make_asked_buckets().await;
+        running.router.set_importing(false);
         running.router.set_ready(true);
         self.tell("READY=1");
         let port = self.config.listen.port;

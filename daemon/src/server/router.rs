@@ -146,6 +146,11 @@ impl RequestRouter {
         assert!(self.gateway.set(gateway).is_ok(), "S3 is opened once");
     }
 
+    /// The S3 service, once it is open.
+    pub(crate) fn gateway(&self) -> Option<&GatewayService> {
+        self.gateway.get()
+    }
+
     /// The administration, once S3 is open.
     pub(crate) fn admin(&self) -> Option<Arc<Admin>> {
         self.admin.get().cloned()

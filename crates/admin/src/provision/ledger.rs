@@ -94,6 +94,15 @@ impl ProvisionLedger<'_> {
         self.update(append).await.map(drop)
     }
 
+    pub(super) async fn forget(&self, digest: &SecretText) -> AdminResult<()> {
+        let remove = |LedgerContent { applied, .. }: &mut LedgerContent| {
+            let is_known = applied.contains(digest);
+            applied.retain(|other| other != digest);
+            is_known
+        };
+        self.update(remove).await.map(drop)
+    }
+
     pub(super) async fn reencrypt(&self) -> AdminResult<()> {
         self.update(|content| content.has_old_key).await.map(drop)
     }

@@ -77,6 +77,14 @@ pub async fn apply_once(admin: &Admin, manifest: &Manifest) -> Result<bool, Prov
     applied.map(|_| true)
 }
 
+/// Makes the next [`apply_once`] apply this manifest again.
+///
+/// # Errors
+/// When the cluster is unavailable.
+pub async fn forget_applied(admin: &Admin, manifest: &Manifest) -> AdminResult<()> {
+    ProvisionLedger(admin).forget(&manifest.digest).await
+}
+
 /// Creates the buckets that do not exist, and leaves the others as they are.
 ///
 /// # Errors
