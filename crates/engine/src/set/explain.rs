@@ -7,6 +7,8 @@ use crate::error::StoreError;
 
 use super::coordinator::QuorumCoordinator;
 
+const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
+
 impl<M: Machine> QuorumCoordinator<M> {
     /// Whether the bucket or the set has changed under this coordinator.
     pub(super) const fn is_outdated(&self) -> bool {
@@ -115,9 +117,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             // Drives forget what they accepted, and when they start again.
             Failure::Unknown { need, have } if have >= need && self.failures.is_empty() => {
-                let message =
-                    "it can no longer be determined whether the write took effect".to_owned();
-                StoreError::Unknown { message }
+                StoreError::Unknown { message: UNDETERMINED.to_owned() }
             }
             Failure::Unknown { need, have } => {
                 let why = drives.below_quorum(need, have, &self.failures);
@@ -143,6 +143,26 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 }
 
+/// Keeps the cause of a write's unknown outcome over its attempts. An attempt that meets a newer
+/// epoch learns nothing about the write, so its error must not replace that cause.
+#[derive(Default)]
+pub(super) struct UnknownCause {
+    was_undetermined: bool,
+}
+
+impl UnknownCause {
+    /// Returns what to report for an attempt that failed with `error`.
+    pub(super) fn note(&mut self, mut error: StoreError, is_outdated: bool) -> StoreError {
+        if let StoreError::Unknown { message } = &mut error {
+            self.was_undetermined |= message == UNDETERMINED;
+            if self.was_undetermined && is_outdated {
+                UNDETERMINED.clone_into(message);
+            }
+        }
+        error
+    }
+}
+
 /// The error of a write that was overtaken earlier. Errors on which the engine starts a request
 /// again become a 503, because that would reuse the sealed operation (INV-VERSION-2).
 pub(super) fn after_overtaken(error: StoreError) -> StoreError {
@@ -151,5 +171,21 @@ pub(super) fn after_overtaken(error: StoreError) -> StoreError {
         | StoreError::SetChanged { .. }
         | StoreError::BelowQuorum { .. } => StoreError::Overloaded { message: error.to_string() },
         error => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_epoch_does_not_hide_why_an_outcome_is_unknown() {
+        let unknown = |message: &str| StoreError::Unknown { message: message.to_owned() };
+        let mut cause = UnknownCause::default();
+        assert_eq!(cause.note(unknown("epoch"), true), unknown("epoch"));
+        cause.note(unknown(UNDETERMINED), false);
+        assert_eq!(cause.note(unknown("no quorum"), false), unknown("no quorum"));
+        assert_eq!(cause.note(unknown("epoch"), true), unknown(UNDETERMINED));
+        assert_eq!(cause.note(StoreError::NoSuchUpload, true), StoreError::NoSuchUpload);
     }
 }

@@ -19,7 +19,7 @@ use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
     draft::{Draft, DraftDecision, Original},
-    explain::after_overtaken,
+    explain::{UnknownCause, after_overtaken},
     owed::{has_note, store_event},
     read::RETRY_PAUSE_MAX,
     staged::Staged,
@@ -201,6 +201,7 @@ impl<D> Updating<'_, D> {
         };
         let mut coordinator = coordinate(drafts.scope, machine).leaving_stuck();
         let mut attempt = 1;
+        let mut cause = UnknownCause::default();
         let mut step = coordinator.machine.start();
         loop {
             let current = match coordinator.run(step).await {
@@ -209,6 +210,7 @@ impl<D> Updating<'_, D> {
                     let scope = Box::pin(coordinator.retry_scope(failure)).await;
                     let version = coordinator.machine.version();
                     let error = Box::pin(coordinator.ended(failure, version)).await;
+                    let error = cause.note(error, coordinator.is_outdated());
                     drafts.scope = scope.ok_or_else(|| error.clone())?;
                     if last || drives.writable().await.is_err() {
                         return Err(error);

@@ -30,7 +30,7 @@ use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
     draft::Draft,
-    explain::after_overtaken,
+    explain::{UnknownCause, after_overtaken},
     owed::{has_note, store_event},
     staged::Staged,
 };
@@ -92,6 +92,7 @@ pub(super) struct Writing<'a> {
     destination: Destination,
     /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
+    cause: UnknownCause,
     /// Whether an earlier operation was sealed. The request cannot start again after that.
     was_overtaken: bool,
     /// Times the set's membership was learnt anew.
@@ -113,6 +114,7 @@ impl<'a> Writing<'a> {
             route,
             destination,
             unknown: None,
+            cause: UnknownCause::default(),
             was_overtaken: false,
             set_changes: 0,
             end: None,
@@ -227,7 +229,8 @@ impl<'a> Writing<'a> {
                 Ok(AttemptOutcome::Again(draft()))
             }
             Failure::Unknown { .. } if again => {
-                let error = coordinator.explain(failure);
+                let error =
+                    self.cause.note(coordinator.explain(failure), coordinator.is_outdated());
                 tracing::debug!(set = %self.set.index(), %error, "retrying");
                 if coordinator.reasons.upload_not_open
                     && let Err(error) = self.heal_upload(staged.draft.operation).await
@@ -251,7 +254,7 @@ impl<'a> Writing<'a> {
                     self.drives().refresh(current).await;
                     Ok(AttemptOutcome::Again(draft()))
                 }
-                error => Err(error),
+                error => Err(self.cause.note(error, coordinator.is_outdated())),
             },
         }
     }
