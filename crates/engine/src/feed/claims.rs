@@ -1,7 +1,8 @@
 //! Claims: they keep the sweepers of all nodes away from records that a slow target is receiving.
 //!
 //! A claim is a record without events, whose metadata has the nonces of the claimed records. It
-//! only prevents duplicates, so one that is lost, late or left behind loses no event.
+//! only prevents duplicates, so one that is lost, late or left behind loses no event. Claims
+//! need cluster level 4.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +11,7 @@ use std::{
 };
 
 use futures::future::{join, join_all};
-use holdfast_types::SetIndex;
+use holdfast_types::{ClusterLevel, SetIndex};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -44,6 +45,9 @@ pub(super) async fn while_claimed<T>(
     records: &[FeedRecord],
     delivery: impl Future<Output = T>,
 ) -> T {
+    if sets.level() < ClusterLevel::RECOVERY {
+        return delivery.await;
+    }
     let mut delivery = pin!(delivery);
     if let Ok(outcome) = timeout(CLAIM_AFTER, &mut delivery).await {
         return outcome;
