@@ -201,16 +201,13 @@ impl<D> Updating<'_, D> {
         };
         let mut coordinator = coordinate(drafts.scope, machine).leaving_stuck();
         let mut attempt = 1;
-        let mut cause = UnknownCause::default();
         let mut step = coordinator.machine.start();
         loop {
             let current = match coordinator.run(step).await {
                 Pause::Done(Err(failure @ Failure::Unknown { .. })) => {
                     let last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
                     let scope = Box::pin(coordinator.retry_scope(failure)).await;
-                    let version = coordinator.machine.version();
-                    let error = Box::pin(coordinator.ended(failure, version)).await;
-                    let error = cause.note(error, coordinator.is_outdated());
+                    let error = Box::pin(drafts.explain(&mut coordinator, failure)).await;
                     drafts.scope = scope.ok_or_else(|| error.clone())?;
                     if last || drives.writable().await.is_err() {
                         return Err(error);
@@ -256,6 +253,7 @@ impl<D> Updating<'_, D> {
 /// What was decided so far.
 struct Drafts<'a, T> {
     bodies: &'a Bodies,
+    cause: UnknownCause,
     /// The newest stamp under which the write may go on.
     scope: BucketStamp,
     route: &'a Route,
@@ -266,7 +264,18 @@ struct Drafts<'a, T> {
 
 impl<'a, T> Drafts<'a, T> {
     fn new(bodies: &'a Bodies, scope: BucketStamp, route: &'a Route) -> Self {
-        Self { bodies, scope, route, answers: DecidedAnswers::default(), staged: None }
+        let cause = UnknownCause::default();
+        Self { bodies, cause, scope, route, answers: DecidedAnswers::default(), staged: None }
+    }
+
+    /// The error of an attempt whose outcome is unknown.
+    async fn explain(
+        &mut self,
+        coordinator: &mut QuorumCoordinator<Conditional>,
+        failure: Failure,
+    ) -> StoreError {
+        let error = coordinator.ended(failure, coordinator.machine.version()).await;
+        self.cause.note(error, coordinator.is_outdated())
     }
 
     /// What to write, ready for its drives. One operation has one shape: drives that took the first attempt
