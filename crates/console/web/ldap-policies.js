@@ -7,6 +7,12 @@ import { button, field, h, input, section, select, textButton, visible } from ".
 /** @typedef {{kind: string, dn: string, policies: string[]}} LdapHolder */
 
 /**
+ * The first component of a DN, or all of a local name.
+ * @param {string} name
+ */
+export const shortName = (name) => name.split(/(?<!\\),/)[0];
+
+/**
  * The LDAP users and groups that have a policy. Only a DN can contain a comma.
  * @param {PolicyView[]} policies @returns {LdapHolder[]}
  */
@@ -64,7 +70,7 @@ function edit(policyNames, current) {
     finish(`Saved the policies of ${visible(name.value)}`);
   }
   const holder = current
-    ? [h("p", { class: "grow" }, visible(current.dn))]
+    ? [h("p", { class: "wraps" }, visible(current.dn))]
     : [field("Type", kind), field("Name", name, "The full DN, or a user's login name.")];
   const title = current ? "Edit policies" : "Attach policies";
   openDialog(title, [...holder, attached.content], { label: "Save", submit });

@@ -124,7 +124,7 @@ export default async function render({ main, params, signal }) {
   /** @type {import("../dom.js").Column[]} */
   const columns = [
     ["Access key", "grow"],
-    ["User", "wide"],
+    ["User", "name wide wraps"],
     ["Permissions", "wide"],
     ["Expires", "wide"],
     ["State"],

@@ -19,7 +19,7 @@ import {
   textButton,
   visible,
 } from "../dom.js";
-import { ldapHolders, ldapSection } from "../ldap-policies.js";
+import { ldapHolders, ldapSection, shortName } from "../ldap-policies.js";
 import { describePolicy, policyEditor, policyOf, statementsOf } from "../policy.js";
 
 const EXAMPLE = [
@@ -90,8 +90,8 @@ export default async function render({ main, signal }) {
     [
       ["Name", "name"],
       ["Allows", "grow wide"],
-      ["Users", "name"],
-      ["Groups", "name wide"],
+      ["Users", "name wraps"],
+      ["Groups", "name wide wraps"],
       ["Actions", "end unnamed"],
     ],
     (it) => {
@@ -101,8 +101,8 @@ export default async function render({ main, signal }) {
       return [
         textButton(visible(policy), () => edit(it)),
         muted(nameList(allowedActions(it.document))),
-        nameList(it.users),
-        nameList(it.groups),
+        nameList(it.users.map(shortName)),
+        nameList(it.groups.map(shortName)),
         it.is_built_in
           ? badge("idle", "built in")
           : allowed.remove && isUnused && iconButton(`Delete ${policy}`, remove, "trash"),
