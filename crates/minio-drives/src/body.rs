@@ -15,8 +15,7 @@ use reed_solomon_erasure::galois_8::ReedSolomon;
 
 use crate::{
     MinioError,
-    versions::METADATA_FILE,
-    xl_meta::{XlCoding, XlPart, format_id},
+    xl_meta::{METADATA_FILE, XlCoding, XlPart, format_id},
 };
 
 /// The key of every block's HighwayHash-256. It is the same in all deployments.

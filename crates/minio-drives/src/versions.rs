@@ -14,10 +14,8 @@ use crate::{
     MinioBody, MinioDrives, MinioError, SYSTEM_BUCKET,
     body::{ShardFile, ShardFiles},
     layout::{MinioSet, is_absent},
-    xl_meta::{self, XlIdentity, XlVersion, format_id},
+    xl_meta::{self, METADATA_FILE, XlIdentity, XlVersion, format_id},
 };
-
-pub(crate) const METADATA_FILE: &str = "xl.meta";
 
 /// Stands for the slash at the end of a key.
 pub(crate) const DIRECTORY_SUFFIX: &str = "__XLDIR__";

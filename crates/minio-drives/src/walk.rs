@@ -14,7 +14,8 @@ use std::{
 use crate::{
     MinioDrives, MinioError, MinioKey,
     layout::{MinioSet, is_absent},
-    versions::{DIRECTORY_SUFFIX, METADATA_FILE, read_key},
+    versions::{DIRECTORY_SUFFIX, read_key},
+    xl_meta::METADATA_FILE,
 };
 
 /// The entries of one directory that are held in memory. A larger one is scanned repeatedly.

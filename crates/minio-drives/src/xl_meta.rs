@@ -10,6 +10,8 @@ use crate::{
     msgpack::{bytes, entries, field, items, pairs, take, take_binary},
 };
 
+pub(crate) const METADATA_FILE: &str = "xl.meta";
+
 /// MinIO has used blocks of 1 MiB and of 10 MiB. One block is held in memory.
 const BLOCK_BYTES_MAX: u64 = 16 << 20;
 
