@@ -51,7 +51,7 @@ class Slapd:
 
     def start(self) -> None:
         urls = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.tls_port}"
-        command = [PACKAGE / "usr/sbin/slapd", "-d", "none", "-f", self.dir / "slapd.conf", "-h", urls]
+        command = [f"{PACKAGE}/usr/sbin/slapd", "-d", "none", "-f", f"{self.dir}/slapd.conf", "-h", urls]
         env = os.environ | {"LD_LIBRARY_PATH": str(next(PACKAGE.glob("usr/lib/*-linux-gnu")))}
         with (self.dir / "log").open("w") as log:
             self.process = subprocess.Popen(command, env=env, stdout=log, stderr=log)

@@ -23,6 +23,6 @@ def running_seaweedfs(directory: Path) -> Iterator[str]:
     }
     options = ports | {"ip": "127.0.0.1", "ip.bind": "127.0.0.1", "s3.port.iceberg": 0, "master.telemetry": "false"}
     options |= {"dir": directory, "s3.config": config, "volume.max": 100, "master.volumeSizeLimitMB": 64}
-    command = [WEED, "server", "-s3", *(f"-{name}={value}" for name, value in options.items())]
+    command: list[object] = [WEED, "server", "-s3", *(f"-{name}={value}" for name, value in options.items())]
     with serving(command, ports["s3.port"], directory / "log"):
         yield f"http://127.0.0.1:{ports['s3.port']}"
