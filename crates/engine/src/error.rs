@@ -251,6 +251,14 @@ pub(crate) fn damaged(register: &RegisterKey, error: &CodecError) -> StoreError 
 }
 
 impl StoreError {
+    /// The error of a write that has stored nothing, because it was prepared for an earlier bucket
+    /// of the same name.
+    #[must_use]
+    pub fn bucket_recreated() -> Self {
+        let message = "the bucket was deleted and recreated during the request".to_owned();
+        Self::Overloaded { message }
+    }
+
     /// What a client can do.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {

@@ -66,8 +66,8 @@ pub(crate) async fn put(
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
-/// A small body is encrypted by the bucket's cached default. If the drives know a newer one, the
-/// body is written again under that.
+/// A small body is prepared for the cached bucket. If the drives know a newer default encryption,
+/// or a new bucket of that name, the body is written again for that.
 async fn put_small(
     gateway: &Gateway,
     mut put: api::PutObject,
@@ -75,6 +75,9 @@ async fn put_small(
 ) -> S3Result<api::ObjectInfo> {
     match gateway.store.put_object(put.clone(), Box::pin(body.clone())).await {
         Err(error) if error == default_encryption_changed() => {}
+        Err(error) if error == StoreError::bucket_recreated() => {
+            put.attributes.owner = Box::pin(gateway.authority.writer()).await.map_err(s3_error)?;
+        }
         outcome => return outcome.map_err(s3_error),
     }
     put.encryption = Box::pin(Encrypting(gateway).new_object(&put.bucket, put.length)).await?;

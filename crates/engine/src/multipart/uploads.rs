@@ -64,8 +64,7 @@ impl Uploads {
             let draft = draft.clone();
             async move {
                 if is_encrypted && live.stamp.id != id {
-                    let message = "the bucket was recreated during the request".to_owned();
-                    return Err(StoreError::Overloaded { message });
+                    return Err(StoreError::bucket_recreated());
                 }
                 let at = self.locate(&live, key, upload).await?;
                 self.sets.at(at.set)?.write(at.stamp, at.register(), VersionId::NULL, draft).await

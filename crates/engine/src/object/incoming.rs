@@ -70,8 +70,7 @@ impl<'a> IncomingObject<'a> {
         meta: &ObjectMeta,
     ) -> Result<(&'a Set, Draft, Option<Permit>), StoreError> {
         if current.stamp.id != self.bucket {
-            let message = "the bucket was deleted and recreated during the request";
-            return Err(StoreError::Overloaded { message: message.to_owned() });
+            return Err(StoreError::bucket_recreated());
         }
         let set = self.buckets.set_of(current, &self.key.name).await?;
         let data = self.data.clone();
