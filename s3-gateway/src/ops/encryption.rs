@@ -107,9 +107,10 @@ impl<'a> Encrypting<'a> {
         }
         let headers = self.headers();
         // Drives refuse a small body together with its outdated stamp. They store a large one
-        // first, which would leave plaintext on them after another node has set a default.
+        // first, which would leave plaintext on them after another node has set a default, and
+        // it could not be sent again if the bucket has been recreated.
         let is_inline = length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX);
-        let settings = match is_inline || !headers.depends_on_default() {
+        let settings = match is_inline {
             true => store.known_settings(bucket),
             false => store.recent_settings(bucket),
         };
