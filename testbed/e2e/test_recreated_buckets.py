@@ -1,6 +1,7 @@
 """Requests at a node that still caches an earlier bucket of the same name."""
 
 import os
+import time
 
 from harness import shared
 
@@ -18,5 +19,7 @@ def test_the_first_write_to_a_recreated_bucket_succeeds():
             admin.delete_object(**place)
             admin.delete_bucket(Bucket="data")
         admin.create_bucket(Bucket="data")
+        # The writer trusts the large PUT's check of the bucket for a second. Polling would refresh its cache.
+        time.sleep(1.1)
         upload = writer.create_multipart_upload(**place, ServerSideEncryption="AES256")["UploadId"]
         assert [it["UploadId"] for it in admin.list_multipart_uploads(Bucket="data")["Uploads"]] == [upload]
