@@ -219,7 +219,11 @@ def test_a_hanging_target_and_a_rejected_event_delay_nothing_else(nodes, hook):
         hook.expect({(PUT, key) for key in keys[1:]})
         until("only the rejected event should wait", lambda: state(nodes, "mixed")["waiting"] == 1)
         assert state(nodes, "hangs")["waiting"] >= len(keys)
-    assert "cannot deliver events to target" in nodes.adminctl("status", "problems", check=False).stdout
+
+    def problems():
+        return nodes.adminctl("status", "problems", check=False).stdout
+
+    until("a failing target should be named", lambda: "cannot deliver events to target" in problems(), details=problems)
     assert 'holdfast_events_failed_total{target="mixed:webhook"}' in nodes.adminctl("metrics", "show").stdout
     assert nodes.adminctl("events", "drop", "hangs:webhook", check=False).returncode == 1
     for name in ("hangs", "mixed"):

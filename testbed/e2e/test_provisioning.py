@@ -213,6 +213,8 @@ def test_nodes_that_start_together_apply_the_file_once(folder):
         for endpoint in cluster.endpoints:
             client(endpoint, "backup", "password-1").put_object(Bucket="backups", Key="key")
         cluster.s3().head_bucket(Bucket="extra")
+        outcome = re.compile("applied the provisioning file|was applied before")
+        until("each node should log its outcome", lambda: all(outcome.search(cluster.log(n)) for n in (1, 2, 3, 4)))
         assert sum(cluster.log(node).count("applied the provisioning file") for node in (1, 2, 3, 4)) == 1
 
 
