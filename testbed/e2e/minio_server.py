@@ -72,11 +72,18 @@ class Minio:
         except OSError:
             return False
 
+    def has_loaded_users(self) -> bool:
+        """MinIO loads its users and policies in the background, and may report ready before that."""
+        return self.run_mc(["admin", "user", "list", "old"], {}, check=False).returncode == 0
+
     def mc(self, *args: object, **env: str) -> str:
+        return self.run_mc(args, env, check=True).stdout
+
+    def run_mc(self, args: Sequence[object], env: dict[str, str], check: bool) -> subprocess.CompletedProcess[str]:
         """Runs `mc`, in which this server has the alias `old`."""
         alias = {"MC_HOST_old": self.url.replace("://", f"://{ACCESS_KEY}:{SECRET_KEY}@")}
         alias |= {"SSL_CERT_FILE": self.ca} if self.ca else {}
-        return run(MC, "--config-dir", self.dir / "mc", *args, env=os.environ | alias | env, timeout=3600).stdout
+        return run(MC, "--config-dir", self.dir / "mc", *args, env=os.environ | alias | env, check=check, timeout=3600)
 
     def import_command(self, cluster: Cluster, step: str, *args: object) -> tuple[list[str], dict[str, str]]:
         """The command line and environment of `adminctl import` from this server."""
@@ -97,6 +104,7 @@ def running_minio(
     server = Minio(directory, tls, settings, volumes, program)
     try:
         until("MinIO should be ready", server.is_ready)
+        until("MinIO should load its users", server.has_loaded_users, details=(directory / "log").read_text)
         yield server
     finally:
         server.stop()
