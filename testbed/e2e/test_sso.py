@@ -53,8 +53,8 @@ def cluster(providers, tmp_path_factory):
         env = {
             **minio_settings("", **staff, CLIENT_SECRET=Provider.client_secret, DISPLAY_NAME="Staff"),
             **minio_settings("_GUESTS", **guests, CLAIM_USERINFO="on"),
-            **minio_settings("_PODS", **pods, ROLE_POLICY="writeonly"),
-            **minio_settings("_READERS", **pods | {"CLIENT_ID": "readers"}, ROLE_POLICY="readonly"),
+            **minio_settings("_PODS", **pods, ROLE_POLICY="writeonly,job-keys"),
+            **minio_settings("_READERS", **pods | {"CLIENT_ID": "readers"}, ROLE_POLICY="readonly,job-keys"),
             **minio_settings("_DOWN", CONFIG_URL=f"http://127.0.0.1:{refusing.getsockname()[1]}/", CLIENT_ID="store"),
             **minio_settings("_OLD", **staff, ENABLE="off"),
             "HOLDFAST_OPENID_CLIENT_SECRET_GUESTS_FILE": str(secret),
@@ -64,6 +64,8 @@ def cluster(providers, tmp_path_factory):
         with shared(2, 2, env=env) as made:
             made.s3(1).create_bucket(Bucket="docs")
             made.s3(1).put_object(**READ, Body=b"me")
+            is_job = {"StringEquals": {"jwt:sub": "job"}}
+            set_policy(made, "job-keys", {"Effect": "Allow", "Action": "admin:*ServiceAccount", "Condition": is_job})
             yield made
 
 
@@ -220,6 +222,12 @@ def mc(cluster, tmp_path):
         return json.loads(run(find_mc(), "--json", "--config-dir", tmp_path, *args, env=env, check=check).stdout)
 
     return call
+
+
+def test_a_workload_creates_no_key_unless_a_policy_allows_it(cluster, providers, mc):
+    session = credentials(cluster.endpoints[0], providers["pods"].token(sub="stranger"))
+    refusal = mc(session, "admin", "accesskey", "create", "store", check=False)
+    assert "do not allow admin:CreateServiceAccount" in str(refusal)
 
 
 def test_a_key_never_gets_the_permissions_of_another_client(cluster, providers, mc):

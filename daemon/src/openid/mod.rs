@@ -101,7 +101,11 @@ impl OpenId {
             let bearer = access_token.unwrap_or(text);
             userinfo::add_claims(&self.provider, &published, bearer, &mut claims).await?;
         }
-        claims::judge(&claims, &expected)
+        let mut verified = claims::judge(&claims, &expected)?;
+        if expected.role_policy.is_some() && published.login_endpoints.is_none() {
+            verified.claims.insert(WebClaims::WORKLOAD_CLAIM.to_owned(), "true".to_owned());
+        }
+        Ok(verified)
     }
 }
 

@@ -38,6 +38,12 @@ pub struct WebClaims {
     pub expires: u64,
 }
 
+impl WebClaims {
+    /// Marks the session of a pod or CI job: its provider has no sign-in page, and all of its
+    /// tokens get the same policies.
+    pub const WORKLOAD_CLAIM: &str = "holdfast:workload";
+}
+
 /// Why a token is not believed, in words for whoever sent it. Clients act by the kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebIdentityError {

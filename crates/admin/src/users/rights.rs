@@ -18,6 +18,7 @@ use holdfast_s3_gateway::{
         error::{AdminError, AdminResult, denied},
     },
     identity::{Caller, users::UsersError},
+    sts::WebClaims,
 };
 
 use super::{
@@ -215,6 +216,12 @@ pub(crate) async fn check_keys_of(
         let why = "a restricted or expiring access key or temporary credentials cannot change the \
                    user's keys; use the user's own credentials";
         return Err(refused(why));
+    }
+    // A key would outlive the job, and a public provider gives tokens to strangers too.
+    let is_workload = matches!(permissions.caller(), Caller::Session(session)
+        if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
+    if touch == Touch::Change && is_workload {
+        return check(permissions, action).await;
     }
     let AdminDecision { effect, why, .. } = evaluate(permissions, action).await?;
     let reason = match effect {
