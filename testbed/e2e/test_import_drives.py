@@ -107,6 +107,15 @@ def test_the_online_import_adds_what_is_encrypted(cluster, folder, step):
         assert import_step(minio, cluster, "finish")["finished"] == ["mixed"]
 
 
+def test_an_unreadable_list_of_pools_needs_the_operators_word(folder, step):
+    unpack("pools", folder)
+    for path in folder.glob("old/*/.minio.sys/pool.bin/xl.meta"):
+        path.write_bytes(b"")
+    assert "--accept-unknown pools" in str(problems(step("run", code=1)))
+    assert not step("finish", code=1).get("finished")
+    assert step("finish", "--accept-unknown", "pools")["finished"]
+
+
 def test_damage_is_named_and_everything_else_is_imported(cluster, folder, step):
     expected = unpack("pools", folder)
 

@@ -245,6 +245,15 @@ impl ImportJob<'_> {
         for warning in &drives.warnings {
             self.report.warn(FindingSubject::default(), warning);
         }
+        if let Some(doubt) = &drives.pool_doubt {
+            let subject = FindingSubject::default();
+            let kind = UnknownKind::Pools;
+            if self.args.accept_unknown.contains(&kind) {
+                self.report.warn(subject, &format!("{doubt}; {}", kind.warning()));
+            } else {
+                self.report.problem(subject, &format!("{doubt}; {}", kind.problem()));
+            }
+        }
         let why = "fewer than half of the drives have this bucket, so it was deleted or lost";
         for (bucket, exists) in drives.buckets().map_err(unreadable)? {
             if !exists && self.args.buckets.is_empty() {

@@ -15,6 +15,8 @@ pub(super) enum UnknownKind {
     Content,
     /// With --drives, skip what MinIO would not serve either, such as a version on too few drives.
     Leftovers,
+    /// With --drives, assume that no pool is missing although the drives cannot show it.
+    Pools,
 }
 
 impl UnknownKind {
@@ -38,6 +40,7 @@ impl UnknownKind {
                  `run --content --accept-unknown content` replaces it"
             }
             Self::Leftovers => "--accept-unknown leftovers skips it",
+            Self::Pools => "if no pool is missing, pass --accept-unknown pools",
         }
     }
 
@@ -49,6 +52,7 @@ impl UnknownKind {
             Self::Keys => "the source's listing omits keys, so some may not have been copied",
             Self::Content => "the source's bytes were preferred although no ETag confirms them",
             Self::Leftovers => "it was skipped",
+            Self::Pools => "no pool is taken to be missing",
         }
     }
 }

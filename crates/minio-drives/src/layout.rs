@@ -23,6 +23,8 @@ pub struct MinioDrives {
     pub deployment_id: String,
     /// The directories that are not used, and the sets that lack drives.
     pub warnings: Vec<String>,
+    /// Why it is not certain that the drives of every pool were given.
+    pub pool_doubt: Option<String>,
     /// The sets of all pools.
     pub(crate) sets: Arc<[MinioSet]>,
 }
@@ -97,7 +99,12 @@ impl MinioDrives {
             warnings.extend((drives.len() < size).then_some(has));
             sets.push(set);
         }
-        let mut drives = Self { deployment_id: deployment_id.clone(), warnings, sets: sets.into() };
+        let mut drives = Self {
+            deployment_id: deployment_id.clone(),
+            warnings,
+            pool_doubt: None,
+            sets: sets.into(),
+        };
         drives.check_pools(pools.len())?;
         Ok(drives)
     }
@@ -105,7 +112,7 @@ impl MinioDrives {
     /// `format.json` describes only one pool, so it cannot show that another was left out.
     fn check_pools(&mut self, found: usize) -> Result<(), MinioError> {
         let file = self.system_object("pool.bin").unwrap_or_else(|error| {
-            self.warnings.push(format!("a pool may be missing: {error}"));
+            self.pool_doubt = Some(format!("MinIO's list of pools is unreadable: {error}"));
             None
         });
         let Some(file) = file else { return Ok(()) };
@@ -121,7 +128,7 @@ impl MinioDrives {
             return Err(refusal(&need, &self.warnings));
         }
         if pools.len() > found {
-            self.warnings.push(format!("a missing pool is taken to be decommissioned: {need}"));
+            self.pool_doubt = Some(format!("a pool was decommissioned, and besides it {need}"));
         }
         Ok(())
     }

@@ -207,7 +207,12 @@ mod tests {
             fs::write(directory.join(METADATA_FILE), "").unwrap();
         }
         let sets = sets.into();
-        let drives = MinioDrives { deployment_id: String::new(), warnings: Vec::new(), sets };
+        let drives = MinioDrives {
+            deployment_id: String::new(),
+            warnings: Vec::new(),
+            pool_doubt: None,
+            sets,
+        };
         for batch_entries in [1, 2, 3, 99] {
             for prefix in ["", "a", "a/", "a/b", "a/b/", "é", "z"] {
                 let mut walk = MinioKeyWalk::new(&drives, "bucket", prefix);
