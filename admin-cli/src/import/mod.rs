@@ -76,6 +76,7 @@ use self::{
     server::ImportSource,
     settings::SettingsPass,
     source::SourceBucket,
+    unknown::UnknownKind,
     users::UsersPass,
 };
 use crate::client::{Client, ClientError, transport::open_transport};
