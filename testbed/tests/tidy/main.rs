@@ -62,9 +62,12 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"]),
+    ("crates/replication", &["types", "hashes", "sigv4", "remote", "engine", "s3-gateway"]),
     (
         "crates/admin",
         &[
+            "replication",
+            "remote",
             "archive",
             "provision",
             "types",
@@ -81,6 +84,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
+            "replication",
             "provision",
             "admin",
             "console",
