@@ -10,6 +10,7 @@ mod counters;
 mod events;
 mod filter;
 mod import;
+mod jobs;
 mod kms;
 mod level;
 mod outage;
@@ -33,6 +34,7 @@ pub use self::{
     events::EventTargetView,
     filter::{RequestFilter, is_status},
     import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
+    jobs::{JobProgress, JobState, JobView, JobsView},
     kms::{
         InactiveKeyView, KeyUsageView, KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe,
     },
