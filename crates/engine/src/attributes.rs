@@ -66,6 +66,24 @@ impl Acl {
     }
 }
 
+/// When the attributes of a version were last changed, in microseconds since the Unix epoch. 0
+/// stands for the time of the version itself. Replication keeps the value with the later time.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct AttributeTimes {
+    /// The time of the tags.
+    #[prost(uint64, tag = "1")]
+    pub tags: u64,
+    /// The time of the ACL.
+    #[prost(uint64, tag = "2")]
+    pub acl: u64,
+    /// The time of the retention.
+    #[prost(uint64, tag = "3")]
+    pub retention: u64,
+    /// The time of the legal hold.
+    #[prost(uint64, tag = "4")]
+    pub legal_hold: u64,
+}
+
 /// The metadata that a client gives an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObjectAttributes {

@@ -14,7 +14,7 @@ use holdfast_types::{
 use prost::Message;
 
 use crate::{
-    attributes::{Acl, ObjectAttributes, Tags, stored_headers},
+    attributes::{Acl, AttributeTimes, ObjectAttributes, Tags, stored_headers},
     error::StoreError,
 };
 
@@ -118,6 +118,8 @@ pub struct ObjectMeta {
     pub owner: Option<String>,
     /// The retention and legal hold.
     pub lock: ObjectLock,
+    /// When the tags, the ACL and the lock were last changed.
+    pub times: AttributeTimes,
     /// The checksum the object was sent or completed with.
     pub checksum: Option<Checksum>,
     /// Parts of a multipart object, by number; empty for a single PUT.
@@ -151,6 +153,8 @@ struct StoredMeta {
     encryption: Option<Box<Encryption>>,
     #[prost(message, optional, boxed, tag = "30")]
     origin: Option<Box<ReplicaOrigin>>,
+    #[prost(message, optional, tag = "32")]
+    times: Option<AttributeTimes>,
     // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
 }
 
@@ -290,6 +294,7 @@ impl ObjectMeta {
             modified_micros: self.modified_micros,
             headers: stored_headers(&self.headers, &self.tags, self.acl, self.owner.as_deref()),
             user: self.user.clone(),
+            times: Some(self.times).filter(|times| *times != AttributeTimes::default()),
             checksum: self.checksum.clone(),
             parts: self.parts.to_vec(),
             encryption: self.encryption.clone(),
@@ -309,6 +314,7 @@ impl ObjectMeta {
         Ok(Self {
             size: stored.size,
             etag: stored.etag,
+            times: stored.times.unwrap_or_default(),
             modified_micros: stored.modified_micros,
             checksum: stored.checksum,
             parts: stored.parts.into(),

@@ -27,6 +27,10 @@ pub const QUOTA: &str = "quota";
 /// its objects then, and its quota and lifecycle rules do not apply.
 pub const IMPORTING: &str = "importing";
 
+/// The name of the setting that lists the access keys that may replicate into a bucket, one on
+/// each line.
+pub const REPLICA_WRITERS: &str = "replica-writers";
+
 /// The name of the setting that holds a bucket's notification rules. Writes to a bucket without it
 /// have no events.
 pub const NOTIFICATION: &str = "notification";
@@ -99,6 +103,11 @@ impl BucketSettings {
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
         self.get(QUOTA)?.parse().ok()
+    }
+
+    /// The access keys that may replicate into the bucket.
+    pub fn replica_writers(&self) -> impl Iterator<Item = &str> {
+        self.get(REPLICA_WRITERS).unwrap_or_default().lines()
     }
 
     /// Whether the bucket has the mark [`IMPORTING`].

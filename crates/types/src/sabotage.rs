@@ -41,10 +41,22 @@ pub enum Bug {
     CeilingIgnored,
     /// A writer forgets which of its own adoptions failed (fixed in 6eb7d479).
     FailedRoundsForgotten,
+    /// A replica is stored however long ago its sender read it.
+    ReplicaAgeIgnored,
+    /// The replica delete of an absent version writes no tombstone.
+    ReplicaDeleteUnrecorded,
+    /// A replica replaces a tombstone that is newer than its sender's read.
+    ReplicaTombstoneIgnored,
+    /// A replica delete does not merge the lock that it carries.
+    ReplicaDeleteKeepsLock,
+    /// A replica delete of `null` also removes a later `null`.
+    ReplicaDeleteAnyNull,
+    /// A replica delete that removed a version is not sent back.
+    ReplicaDeleteNotEchoed,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 17] = [
+pub const BUGS: [(Bug, &str, &str); 23] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -62,6 +74,12 @@ pub const BUGS: [(Bug, &str, &str); 17] = [
     (Bug::DeleteNeedsMemory, "delete-needs-memory", "fail a deletion that no drive remembers"),
     (Bug::CeilingIgnored, "ceiling-ignored", "skip a restarted drive that refuses a ballot"),
     (Bug::FailedRoundsForgotten, "failed-rounds-forgotten", "forget the writer's failed rounds"),
+    (Bug::ReplicaAgeIgnored, "replica-age-ignored", "store a replica that was read long ago"),
+    (Bug::ReplicaDeleteUnrecorded, "replica-delete-unrecorded", "skip deletes of absent replicas"),
+    (Bug::ReplicaTombstoneIgnored, "replica-tombstone-ignored", "store a replica over any delete"),
+    (Bug::ReplicaDeleteKeepsLock, "replica-delete-keeps-lock", "ignore the lock in a delete"),
+    (Bug::ReplicaDeleteAnyNull, "replica-delete-any-null", "delete a later null version too"),
+    (Bug::ReplicaDeleteNotEchoed, "replica-delete-not-echoed", "send no replica delete back"),
 ];
 
 /// The bug called `name`.
