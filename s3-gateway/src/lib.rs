@@ -31,6 +31,7 @@
 //! | `inventory` | all buckets, and the objects of one, for work in the background |
 //! | [`lifecycle`] | what buckets' rules delete once it is old |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
+//! | [`destinations`] | the servers that buckets are replicated to |
 //! | [`cors`] | what a bucket's rules tell browsers |
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
@@ -51,6 +52,7 @@ mod context;
 mod convert;
 pub mod cors;
 mod dates;
+pub mod destinations;
 mod error;
 pub mod events;
 mod extra_checksums;

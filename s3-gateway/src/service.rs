@@ -41,6 +41,7 @@ use crate::{
     config::GatewayConfig,
     context::{self, RequestInfo, Resource, host_of},
     cors::CorsRules,
+    destinations::DestinationRegistry,
     error::{self, refusal_log::RefusalLog},
     events::{Notifier, TargetRegistry},
     headers::original_headers,
@@ -121,8 +122,9 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     });
     let notifier =
         Notifier::new(TargetRegistry::new(store.clone(), authorizer.users.clone(), &config));
-    let operations = Operations::new(store.clone(), &notifier, &config);
-    let mut builder = S3ServiceBuilder::new(Operations::new(store.clone(), &notifier, &config));
+    let destinations = DestinationRegistry::new(store.clone(), authorizer.users.clone(), &config);
+    let operations = Operations::new(store.clone(), &notifier, destinations, &config);
+    let mut builder = S3ServiceBuilder::new(operations.clone());
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
@@ -172,6 +174,12 @@ impl GatewayService {
     #[must_use]
     pub fn notifier(&self) -> &Arc<Notifier> {
         &self.inner.notifier
+    }
+
+    /// The destinations of replication.
+    #[must_use]
+    pub fn destinations(&self) -> &Arc<DestinationRegistry> {
+        &self.inner.operations.names.destinations
     }
 
     /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.

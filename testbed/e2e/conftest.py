@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import strict
 from harness import Cluster, Daemon, shared
+from replication import Pair, two_clusters
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -70,6 +71,19 @@ def checked(request: pytest.FixtureRequest) -> Iterator[tuple[Cluster, bool]]:
     with shared(2, 2, tls=tls) as made:
         made.s3(1).create_bucket(Bucket="sums")
         yield made, tls
+
+
+@pytest.fixture(scope="module")
+def pair() -> Iterator[Pair]:
+    """Two clusters of one drive each, which a module's tests of replication share."""
+    with two_clusters() as clusters:
+        yield clusters
+
+
+@pytest.fixture
+def own_pair() -> Iterator[Pair]:
+    with two_clusters() as clusters:
+        yield clusters
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,7 @@ use holdfast_s3_gateway::{
         error::{AdminResult, invalid, not_implemented},
         settings_editor::SettingsEditor,
     },
+    destinations::DestinationRegistry,
     events::Notifier,
     usage::UsageCounter,
 };
@@ -94,6 +95,8 @@ pub struct Admin {
     pub health: ClusterHealth,
     /// The usage of the buckets.
     pub usage: Arc<UsageCounter>,
+    /// The destinations of replication.
+    pub destinations: Arc<DestinationRegistry>,
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,
@@ -136,6 +139,7 @@ impl Admin {
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
             usage: gateway.usage().clone(),
+            destinations: gateway.destinations().clone(),
             store: config.store,
             view: config.view,
             level: config.level,

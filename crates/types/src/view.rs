@@ -7,6 +7,7 @@
 mod capacity;
 mod condition;
 mod counters;
+mod destinations;
 mod events;
 mod filter;
 mod import;
@@ -31,6 +32,7 @@ pub use self::{
     capacity::{Capacity, DriveSpace},
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
+    destinations::{DestinationView, FailingKeyView},
     events::EventTargetView,
     filter::{RequestFilter, is_status},
     import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},

@@ -89,6 +89,7 @@ impl NodeParts {
                 event_warnings: sources.events.warnings(),
                 volume_warnings,
                 abandoned_uploads,
+                destinations: Vec::new(),
                 error: String::new(),
             })
         })

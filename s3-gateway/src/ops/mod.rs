@@ -45,6 +45,7 @@ use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 use crate::{
     config::{EncryptionConfig, GatewayConfig, OwnerName},
     context::RequestInfo,
+    destinations::DestinationRegistry,
     error::{denied, s3_error},
     events::Notifier,
     identity::{
@@ -79,6 +80,7 @@ pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
+    pub(crate) destinations: Arc<DestinationRegistry>,
 }
 
 impl Gateway {
@@ -176,7 +178,7 @@ impl Gateway {
 #[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
-    names: Arc<StoreNames>,
+    pub(crate) names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
     notifier: Arc<Notifier>,
     draft: Option<SettingsDraft>,
@@ -186,12 +188,14 @@ impl Operations {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
         notifier: &Arc<Notifier>,
+        destinations: Arc<DestinationRegistry>,
         config: &GatewayConfig,
     ) -> Self {
         let names = StoreNames {
             region: config.region.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
+            destinations,
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

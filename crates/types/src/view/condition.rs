@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{HealView, QuarantineView, SizesView};
+use super::{DestinationView, HealView, QuarantineView, SizesView};
 
 /// A node's own condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub struct NodeConditionView {
     pub volume_warnings: Vec<String>,
     /// The abandoned uploads of the whole cluster, if this node is the one that counts them.
     pub abandoned_uploads: Option<AbandonedUploads>,
+    /// The cluster's replication destinations, if this node is the one that watches them.
+    pub destinations: Vec<DestinationView>,
     /// Why the node said nothing; empty when it did.
     pub error: String,
 }

@@ -43,6 +43,9 @@ pub enum NodeQuestion {
     /// Its list of [`EventTargetView`](super::EventTargetView)s, after it has read the targets
     /// again.
     EventTargets,
+    /// Its list of [`DestinationView`](super::DestinationView)s, after it has read the replication
+    /// destinations again.
+    Destinations,
     /// The object events of one bucket from now on, or of all buckets if the name is empty.
     Events(String),
     /// What it knows about its machine, as `holdfast-preflight` judges it.

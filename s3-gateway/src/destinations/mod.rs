@@ -1,0 +1,89 @@
+//! The destinations of replication (`docs/replication.md`). Only operators add them, and a bucket's
+//! rules name them by ARN.
+
+mod registry;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::registry::DestinationRegistry;
+
+/// The kind of server at a destination, which determines the protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DestinationKind {
+    /// A versioned bucket of a Holdfast cluster.
+    #[default]
+    Holdfast,
+    /// A versioned bucket of MinIO.
+    Minio,
+    /// A bucket of any S3 server, which gets the current state of each key.
+    Mirror,
+    /// A standby cluster, which gets all buckets.
+    Site,
+}
+
+impl DestinationKind {
+    /// The name in JSON and in tables.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Holdfast => "holdfast",
+            Self::Minio => "minio",
+            Self::Mirror => "mirror",
+            Self::Site => "site",
+        }
+    }
+}
+
+/// A bucket or cluster that changes are sent to.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Destination {
+    /// Never reused.
+    pub id: String,
+    /// The protocol.
+    pub kind: DestinationKind,
+    /// The source bucket; empty for a site.
+    pub bucket: String,
+    /// The ID of the source bucket, whose name may be reused; empty for a site.
+    pub bucket_id: String,
+    /// At least one URL of the form `http(s)://HOST[:PORT]`.
+    pub endpoints: Vec<String>,
+    /// The bucket that is written; empty for a site.
+    pub remote_bucket: String,
+    /// The access key at the destination.
+    pub access_key: String,
+    /// Its secret key; empty if that cannot be decrypted.
+    pub secret_key: String,
+    /// The region that requests are signed for.
+    pub region: String,
+    /// Whether the bucket is named in the host instead of the path.
+    pub is_virtual_hosted: bool,
+    /// The limit for the whole cluster, in bytes per second; 0 for none.
+    pub bandwidth: u64,
+    /// Whether a mirror deletes objects.
+    pub deletes: bool,
+    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    pub excludes_sse_c: bool,
+    /// The ID of the remote cluster, if that is Holdfast.
+    pub remote_cluster: String,
+    /// The ID of the remote bucket, if that is Holdfast's.
+    pub remote_bucket_id: String,
+    /// When it was added, in microseconds since the Unix epoch.
+    pub created_micros: u64,
+}
+
+impl Destination {
+    /// The ARN by which rules name it, in the form that `mc` expects.
+    #[must_use]
+    pub fn arn(&self) -> String {
+        format!("arn:minio:replication::{}:{}", self.id, self.remote_bucket)
+    }
+
+    /// The first endpoint with the remote bucket, for messages.
+    #[must_use]
+    pub fn url(&self) -> String {
+        let endpoint = self.endpoints.first().map_or("", String::as_str);
+        format!("{endpoint}/{}", self.remote_bucket).trim_end_matches('/').to_owned()
+    }
+}

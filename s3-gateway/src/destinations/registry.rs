@@ -1,0 +1,237 @@
+//! The stored destinations.
+//!
+//! The document is a JSON object from IDs to destinations. Only their secret keys are encrypted, so
+//! a destination can be listed and removed after the cluster secret is lost.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+};
+use holdfast_iam::directory::SealingKeys;
+use holdfast_remote::Connector;
+use holdfast_types::{ClusterLevel, OperationId, seam::Random};
+use parking_lot::RwLock;
+
+use super::{Destination, DestinationKind};
+use crate::{
+    config::GatewayConfig,
+    identity::{Users, users::fill},
+};
+
+const DOCUMENT: &str = "replication-destinations";
+
+/// Each destination has connections and metrics on every node.
+const DESTINATIONS_MAX: usize = 250;
+
+/// The size of one stored destination, which keeps the document small.
+const DESTINATION_BYTES_MAX: usize = 4 << 10;
+
+type SealedDestinations = Arc<BTreeMap<String, Destination>>;
+
+/// The destinations as this node knows them.
+pub struct DestinationRegistry {
+    store: Arc<dyn ObjectStore>,
+    users: Arc<Users>,
+    random: Arc<dyn Random>,
+    connector: Connector,
+    opened: RwLock<BTreeMap<String, Arc<Destination>>>,
+    document: CachedDocument<SealedDestinations>,
+    /// The version of the document that `opened` follows.
+    known: tokio::sync::Mutex<OperationId>,
+}
+
+impl DestinationRegistry {
+    pub(crate) fn new(
+        store: Arc<dyn ObjectStore>,
+        users: Arc<Users>,
+        config: &GatewayConfig,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            users,
+            random: config.random.clone(),
+            connector: config.connector.clone().with_guard(config.outbound.clone()),
+            opened: RwLock::default(),
+            document: CachedDocument::new(DOCUMENT, config.clock.clone()),
+            known: OperationId::NIL.into(),
+        })
+    }
+
+    /// This node's copy of a destination. It stays the same `Arc` until the destination changes.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<Arc<Destination>> {
+        self.opened.read().get(id).cloned()
+    }
+
+    /// This node's copies of all destinations, by ID.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<Destination>> {
+        self.opened.read().values().cloned().collect()
+    }
+
+    /// A destination, even if it was added a moment ago. `None` means that it was removed.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn find(&self, id: &str) -> Result<Option<Arc<Destination>>, StoreError> {
+        if self.get(id).is_none() {
+            self.refresh().await?;
+        }
+        Ok(self.get(id))
+    }
+
+    /// The destination that a rule of `bucket` names by its ARN, or as `arn:aws:s3:::BUCKET`.
+    ///
+    /// # Errors
+    /// Unless exactly one destination of this bucket fits.
+    pub async fn resolve(&self, bucket: &str, arn: &str) -> Result<Arc<Destination>, StoreError> {
+        let remote_bucket = arn.strip_prefix("arn:aws:s3:::");
+        let mut found = self.of_bucket(bucket).await?;
+        found.retain(|it| it.kind != DestinationKind::Mirror);
+        found.retain(|it| it.arn() == arn || remote_bucket == Some(it.remote_bucket.as_str()));
+        let message = match &found[..] {
+            [destination] => return Ok(destination.clone()),
+            [] => format!(
+                "{arn} is not a replication destination of bucket {bucket}; an operator adds one \
+                 with `adminctl replicate add` or `mc replicate add`"
+            ),
+            _ => format!(
+                "{arn} matches several destinations; use an ARN from `adminctl replicate list`"
+            ),
+        };
+        Err(StoreError::InvalidArgument { message })
+    }
+
+    /// The current destinations of a bucket, without those of a deleted bucket of the same name.
+    ///
+    /// # Errors
+    /// When the bucket does not exist, or the store does not respond.
+    pub async fn of_bucket(&self, bucket: &str) -> Result<Vec<Arc<Destination>>, StoreError> {
+        let info = self.store.bucket(bucket).await?;
+        self.refresh().await?;
+        Ok(self.all().into_iter().filter(|it| it.bucket == info.name).collect())
+    }
+
+    /// Applies changes of the document. Keys that an old cluster secret encrypted are stored again
+    /// under the current one.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn refresh(&self) -> Result<(), StoreError> {
+        let mut known = self.known.lock().await;
+        let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
+        if version == *known {
+            return Ok(());
+        }
+        let keys = self.users.keys().await?;
+        let mut resealed = stored.clone();
+        let mut opened = BTreeMap::new();
+        for (id, sealed) in &*stored {
+            let (secret_key, is_current) = open(keys, sealed).unwrap_or((String::new(), true));
+            let destination = Destination { secret_key, ..sealed.clone() };
+            if !is_current {
+                Arc::make_mut(&mut resealed).insert(id.clone(), self.seal(keys, &destination));
+            }
+            let unchanged = self.get(id).filter(|old| **old == destination);
+            opened.insert(id.clone(), unchanged.unwrap_or_else(|| Arc::new(destination)));
+        }
+        *self.opened.write() = opened;
+        if resealed != stored {
+            self.document.replace(self, version, &resealed).await?;
+        }
+        *known = version;
+        Ok(())
+    }
+
+    /// An ID for a new destination.
+    #[must_use]
+    pub fn new_id(&self) -> String {
+        format!("{:016x}", self.random.next_u128() >> 64)
+    }
+
+    /// Adds a destination, or replaces the one with its ID. The caller has checked that it works.
+    ///
+    /// # Errors
+    /// When the cluster level is too low, a limit is reached, or the store does not respond.
+    pub async fn insert(&self, destination: &Destination) -> Result<(), StoreError> {
+        self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
+        let sealed = self.seal(self.users.keys().await?, destination);
+        if serde_json::to_vec(&sealed).expect("plain values").len() > DESTINATION_BYTES_MAX {
+            let message = format!("the destination exceeds {DESTINATION_BYTES_MAX} bytes");
+            return Err(StoreError::InvalidArgument { message });
+        }
+        let edit = |stored: &mut SealedDestinations| {
+            Arc::make_mut(stored).insert(sealed.id.clone(), sealed.clone());
+            if stored.len() > DESTINATIONS_MAX {
+                let message = format!(
+                    "a cluster has at most {DESTINATIONS_MAX} destinations; `adminctl site add` \
+                     replicates all buckets with one"
+                );
+                return Err(StoreError::InvalidArgument { message });
+            }
+            Ok(())
+        };
+        self.document.change(self, edit).await?;
+        self.refresh().await
+    }
+
+    /// Removes a destination, and returns whether it existed.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
+        let edit = |stored: &mut SealedDestinations| {
+            Ok::<_, StoreError>(Arc::make_mut(stored).remove(id).is_some())
+        };
+        let existed = self.document.change(self, edit).await?;
+        self.refresh().await?;
+        Ok(existed)
+    }
+
+    /// The connector for a destination, with the address guard.
+    ///
+    /// # Errors
+    /// When its secret key could not be decrypted.
+    pub fn connector(&self, destination: &Destination) -> Result<Connector, String> {
+        if destination.secret_key.is_empty() {
+            let why = "the destination's key was encrypted with another cluster secret; add the \
+                       destination again";
+            return Err(why.to_owned());
+        }
+        Ok(self.connector.clone())
+    }
+
+    fn seal(&self, keys: &SealingKeys, destination: &Destination) -> Destination {
+        let random = &mut |buffer: &mut [u8]| fill(&*self.random, buffer);
+        let context = format!("{DOCUMENT} {}", destination.id);
+        let sealed = keys.seal_value(&context, destination.secret_key.as_bytes(), random);
+        Destination { secret_key: hex::encode(sealed), ..destination.clone() }
+    }
+}
+
+impl DocumentOwner<SealedDestinations> for DestinationRegistry {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<SealedDestinations, StoreError> {
+        let Some(bytes) = bytes else { return Ok(Arc::default()) };
+        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
+            message: format!("cannot read the replication destinations: {error}"),
+        })
+    }
+
+    async fn encode(&self, stored: &SealedDestinations) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::to_vec(&**stored).expect("plain values"))
+    }
+}
+
+/// A destination's secret key, and whether the current cluster secret encrypted it.
+fn open(keys: &SealingKeys, sealed: &Destination) -> Option<(String, bool)> {
+    let bytes = hex::decode(&sealed.secret_key).ok()?;
+    let (plain, is_current) = keys.open_value(&format!("{DOCUMENT} {}", sealed.id), &bytes)?;
+    Some((String::from_utf8_lossy(&plain).into_owned(), is_current))
+}
