@@ -4,7 +4,7 @@ use std::{fmt::Write as _, ops::Range};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, retrying};
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, XmlElement, retrying};
 use holdfast_sigv4::sign::escape_path;
 use holdfast_types::{
     replica,
@@ -17,7 +17,6 @@ use super::{
     details::{SSE, format_micros, request_headers, url_decoded},
     pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
     source::{SourceVersion, digest_of, header_text},
-    xml::XmlElement,
 };
 
 #[derive(Clone, Copy)]

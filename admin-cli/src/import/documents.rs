@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_remote::s3::XmlElement;
 use serde_json::Value;
-
-use super::xml::XmlElement;
 
 /// The kinds of notification targets that Holdfast has.
 const TARGET_KINDS: [&str; 3] = ["webhook", "kafka", "nats"];

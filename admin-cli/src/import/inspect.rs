@@ -4,7 +4,7 @@
 //! missing header therefore proves nothing, and the operation that does report an error is called.
 
 use bytes::Bytes;
-use holdfast_remote::s3::{CallBody, CallError, ServerRole, retrying};
+use holdfast_remote::s3::{CallBody, CallError, ServerRole, XmlElement, retrying};
 use http::{HeaderMap, Method};
 
 use super::{
@@ -12,7 +12,6 @@ use super::{
     encoded_words::decode_metadata,
     source::{SourceBucket, SourceVersion, header_text},
     unknown::UnknownKind,
-    xml::XmlElement,
 };
 
 /// The error codes with which servers say that a version has no tags, retention or legal hold.

@@ -18,7 +18,7 @@
 //! | `refusals` | what `plan` expects the destination to refuse |
 //! | `seaweedfs`, `encoded_words` | corrections of some servers' listings and metadata |
 //! | `transfer` | the copy of one body |
-//! | `details`, `xml` | metadata, tags and locks as headers; XML as trees |
+//! | `details` | metadata, tags and locks as headers |
 //! | `report`, `progress` | what is printed |
 
 mod commands;
@@ -51,7 +51,6 @@ mod transfer;
 mod unknown;
 mod users;
 mod visible;
-mod xml;
 
 use std::cell::OnceCell;
 

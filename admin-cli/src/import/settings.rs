@@ -1,7 +1,7 @@
 //! The settings of a bucket: compared by their meaning, and set through their S3 operations.
 
 use bytes::Bytes;
-use holdfast_remote::s3::{CallError, S3Call, ServerRole};
+use holdfast_remote::s3::{CallError, S3Call, ServerRole, XmlElement, expect_root};
 use http::Method;
 use md5::{Digest as _, Md5};
 use serde_json::Value;
@@ -17,7 +17,6 @@ use super::{
     refusals::check_at_destination,
     report::{FindingSubject, ImportReport, PassMode},
     source::SourceBucket,
-    xml::{XmlElement, expect_root},
 };
 use crate::client::Client;
 

@@ -5,7 +5,9 @@ use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use holdfast_minio_drives::{MinioError, MinioKey};
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, ServerRole, retrying};
+use holdfast_remote::s3::{
+    CallBody, CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root, retrying,
+};
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::VersionId;
 use http::{HeaderMap, Method, Response, header};
@@ -19,7 +21,6 @@ use super::{
     pages::{ListedPage, PageMarker, PagedLister},
     server::ImportSource,
     unknown::UnknownKind,
-    xml::{XmlElement, expect_root},
 };
 
 /// A version or delete marker as the source lists it.

@@ -17,7 +17,9 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::{CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, ServerRole};
+use super::{
+    CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, ServerRole, rotation::EndpointRotation,
+};
 use crate::{
     HttpClient, HttpError, StreamFailure, StreamedBody,
     client::{whole_body, with_cause},
@@ -38,29 +40,41 @@ const WRONG_REGION: [u16; 3] = [301, 307, 400];
 /// A client of one S3 server.
 pub struct PooledClient {
     http: HttpClient,
-    endpoint: Arc<S3Endpoint>,
+    endpoints: EndpointRotation,
     role: ServerRole,
-    /// The endpoints of buckets that turned out to be in another region.
-    bucket_endpoints: Mutex<BTreeMap<String, Arc<S3Endpoint>>>,
+    /// The regions of buckets that turned out not to be in that of the endpoints.
+    bucket_regions: Mutex<BTreeMap<String, String>>,
 }
 
 impl PooledClient {
     /// `role` names the server in errors.
     #[must_use]
     pub fn new(http: HttpClient, endpoint: S3Endpoint, role: ServerRole) -> Self {
-        Self { http, endpoint: Arc::new(endpoint), role, bucket_endpoints: Mutex::default() }
+        Self::with_endpoints(http, vec![endpoint], role)
+    }
+
+    /// A client that spreads its requests over the reachable `endpoints` of one server.
+    ///
+    /// # Panics
+    /// If there is no endpoint.
+    #[must_use]
+    pub fn with_endpoints(http: HttpClient, endpoints: Vec<S3Endpoint>, role: ServerRole) -> Self {
+        let endpoints = EndpointRotation::new(endpoints);
+        Self { http, endpoints, role, bucket_regions: Mutex::default() }
     }
 
     /// The body of a successful response, after retries if they are needed.
     pub async fn fetch(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
-        retrying(|| async {
-            let response = self.send(call, CallBody::Whole(body.clone())).await?;
-            let bytes = self.read_whole(response.into_body()).await?;
-            // S3 reports the failure of a slow write in the body of a 200 response.
-            let is_error = !call.is_read() && bytes.trim_ascii_end().ends_with(b"</Error>");
-            if is_error { Err(self.refused(StatusCode::OK, &bytes)) } else { Ok(bytes) }
-        })
-        .await
+        retrying(|| self.fetch_once(call, body.clone())).await
+    }
+
+    /// As [`Self::fetch`], without retries.
+    pub async fn fetch_once(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
+        let response = self.send(call, CallBody::Whole(body)).await?;
+        let bytes = self.read_whole(response.into_body()).await?;
+        // S3 reports the failure of a slow write in the body of a 200 response.
+        let is_error = !call.is_read() && bytes.trim_ascii_end().ends_with(b"</Error>");
+        if is_error { Err(self.refused(StatusCode::OK, &bytes)) } else { Ok(bytes) }
     }
 
     /// Sends a request without retries, and returns the response if it is a success.
@@ -71,7 +85,7 @@ impl PooledClient {
     ) -> Result<Response<Incoming>, CallError> {
         let mut copy = body.try_clone();
         loop {
-            let used = self.endpoint_for(call);
+            let used = self.endpoint_for(call, 0);
             let response = self.exchange(call, body).await?;
             let status = response.status();
             if status.is_success() {
@@ -102,8 +116,15 @@ impl PooledClient {
         body: CallBody,
     ) -> Result<Response<Incoming>, CallError> {
         let copy = body.try_clone();
-        let used = self.endpoint_for(call);
-        let response = self.transmit(&used, call, body).await?;
+        let index = self.endpoints.choose();
+        let used = self.endpoint_for(call, index);
+        let response = self.transmit(&used, call, body).await;
+        let is_available = match &response {
+            Ok(response) => !matches!(response.status().as_u16(), 502..=504),
+            Err(error) => !error.is_from(self.role),
+        };
+        self.endpoints.report(index, is_available);
+        let response = response?;
         let region = response.headers().get("x-amz-bucket-region").and_then(|it| it.to_str().ok());
         match self.learn_region(call, &used, response.status(), region).zip(copy) {
             Some((endpoint, body)) => self.transmit(&endpoint, call, body).await,
@@ -111,11 +132,14 @@ impl PooledClient {
         }
     }
 
-    fn endpoint_for(&self, call: &S3Call) -> Arc<S3Endpoint> {
-        self.bucket_endpoints.lock().get(call.bucket()).unwrap_or(&self.endpoint).clone()
+    fn endpoint_for(&self, call: &S3Call, index: usize) -> Arc<S3Endpoint> {
+        let endpoint = self.endpoints.get(index);
+        let regions = self.bucket_regions.lock();
+        let moved = regions.get(call.bucket()).and_then(|region| endpoint.in_region(region));
+        moved.map_or_else(|| endpoint.clone(), Arc::new)
     }
 
-    /// Stores and returns the bucket's endpoint, if a response says that it is not the `used` one.
+    /// Stores the bucket's region and returns its endpoint, if that is not the `used` one.
     fn learn_region(
         &self,
         call: &S3Call,
@@ -125,7 +149,7 @@ impl PooledClient {
     ) -> Option<Arc<S3Endpoint>> {
         let region = region.filter(|_| WRONG_REGION.contains(&status.as_u16()))?;
         let endpoint = Arc::new(used.in_region(region)?);
-        self.bucket_endpoints.lock().insert(call.bucket().to_owned(), endpoint.clone());
+        self.bucket_regions.lock().insert(call.bucket().to_owned(), region.to_owned());
         Some(endpoint)
     }
 
@@ -145,17 +169,19 @@ impl PooledClient {
                 Ok(Err(HttpError::RequestBody(detail))) => {
                     return Err(CallError::Unreachable { role: ServerRole::Source, detail });
                 }
-                Ok(Err(error)) => return Err(self.unreachable(&error.to_string())),
+                Ok(Err(error)) => return Err(self.unreachable(&endpoint.url(), &error.to_string())),
                 Err(_) if has_moved.swap(false, Relaxed) => {}
-                Err(_) => return Err(self.stalled()),
+                Err(_) => return Err(self.stalled(&endpoint.url())),
             }
         }
     }
 
     /// The next bytes of a response; `None` at its end.
     pub async fn read_chunk(&self, body: &mut Incoming) -> Result<Option<Bytes>, CallError> {
-        let frame = timeout(IDLE_MAX, body.frame()).await.map_err(|_| self.stalled())?;
-        let frame = frame.transpose().map_err(|error| self.unreachable(&with_cause(&error)))?;
+        let urls = || self.endpoints.urls();
+        let frame = timeout(IDLE_MAX, body.frame()).await.map_err(|_| self.stalled(&urls()))?;
+        let frame =
+            frame.transpose().map_err(|error| self.unreachable(&urls(), &with_cause(&error)))?;
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
@@ -179,12 +205,12 @@ impl PooledClient {
         CallError::Refused { role: self.role, status, code, message }
     }
 
-    fn stalled(&self) -> CallError {
-        self.unreachable(&format!("no response within {IDLE_MAX:?}"))
+    fn stalled(&self, url: &str) -> CallError {
+        self.unreachable(url, &format!("no response within {IDLE_MAX:?}"))
     }
 
-    fn unreachable(&self, detail: &str) -> CallError {
-        let detail = format!("{}: {detail}", self.endpoint.url());
+    fn unreachable(&self, url: &str, detail: &str) -> CallError {
+        let detail = format!("{url}: {detail}");
         CallError::Unreachable { role: self.role, detail }
     }
 }

@@ -18,7 +18,9 @@ pub struct S3Endpoint {
     pub credentials: sign::Credentials,
     /// Set if the keys are temporary credentials.
     pub session_token: Option<String>,
-    clock: Arc<dyn Clock>,
+    /// Whether the bucket is sent in the host name instead of the path.
+    pub is_virtual_hosted: bool,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 impl S3Endpoint {
@@ -29,7 +31,14 @@ impl S3Endpoint {
         let scheme = if UrlOrigin::of(&url)?.has_tls { "https" } else { "http" };
         let host = url.authority()?.to_string();
         let is_bare = url.path() == "/" && !host.contains('@');
-        is_bare.then_some(Self { scheme, host, credentials, session_token: None, clock })
+        is_bare.then_some(Self {
+            scheme,
+            host,
+            credentials,
+            session_token: None,
+            is_virtual_hosted: false,
+            clock,
+        })
     }
 
     /// Its URL, without a slash at the end.
@@ -46,10 +55,11 @@ impl S3Endpoint {
         headers: &[(&str, &str)],
         payload_hash: &str,
     ) -> request::Builder {
+        let (host, path) = self.address(path);
         let query = sign::canonical_query(query);
         let date = date::text((self.clock.wall_micros() / 1_000_000) as i64);
         let own =
-            [("host", &*self.host), ("x-amz-content-sha256", payload_hash), ("x-amz-date", &*date)];
+            [("host", &*host), ("x-amz-content-sha256", payload_hash), ("x-amz-date", &*date)];
         let token = self.session_token.as_deref().map(|token| ("x-amz-security-token", token));
         let headers = [&own[..], token.as_slice(), headers].concat();
         // Values are signed with single spaces, and sent as they are.
@@ -67,11 +77,21 @@ impl S3Endpoint {
         let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let request = Request::builder()
             .method(method)
-            .uri(self.url() + &target)
+            .uri(format!("{}://{host}{target}", self.scheme))
             .header(header::AUTHORIZATION, authorization);
         headers
             .iter()
             .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()))
+    }
+
+    /// The host and the path that are sent for a path that starts with the bucket.
+    fn address<'a>(&self, path: &'a str) -> (String, &'a str) {
+        let bucket = path.split('/').nth(1).unwrap_or_default();
+        if !self.is_virtual_hosted || bucket.is_empty() {
+            return (self.host.clone(), path);
+        }
+        let rest = &path[1 + bucket.len()..];
+        (format!("{bucket}.{}", self.host), if rest.is_empty() { "/" } else { rest })
     }
 
     /// The endpoint for a region that a response names; `None` if that is invalid or nothing new.

@@ -6,15 +6,20 @@
 //! | `endpoint` | a server with its keys, and signing |
 //! | `client` | sending, idle timeouts, retries, and the regions of buckets |
 //! | `error` | error responses, and which of them are transient |
+//! | `rotation` | the choice among several endpoints of one server |
+//! | `xml` | responses as trees |
 
 mod call;
 mod client;
 mod endpoint;
 mod error;
+mod rotation;
+mod xml;
 
 pub use self::{
     call::{CallBody, S3Call},
     client::{PooledClient, retrying},
     endpoint::S3Endpoint,
     error::{CallError, ErrorDocument, ServerRole},
+    xml::{XmlElement, expect_root},
 };

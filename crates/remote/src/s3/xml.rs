@@ -1,26 +1,30 @@
 //! XML responses as trees.
 
-use holdfast_remote::s3::CallError;
 use quick_xml::{
     Reader,
     escape::{escape, unescape},
     events::Event,
 };
 
+use super::CallError;
+
 /// S3's documents have at most six levels.
 const DEPTH_MAX: usize = 32;
 
 /// An element, without its namespace and attributes.
 #[derive(Debug, Default)]
-pub(super) struct XmlElement {
-    pub(super) name: String,
-    pub(super) text: String,
-    pub(super) children: Vec<Self>,
+pub struct XmlElement {
+    /// Its local name.
+    pub name: String,
+    /// Its own text, without that of its children.
+    pub text: String,
+    /// In the order of the document.
+    pub children: Vec<Self>,
 }
 
 impl XmlElement {
     /// The root element of a document.
-    pub(super) fn parse(xml: &[u8]) -> Result<Self, CallError> {
+    pub fn parse(xml: &[u8]) -> Result<Self, CallError> {
         Self::read(&String::from_utf8_lossy(xml)).ok_or_else(|| {
             CallError::Invalid("the response is not S3's XML; check the server's URL".to_owned())
         })
@@ -59,25 +63,28 @@ impl XmlElement {
         }
     }
 
-    pub(super) fn child(&self, name: &str) -> Option<&Self> {
+    /// The first child of that name.
+    pub fn child(&self, name: &str) -> Option<&Self> {
         self.children.iter().find(|child| child.name == name)
     }
 
-    pub(super) fn child_mut(&mut self, name: &str) -> Option<&mut Self> {
+    /// As [`Self::child`], for a change.
+    pub fn child_mut(&mut self, name: &str) -> Option<&mut Self> {
         self.children.iter_mut().find(|child| child.name == name)
     }
 
     /// The text of a child; empty if there is none.
-    pub(super) fn text_of(&self, name: &str) -> &str {
+    pub fn text_of(&self, name: &str) -> &str {
         self.child(name).map_or("", |child| child.text.as_str())
     }
 
     /// The children of the child `list`.
-    pub(super) fn items(&self, list: &str) -> &[Self] {
+    pub fn items(&self, list: &str) -> &[Self] {
         self.child(list).map_or(&[], |list| list.children.as_slice())
     }
 
-    pub(super) fn to_xml(&self) -> String {
+    /// The element as XML text.
+    pub fn to_xml(&self) -> String {
         let content: String = match self.children.as_slice() {
             [] => escape(&self.text).into_owned(),
             children => children.iter().map(Self::to_xml).collect(),
@@ -86,7 +93,7 @@ impl XmlElement {
     }
 
     /// The element sorted, and without what is empty, `false` or MinIO's own bookkeeping.
-    pub(super) fn canonical(&self) -> String {
+    pub fn canonical(&self) -> String {
         let mut children: Vec<String> = self.children.iter().map(Self::canonical).collect();
         children.sort_unstable();
         let content = match self.name.as_str() {
@@ -101,14 +108,14 @@ impl XmlElement {
     }
 }
 
-/// Anything else must not be taken for an empty list.
-pub(super) fn expect_root(xml: &[u8], name: &str) -> Result<XmlElement, CallError> {
+/// The root element, if it has this name. Anything else must not be taken for an empty list.
+pub fn expect_root(xml: &[u8], name: &str) -> Result<XmlElement, CallError> {
     let root = XmlElement::parse(xml)?;
     if root.name == name {
         return Ok(root);
     }
     let message =
-        format!("the source sent {} instead of {name}; use the URL of its S3 API", root.name);
+        format!("the server sent {} instead of {name}; use the URL of its S3 API", root.name);
     Err(CallError::Invalid(message))
 }
 
