@@ -79,7 +79,7 @@ impl Authority {
 
     /// The user who sends the request; `None` for root with his further keys, and for strangers.
     pub(crate) async fn user(&self) -> Result<Option<String>, StoreError> {
-        if matches!(self.caller, Caller::Root | Caller::Anonymous) {
+        if matches!(self.caller, Caller::Root | Caller::Anonymous | Caller::Site { .. }) {
             return Ok(None);
         }
         let directory = self.authorizer.users.directory().await?;
@@ -377,7 +377,7 @@ impl Authority {
                 return Some(AccessVerdict::new(Effect::Denied, why));
             }
             Caller::Anonymous => Sender::STRANGER,
-            Caller::Key(_) | Caller::Session(_) => return None,
+            Caller::Key(_) | Caller::Session(_) | Caller::Site { .. } => return None,
         };
         Some(self.of(asked, rules, object, (sender, &rules.owner), &[], &[]))
     }

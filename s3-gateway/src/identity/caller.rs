@@ -18,6 +18,11 @@ pub enum Caller {
     Key(Arc<str>),
     /// A temporary key.
     Session(Arc<Session>),
+    /// The other site, with the link key.
+    Site {
+        /// The term that it believes to be the current one.
+        term: u64,
+    },
 }
 
 impl Caller {
@@ -33,6 +38,12 @@ impl Caller {
         matches!(self, Self::Root)
     }
 
+    /// Whether the other site signed it.
+    #[must_use]
+    pub const fn is_site(&self) -> bool {
+        matches!(self, Self::Site { .. })
+    }
+
     /// The temporary key that he signs with.
     pub(crate) fn session(&self) -> Option<&Session> {
         match self {
@@ -45,6 +56,7 @@ impl Caller {
     pub(crate) fn introduction(&self, directory: &Directory) -> Option<Requester> {
         let (identity, user) = match self {
             Self::Anonymous | Self::Root => return None,
+            Self::Site { .. } => ("site", "the other site"),
             Self::Session(session) => ("session", directory.name_of(&session.parent)),
             Self::Key(name) if directory.user(name).is_some() => ("user", &**name),
             Self::Key(key) => {
@@ -64,7 +76,7 @@ impl Caller {
         match self {
             Self::Key(access_key) => directory.caller(access_key, now_micros),
             Self::Session(session) => directory.session(session, now_micros),
-            Self::Root | Self::Anonymous => None,
+            Self::Root | Self::Anonymous | Self::Site { .. } => None,
         }
     }
 
@@ -76,7 +88,7 @@ impl Caller {
                 let key = directory.key(name);
                 (key, key.map_or(&**name, |key| directory.name_of(&key.parent)))
             }
-            Self::Root | Self::Anonymous => (None, ""),
+            Self::Root | Self::Anonymous | Self::Site { .. } => (None, ""),
         };
         match directory.user(user) {
             Some(user) if !user.is_enabled => "the user is disabled",

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`users`] | [`Users`], the cluster's directory of users, kept fresh |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
+//! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | `throttle` | the rate limit for failed sign-ins |
 //! | [`caller`] | who signed a request |
 //! | [`credentials`] | root's keys and the cluster's secrets |
@@ -34,6 +35,7 @@ mod external;
 pub(crate) mod facts;
 mod gate;
 pub(crate) mod rules;
+pub mod site;
 mod throttle;
 pub mod users;
 pub(crate) mod verdict;

@@ -176,6 +176,7 @@ impl TokenService {
     async fn identity(&self, caller: &Caller, access_key: &str) -> S3Result<StsResult> {
         let user = match caller {
             Caller::Anonymous => return Err(unsigned()),
+            Caller::Site { .. } => return Err(no_sessions()),
             Caller::Root => None,
             Caller::Key(_) | Caller::Session(_) => self.user_of(caller).await?,
         };
@@ -207,7 +208,7 @@ impl TokenService {
                 let may = known.is_some_and(|caller| caller.may_open_sessions());
                 may.then(|| directory.parent(access_key)).ok_or_else(no_sessions)?
             }
-            Caller::Session(_) => return Err(no_sessions()),
+            Caller::Session(_) | Caller::Site { .. } => return Err(no_sessions()),
             Caller::Anonymous => return Err(unsigned()),
         };
         let now = self.clock.wall_micros();

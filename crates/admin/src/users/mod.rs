@@ -211,6 +211,7 @@ impl UserAdmin {
     fn name_of<'a>(&'a self, permissions: &'a Permissions, directory: &'a Directory) -> &'a str {
         match permissions.caller() {
             Caller::Anonymous => "nobody",
+            Caller::Site { .. } => "the other site",
             Caller::Root => self.users.root(),
             Caller::Key(access_key) => access_key,
             Caller::Session(session) => directory.name_of(&session.parent),

@@ -240,7 +240,7 @@ pub(crate) fn own(permissions: &Permissions, directory: &Directory) -> Option<(P
     let now = permissions.now_micros();
     match permissions.caller() {
         Caller::Root => Some((Parent::Root, true)),
-        Caller::Anonymous => None,
+        Caller::Anonymous | Caller::Site { .. } => None,
         Caller::Key(access_key) => {
             let caller = directory.caller(access_key, now)?;
             let key = directory.key(access_key);
