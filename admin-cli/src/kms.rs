@@ -9,10 +9,11 @@ use std::{
 
 use clap::Subcommand;
 use comfy_table::Cell;
-use holdfast_types::view::{KmsView, NodeKmsView, RewrapView};
+use holdfast_types::view::{JobState, KmsView, NodeKmsView, RewrapView};
 
 use crate::{
     client::{Client, ClientError},
+    jobs,
     kms_removal::{self, RemoveOptions, ResetOptions},
     tables::{moment, number, print, table},
 };
@@ -104,27 +105,21 @@ pub(crate) async fn run(
     Ok((text, true))
 }
 
-/// Rewraps page by page, and returns the sum.
+/// Starts a rewrap job, and waits for its end.
 async fn rewrap_bucket(client: &Client, bucket: &str) -> Result<RewrapView, ClientError> {
-    let mut total = RewrapView::default();
-    loop {
-        let mut query = vec![("bucket", bucket)];
-        query.extend(total.next_key.as_deref().map(|key| ("key-marker", key)));
-        query.extend(total.next_version.as_deref().map(|version| ("version-marker", version)));
-        let page = client.post("/_admin/v1/kms/rewrap-objects", &query).await?;
-        let page: RewrapView = serde_json::from_str(&page)?;
-        total = RewrapView {
-            examined: total.examined + page.examined,
-            rewrapped: total.rewrapped + page.rewrapped,
-            failed: total.failed + page.failed,
-            first_failure: if total.failed > 0 { total.first_failure } else { page.first_failure },
-            next_key: page.next_key,
-            next_version: page.next_version,
-        };
-        if total.next_key.is_none() {
-            return Ok(total);
-        }
+    let path = "/_admin/v1/kms/rewrap-bucket";
+    let started = serde_json::from_str(&client.post(path, &[("bucket", bucket)]).await?)?;
+    let job = jobs::wait(client, path, vec![started]).await?.remove(0);
+    if job.state != JobState::Done {
+        return Err(ClientError::PartlyDone(jobs::describe(&job)));
     }
+    Ok(RewrapView {
+        examined: job.count("examined"),
+        rewrapped: job.count("rewrapped"),
+        failed: job.count("failed"),
+        first_failure: job.progress.findings.into_iter().next().unwrap_or_default(),
+        ..RewrapView::default()
+    })
 }
 
 fn rewrapped(total: &RewrapView) -> String {

@@ -11,6 +11,7 @@
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
 //! | `import` | copies objects, settings and users from MinIO or another S3 server |
+//! | `jobs` | bucket jobs |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
 //! | `kms_removal` | removing a key, and starting a new key ring |
@@ -41,6 +42,7 @@ mod client;
 mod confirm;
 mod events;
 mod import;
+mod jobs;
 mod kms;
 mod kms_removal;
 mod level;
@@ -187,6 +189,10 @@ enum AdminCommand {
     /// credentials, or pass --drives to read the drives of a stopped MinIO.
     #[command(subcommand)]
     Import(import::ImportCommand),
+    /// Monitor and control bucket jobs: lifecycle, heal, rewrap, and replication's verify and
+    /// repair.
+    #[command(subcommand)]
+    Jobs(jobs::JobsCommand),
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
@@ -506,6 +512,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         ) => members::drive(client, &command, json).await,
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
+        AdminCommand::Jobs(command) => jobs::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(command) => pools::run(client, &command, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,

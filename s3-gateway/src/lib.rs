@@ -28,7 +28,7 @@
 //! | [`sts`] | temporary keys |
 //! | `ops` | the operations, one module a family |
 //! | `response` | responses on their way out |
-//! | `inventory` | all buckets, and the objects of one, for work in the background |
+//! | `inventory` | the uploads of a bucket, for work in the background |
 //! | [`lifecycle`] | what buckets' rules delete once it is old |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
 //! | [`destinations`] | the servers that buckets are replicated to |
@@ -77,8 +77,8 @@ mod xml;
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
 pub use context::is_bucket_name;
+pub use holdfast_jobs::bucket_names;
 pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
-pub use inventory::bucket_names;
 pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

@@ -14,6 +14,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_jobs::Jobs;
 use holdfast_sigv4::text;
 use holdfast_types::seam::{Clock, Random};
 use http::{Method, Request, Response, Uri, request::Parts};
@@ -79,6 +80,7 @@ struct GatewayParts {
     /// The S3 operations, for admin requests that export and import bucket settings.
     operations: Operations,
     usage: Arc<UsageCounter>,
+    jobs: Arc<Jobs>,
     notifier: Arc<Notifier>,
     /// Slots for `mc watch`.
     listeners: Arc<Semaphore>,
@@ -136,7 +138,9 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         web: config.web_identity,
         ldap: config.ldap.map(sts::LdapSignIn::new),
     };
+    let node = config.activity.node.clone();
     let inner = GatewayParts {
+        jobs: Jobs::new(store.clone(), config.clock.clone(), config.random.clone(), node),
         tokens,
         default_cors: CorsRules::for_origins(config.cors_origins.clone()),
         proxies: config.trusted_proxies,
@@ -168,6 +172,12 @@ impl GatewayService {
     #[must_use]
     pub fn usage(&self) -> &Arc<UsageCounter> {
         &self.inner.usage
+    }
+
+    /// Bucket jobs.
+    #[must_use]
+    pub fn jobs(&self) -> &Arc<Jobs> {
+        &self.inner.jobs
     }
 
     /// Bucket notifications.

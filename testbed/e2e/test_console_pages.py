@@ -17,7 +17,7 @@ PAGES = {
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
     **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "kms")},
-    **{name: {} for name in ("users", "groups", "policies", "keys")},
+    **{name: {} for name in ("jobs", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}

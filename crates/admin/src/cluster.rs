@@ -3,7 +3,7 @@
 use holdfast_engine::{Engine, PendingRepairs, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    DriveId, ScrubOrder, SetIndex,
+    DriveId, ScrubOrder, SetIndex, VersionId,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
 };
 
@@ -41,8 +41,13 @@ pub trait AdminView: Send + Sync + 'static {
     /// The whole cluster. This answers however ill the cluster is.
     async fn cluster(&self) -> ClusterView;
 
-    /// Where the latest version of an object lies.
-    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError>;
+    /// Where a version of an object is stored, by default the latest.
+    async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError>;
 
     /// What this node does to bring its drives back to full width.
     async fn heal(&self) -> HealView {
@@ -77,8 +82,13 @@ impl AdminView for Engine {
         self.overview.cluster().await
     }
 
-    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
-        self.overview.locate(bucket, key).await
+    async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
+        self.overview.locate(bucket, key, version).await
     }
 
     async fn heal(&self) -> HealView {

@@ -200,7 +200,12 @@ mod tests {
             cluster(Some(1), Some(1))
         }
 
-        async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
+        async fn locate(
+            &self,
+            _: &str,
+            _: &[u8],
+            _: Option<holdfast_types::VersionId>,
+        ) -> Result<ObjectView, StoreError> {
             Err(StoreError::NoSuchVersion)
         }
 

@@ -2,27 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use bytes::Bytes;
-use futures::{StreamExt as _, future::join_all, stream};
+use futures::future::join_all;
 use holdfast_engine::{
     StoreError,
-    api::{ListObjects, ListVersions},
     keys::{KeyRing, KeyStatus, LocalRootKey, Rewrapped, RingStatus, RootKey, RootKeyError},
 };
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
-use holdfast_types::{
-    VersionId,
-    view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RewrapView, RootKeyProbe},
-};
+use holdfast_types::view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RootKeyProbe};
 use http::StatusCode;
 
 use crate::{operations::Admin, reports::NodeReport};
-
-/// Object versions in one page of a rewrap. A page must finish within a client's timeout.
-const REWRAP_PAGE: usize = 200;
-
-/// Object versions that are rewrapped concurrently.
-const REWRAPS_AT_ONCE: usize = 8;
 
 /// What the IDs of root keys that are derived from a cluster secret start with.
 const OF_CLUSTER_SECRET: &str = "secret:";
@@ -124,52 +113,6 @@ impl Admin {
             "every node must be running with root key {id} first, and these are not: {}",
             lacking.join(", ")
         )))
-    }
-
-    /// Gives one page of a bucket's object versions new envelopes, under the current versions of
-    /// their keys.
-    pub(crate) async fn rewrap_objects(
-        &self,
-        bucket: &str,
-        after_key: &str,
-        after_version: Option<VersionId>,
-    ) -> AdminResult<RewrapView> {
-        // Another node may have rotated a key a moment ago.
-        self.key_ring()?.status().await?;
-        let list = ListObjects {
-            bucket: bucket.to_owned(),
-            after: Bytes::copy_from_slice(after_key.as_bytes()),
-            limit: REWRAP_PAGE,
-            ..ListObjects::default()
-        };
-        let page = self.store.list_versions(ListVersions { list, after_version }).await?;
-        let versions = page.versions.into_iter().filter(|version| !version.is_delete_marker);
-        let rewraps = versions.map(|version| version.object).map(|object| async move {
-            let outcome = self.store.rewrap_object(bucket, &object.key, Some(object.version)).await;
-            (object.key, outcome)
-        });
-        let rewraps: Vec<_> = rewraps.collect();
-        let outcomes: Vec<_> = stream::iter(rewraps).buffered(REWRAPS_AT_ONCE).collect().await;
-        let mut view = RewrapView::default();
-        for (key, outcome) in outcomes {
-            view.examined += 1;
-            match outcome {
-                Ok(is_changed) => view.rewrapped += u64::from(is_changed),
-                // It was deleted meanwhile.
-                Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchVersion) => {}
-                Err(error) => {
-                    view.failed += 1;
-                    if view.first_failure.is_empty() {
-                        view.first_failure = format!("{}: {error}", String::from_utf8_lossy(&key));
-                    }
-                }
-            }
-        }
-        if let Some((key, version)) = page.next {
-            view.next_key = Some(String::from_utf8_lossy(&key).into_owned());
-            view.next_version = version.map(|version| version.to_string());
-        }
-        Ok(view)
     }
 
     /// The ring as JSON, still wrapped by its root key.

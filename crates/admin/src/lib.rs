@@ -21,6 +21,7 @@
 //! | `pools` | [`PoolControl`]: adding, emptying and rebalancing pools |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
+//! | `kms_rewrap` | the bucket job that rewraps object keys |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
 //! | `events` | the targets of bucket notifications |
 //! | [`provision`] | making buckets and users match a provisioning file |
@@ -40,6 +41,7 @@ mod import;
 mod incoming;
 mod kms;
 mod kms_removal;
+mod kms_rewrap;
 mod kms_usage;
 mod level;
 mod minio;

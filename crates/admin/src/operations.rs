@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
+use holdfast_jobs::Jobs;
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     admin::{
@@ -105,6 +106,7 @@ pub struct Admin {
     pub(crate) keys: Option<Arc<KeyRing>>,
     pub(crate) feed: Option<Arc<Feed>>,
     pub(crate) notifier: Arc<Notifier>,
+    pub(crate) jobs: Arc<Jobs>,
     pub(crate) sizes: SizesSource,
     pub(crate) settings_editor: SettingsEditor,
     pub(crate) replay_guard: Arc<ReplayGuard>,
@@ -148,6 +150,7 @@ impl Admin {
             keys: config.keys,
             feed: config.feed,
             notifier: gateway.notifier().clone(),
+            jobs: gateway.jobs().clone(),
             sizes: config.sizes,
             settings_editor: gateway.settings_editor(),
             replay_guard,

@@ -17,7 +17,7 @@ use holdfast_types::view::NodeQuestion;
 use http::Response;
 
 use crate::{
-    incoming,
+    incoming, kms_rewrap,
     minio::{self, MinioApi},
     operations::{Admin, AdminConfig},
     permissions, routes,
@@ -35,7 +35,8 @@ const BODY_ROUTES: &str = "/minio/admin/holdfast/v1/";
 /// When it serves them already.
 pub fn install(gateway: &GatewayService, config: AdminConfig) -> Arc<Admin> {
     let admin = Arc::new(Admin::new(gateway, config));
-    let service = AdminService { admin: admin.clone(), minio: MinioApi::default() };
+    kms_rewrap::register(&admin);
+    let service = AdminService { admin: admin.clone(), minio: MinioApi::new(&admin) };
     gateway.install_administration(Arc::new(service));
     admin
 }

@@ -67,6 +67,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/drives.js",
     "pages/events.js",
     "pages/groups.js",
+    "pages/jobs.js",
     "pages/keys.js",
     "pages/kms.js",
     "pages/object.js",

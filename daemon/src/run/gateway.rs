@@ -112,20 +112,16 @@ impl Process {
         }
     }
 
-    /// Starts this node's part of the lifecycle walks.
-    fn start_lifecycle(
-        &self,
-        store: &Arc<dyn ObjectStore>,
-        config: &GatewayConfig,
-        gateway: &GatewayService,
-        turns: Turns,
-    ) {
+    /// Starts this node's lifecycle jobs, and lets it take over the jobs of others.
+    fn start_jobs(&self, config: &GatewayConfig, gateway: &GatewayService, turns: Turns) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
         let notifier = gateway.notifier();
-        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns.clone(), notifier);
+        let jobs = gateway.jobs();
+        jobs.keep_resuming();
+        lifecycle::keep(jobs, activity.clone(), day, turns.clone(), notifier);
         if let Some(expiry) = self.config.uploads_expiry {
-            lifecycle::expire_uploads(store, self.clock.clone(), activity, day, turns, expiry);
+            lifecycle::expire_uploads(jobs, activity, day, turns, expiry);
         }
     }
 
@@ -211,7 +207,7 @@ impl Process {
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
             let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
-            self.start_lifecycle(&store, &config, &gateway, turns);
+            self.start_jobs(&config, &gateway, turns);
         }
         let admin = holdfast_admin::install(&gateway, admin);
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());

@@ -8,7 +8,7 @@ use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, Holdings, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    DriveId, NodeIndex, ScrubOrder,
+    DriveId, NodeIndex, ScrubOrder, VersionId,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
 };
 
@@ -135,8 +135,13 @@ impl AdminView for NodeAdmin {
         ClusterView { warnings, ..view }
     }
 
-    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
-        self.engine.overview.locate(bucket, key).await
+    async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
+        self.engine.overview.locate(bucket, key, version).await
     }
 
     async fn heal(&self) -> HealView {

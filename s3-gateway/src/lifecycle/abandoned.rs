@@ -6,10 +6,7 @@ use futures::FutureExt as _;
 use holdfast_engine::{ObjectStore, StoreError, api::UploadInfo};
 use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock, view::AbandonedUploads};
 
-use crate::{
-    cached_count::CachedCount,
-    inventory::{self, UploadPages},
-};
+use crate::{cached_count::CachedCount, inventory::UploadPages};
 
 /// Counts the uploads that have been idle for a day.
 pub struct AbandonedCounter(CachedCount<AbandonedUploads>);
@@ -81,7 +78,7 @@ pub(super) async fn idle_bytes(
 async fn count(store: &dyn ObjectStore, since: u64) -> Result<AbandonedUploads, StoreError> {
     let mut all = AbandonedUploads::default();
     let mut largest = None;
-    for bucket in inventory::bucket_names(store).await? {
+    for bucket in holdfast_jobs::bucket_names(store).await? {
         let (uploads, bytes) = match count_bucket(store, &bucket, since).await {
             Err(StoreError::NoSuchBucket { .. }) => continue,
             other => other?,

@@ -1,7 +1,7 @@
 //! Lifecycle rules: what a bucket's owner wants deleted by itself once it is old enough.
 //!
 //! The rules are a setting of the bucket, stored as XML. What is due is a pure function of a key's
-//! versions and the time. It is evaluated twice: by the walk that looks for due versions, and
+//! versions and the time. It is evaluated twice: by the job that looks for due versions, and
 //! within the write that deletes one. So an object that was overwritten or restored meanwhile
 //! stays, and so does one that newer rules keep.
 //!
@@ -17,20 +17,22 @@
 //! | `calendar` | whether the time of day can be believed |
 //! | `abandoned` | uploads that receive no more parts |
 //! | `audit` | audit records of deletions |
-//! | `walk` | the walk over all buckets, which the nodes share |
+//! | `deletion` | the bucket jobs that delete what is due |
+//! | `scheduler` | when those jobs start, and on which node |
 
 mod abandoned;
 mod audit;
 mod calendar;
 pub(crate) mod configuration;
+mod deletion;
 mod expiry;
 mod index;
 mod planner;
 mod rule;
 pub(crate) mod rules;
 mod schedule;
-mod walk;
+mod scheduler;
 
 pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
-pub use walk::{Turns, expire_uploads, keep};
+pub use scheduler::{Turns, expire_uploads, keep};

@@ -79,7 +79,7 @@ async fn what_is_old_goes() {
     let (store, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let turns = Turns::new("node1:9000", &[]);
-    keep(&store, Arc::new(clock.clone()), activity, DAY, turns, harness.service.notifier());
+    keep(harness.service.jobs(), activity, DAY, turns, harness.service.notifier());
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -159,12 +159,12 @@ fn rule_for(prefix: &str, actions: &str) -> String {
 /// Starts the walk, moves the clock by whole days, and returns the keys and rules of the audit
 /// records. The harness's signatures are too old afterwards.
 async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
-    let (store, clock) = harness.parts();
+    let (_, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let mut records = activity.listen();
     tokio::time::pause();
     let turns = Turns::new("node1:9000", &[]);
-    keep(&store, Arc::new(clock.clone()), activity, DAY, turns, harness.service.notifier());
+    keep(harness.service.jobs(), activity, DAY, turns, harness.service.notifier());
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The walk looks at the clock every minute.

@@ -61,11 +61,16 @@ const EDGES: &[(&str, &[&str])] = &[
             "drive-api",
         ],
     ),
-    ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"]),
-    ("crates/replication", &["types", "hashes", "sigv4", "remote", "engine", "s3-gateway"]),
+    ("crates/jobs", &["types", "engine"]),
+    (
+        "s3-gateway",
+        &["jobs", "types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"],
+    ),
+    ("crates/replication", &["jobs", "types", "hashes", "sigv4", "remote", "engine", "s3-gateway"]),
     (
         "crates/admin",
         &[
+            "jobs",
             "replication",
             "remote",
             "archive",

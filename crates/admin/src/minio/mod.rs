@@ -57,12 +57,15 @@ use crate::{operations::Admin, response};
 const VERSIONS: [&str; 2] = ["v3", "v4"];
 
 /// MinIO's admin API.
-#[derive(Default)]
 pub(crate) struct MinioApi {
     heals: HealRuns,
 }
 
 impl MinioApi {
+    pub(crate) fn new(admin: &Admin) -> Self {
+        Self { heals: HealRuns::new(admin) }
+    }
+
     /// Carries out an authorized call.
     pub(crate) async fn answer(
         &self,

@@ -7,6 +7,7 @@
 //! | `POST /_admin/v1/kms/create?name=`, `/kms/rotate?name=` | one line of text |
 //! | `POST /_admin/v1/kms/rewrap` | one line of text |
 //! | `POST /_admin/v1/kms/rewrap-objects?bucket=&key-marker=&version-marker=` | `RewrapView` |
+//! | `POST /_admin/v1/kms/rewrap-bucket?bucket=`, then `GET` with `?id=` | `JobView` |
 //! | `GET /_admin/v1/kms/usage?name=`, and the previous page's `next` | `KeyUsageView` |
 //! | `POST /_admin/v1/kms/remove?name=&confirm=true` | one line; without `confirm`, the effect |
 //! | `POST /_admin/v1/kms/reset?ignore-offline=&confirm=true` | the same |
@@ -22,6 +23,7 @@ use http::{Method, Response};
 
 use crate::{
     kms_removal::{remove_kms_key, reset_key_ring, restore_kms_key},
+    kms_rewrap::{REWRAP, rewrap_page, start_rewrap},
     kms_usage::{key_usage, key_usage_of_next_bucket},
     operations::Admin,
     response,
@@ -51,8 +53,14 @@ pub(crate) async fn answer(
         ("POST", "kms/rewrap-objects") => {
             let version = version_marker(request)?;
             let bucket = request.required("bucket")?;
-            let page = admin.rewrap_objects(bucket, request.value("key-marker"), version).await?;
+            let page = rewrap_page(admin, bucket, request.value("key-marker"), version).await?;
             return Ok(response::json(&page));
+        }
+        ("POST", "kms/rewrap-bucket") => {
+            return Ok(response::json(&start_rewrap(admin, request.required("bucket")?).await?));
+        }
+        ("GET", "kms/rewrap-bucket") => {
+            return Ok(response::json(&super::jobs::find(admin, request, &[REWRAP]).await?));
         }
         ("GET", "kms/usage") => return Ok(response::json(&usage(admin, request).await?)),
         ("POST", "kms/remove") => {

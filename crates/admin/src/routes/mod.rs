@@ -40,6 +40,7 @@
 pub(crate) mod apply;
 pub(crate) mod events;
 pub(crate) mod import;
+mod jobs;
 pub(crate) mod kms;
 mod pools;
 mod questions;
@@ -72,6 +73,7 @@ pub(crate) async fn answer(
     match *request.method {
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         _ if path.starts_with("events") => events::answer(admin, request, path, &[]).await,
+        _ if path.starts_with("jobs") => jobs::answer(admin, request, path).await,
         _ if pools::serves(path) => pools::answer(admin, request, path).await,
         _ if path.starts_with("import") => import::answer(admin, request, path).await,
         Method::GET => show(admin, request, path).await,
@@ -106,7 +108,7 @@ async fn show(
         "usage" => json(&quota::bucket_usage(admin, request.parameter("bucket")).await?),
         "object" => {
             let bucket = request.required("bucket")?;
-            json(&view.locate(bucket, request.required("key")?.as_bytes()).await?)
+            json(&view.locate(bucket, request.required("key")?.as_bytes(), None).await?)
         }
         _ => return Err(not_implemented("this admin API path")),
     })

@@ -13,7 +13,7 @@ use holdfast_admin::{
 use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    DriveState,
+    DriveState, VersionId,
     view::{
         ClusterView, DriveView, LogView, NodeQuestion, NodeView, ObjectView, PoolView, ProcessView,
         SetView, ShardState, ShardView,
@@ -71,7 +71,12 @@ impl AdminView for FourDrives {
     }
 
     /// Every object lacks its shard on the last drive.
-    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
+    async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        _: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
         let shard = |index: usize| ShardView {
             shard: index as u32,
             part: None,

@@ -109,7 +109,12 @@ impl AdminView for Three {
         }
     }
 
-    async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
+    async fn locate(
+        &self,
+        _: &str,
+        _: &[u8],
+        _: Option<holdfast_types::VersionId>,
+    ) -> Result<ObjectView, StoreError> {
         Ok(ObjectView::default())
     }
 }

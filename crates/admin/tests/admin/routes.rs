@@ -8,7 +8,7 @@ use holdfast_admin::{AdminAction, AdminView};
 use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    DriveState,
+    DriveState, VersionId,
     view::{ClusterView, DriveView, ObjectView, TicketView},
 };
 
@@ -34,7 +34,12 @@ impl AdminView for OneDrive {
         ClusterView { cluster: "c1".to_owned(), drives: vec![drive], ..ClusterView::default() }
     }
 
-    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
+    async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        _: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
         if bucket == "none" {
             return Err(StoreError::NoSuchBucket { bucket: bucket.to_owned() });
         }

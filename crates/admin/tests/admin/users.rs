@@ -10,7 +10,7 @@ use holdfast_iam::directory::{Change, Directory, Secret};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, identity::Users};
 use holdfast_types::{
-    ClusterLevel,
+    ClusterLevel, VersionId,
     seam::{Clock, ManualClock, SeededRandom},
     view::{
         AccessKeyView, ClusterView, DecisionQuestion, DecisionView, ImportedView, MadeKeyView,
@@ -38,7 +38,12 @@ impl AdminView for Bare {
         ClusterView::default()
     }
 
-    async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
+    async fn locate(
+        &self,
+        _: &str,
+        _: &[u8],
+        _: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
         Ok(ObjectView::default())
     }
 }

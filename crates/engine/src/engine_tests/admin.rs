@@ -36,7 +36,7 @@ async fn the_view_says_what_is_away_and_where_an_object_lies() {
     let offline: Vec<_> =
         view.drives.iter().filter(|drive| drive.state == DriveState::Offline).collect();
     assert!(offline.len() == 1 && offline[0].node == "http://node3:9000");
-    let located = world.engine.overview.locate("b", b"k").await.unwrap();
+    let located = world.engine.overview.locate("b", b"k", None).await.unwrap();
     assert_eq!((located.size, located.data_shards, located.parity_shards), (300_000, 2, 2));
     for shard in &located.shards {
         let away = shard.node == "http://node3:9000";

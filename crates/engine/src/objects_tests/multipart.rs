@@ -454,12 +454,12 @@ async fn looking_at_an_object_heals_what_it_shows() {
         let missing = view.shards.iter().filter(|shard| shard.state == ShardState::Missing);
         missing.map(|shard| shard.drive.clone()).collect::<Vec<_>>()
     };
-    let shown = engine.overview.locate("b", b"big").await.unwrap();
+    let shown = engine.overview.locate("b", b"big", None).await.unwrap();
     assert_eq!(missing(&shown), [drive.to_string()]);
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 1, "it is recorded");
     engine.workers.work_off(slot.node).await;
-    let healed = engine.overview.locate("b", b"big").await.unwrap();
+    let healed = engine.overview.locate("b", b"big", None).await.unwrap();
     assert!(missing(&healed).is_empty(), "{healed:?}");
 }
 

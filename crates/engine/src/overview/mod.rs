@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_drive_api::DriveRequest;
 use holdfast_types::{
-    Footprint,
+    Footprint, VersionId,
     view::{ClusterView, HealView, ObjectView, WorkerView},
 };
 use parking_lot::Mutex;
@@ -98,14 +98,20 @@ impl Overview {
         Some(self.sets.seams.clock.monotonic_micros().saturating_sub(healed))
     }
 
-    /// Where an object's current version lies.
+    /// Where a version of an object is stored, by default the current one.
     ///
     /// # Errors
     /// [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`], [`StoreError::BelowQuorum`].
-    pub async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
+    pub async fn locate(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: Option<VersionId>,
+    ) -> Result<ObjectView, StoreError> {
         check_key(key)?;
         let work = |live: LiveBucket| async move {
-            object::locate(self.buckets.set_of(&live, key).await?, live.stamp, bucket, key).await
+            object::locate(self.buckets.set_of(&live, key).await?, live.stamp, bucket, key, version)
+                .await
         };
         self.buckets.with_live(bucket, work).await
     }

@@ -21,6 +21,7 @@ use crate::{
         rot_reports::tells_of_rot,
     },
     error::StoreError,
+    replica::register_of,
     set::Set,
 };
 
@@ -33,15 +34,20 @@ const PARTS_PROBED_MAX: usize = 64;
 /// Shards looked for at once.
 const PROBES: usize = 16;
 
-/// Where the shards of an object's current version are.
+/// Where the shards of a version are, by default the current one.
 pub(super) async fn locate(
     set: &Set,
     stamp: BucketStamp,
     bucket: &str,
     name: &[u8],
+    version: Option<VersionId>,
 ) -> Result<ObjectView, StoreError> {
     let key = RegisterKey::object(stamp.id, name.to_vec());
-    let found = set.read(stamp, &key, None).await?;
+    let version = match version {
+        Some(id) => Some(register_of(set, stamp, &key, id).await?),
+        None => None,
+    };
+    let found = set.read(stamp, &key, version).await?;
     let live = found.filter(|c| c.entry.kind == EntryKind::Put);
     let candidate = live.ok_or(StoreError::NoSuchKey { delete_marker: None })?;
     let (drives, route) = (set.drives.clone(), set.drives.route(&key)?);

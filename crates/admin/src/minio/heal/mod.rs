@@ -10,16 +10,17 @@
 //! Nodes heal by themselves at all times; a run shows that it is done, and does not wait for their next pass.
 
 mod status;
-mod walk;
+mod work;
 
-use std::collections::HashMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_jobs::Jobs;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, coded, invalid},
 };
-use holdfast_types::seam::Clock;
+use holdfast_types::view::JobView;
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -27,9 +28,15 @@ use tokio::{sync::mpsc, task::AbortHandle};
 
 pub(super) use self::status::status;
 
-use self::walk::HealWalk;
+use self::work::HealWork;
 use super::refusals;
 use crate::operations::Admin;
+
+/// The kind of job, and its arguments.
+const HEAL: &str = "heal";
+const PREFIX: &str = "prefix";
+const RECURSIVE: &str = "recursive";
+const DRY_RUN: &str = "dry_run";
 
 /// Runs at a time; each lists and locates objects.
 const RUNS_MAX: usize = 8;
@@ -37,7 +44,7 @@ const RUNS_MAX: usize = 8;
 /// Items that wait for the client. A run waits, too, when nobody takes them.
 const ITEMS_MAX: usize = 1000;
 
-/// A run that nobody asks for ends after this time.
+/// A job goes on without a client that has not polled for this long.
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
 /// What a run found.
@@ -57,18 +64,13 @@ struct HealRun {
     /// Whether the client was told the end.
     is_over: bool,
     found: mpsc::Receiver<HealFindings>,
+    sender: mpsc::WeakSender<HealFindings>,
     task: AbortHandle,
 }
 
-impl Drop for HealRun {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 /// The runs that were begun at this node.
-#[derive(Default)]
-pub(super) struct HealRuns(Mutex<HashMap<String, HealRun>>);
+#[derive(Clone)]
+pub(super) struct HealRuns(Arc<Mutex<BTreeMap<String, HealRun>>>);
 
 /// What a client asks for.
 #[derive(Clone, Copy, Default)]
@@ -123,43 +125,48 @@ pub(super) async fn call(
     if ends || restarts || !settings.is_dry {
         admin.replay_guard.admit_request(request, None).await?;
     }
+    let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
     if ends || restarts {
         runs.end(target);
+        let is_same = |job: &JobView| {
+            job.kind == HEAL && job.bucket == bucket && job.argument(PREFIX) == prefix
+        };
+        admin.jobs.cancel(&is_same).await?;
     }
-    let began = json!({
-        "clientToken": format!("{:032x}", admin.random.next_u128()),
-        "clientAddress": "",
-        "startTime": admin.now(),
-    });
+    let [recursive, dry_run] = [settings.is_recursive, settings.is_dry].map(|it| it.to_string());
+    let arguments = [(PREFIX, prefix), (RECURSIVE, &recursive), (DRY_RUN, &dry_run)];
+    let job = admin.jobs.draft(HEAL, bucket, &arguments);
+    let began = json!({ "clientToken": job.id, "clientAddress": "", "startTime": admin.now() });
     if ends {
         return Ok(began);
     }
-    let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
     if !bucket.is_empty() {
         admin.look_for(bucket).await?;
     }
-    let view = admin.view()?.clone();
-    let walk = HealWalk {
-        store: admin.store.clone(),
-        view,
-        nodes: admin.reports.clone(),
-        bucket: bucket.to_owned(),
-        prefix: prefix.to_owned(),
-        settings,
-    };
-    runs.begin(walk, target, &began, &*admin.clock)?;
+    admin.view()?;
+    runs.begin(admin.jobs.clone(), job, target, &began)?;
     Ok(began)
 }
 
 impl HealRuns {
-    fn begin(
-        &self,
-        walk: HealWalk,
-        target: &str,
-        began: &Value,
-        clock: &dyn Clock,
-    ) -> AdminResult<()> {
-        let (now, mut runs) = (clock.monotonic_micros(), self.0.lock());
+    /// Also lets this node run heal jobs.
+    pub(super) fn new(admin: &Admin) -> Self {
+        let runs = Self(Arc::default());
+        if let Ok(view) = admin.view() {
+            let work = HealWork {
+                store: admin.store.clone(),
+                view: view.clone(),
+                nodes: admin.reports.clone(),
+                runs: runs.clone(),
+            };
+            admin.jobs.register(HEAL, Arc::new(work));
+        }
+        runs
+    }
+
+    fn begin(&self, jobs: Arc<Jobs>, job: JobView, target: &str, began: &Value) -> AdminResult<()> {
+        let now = jobs.clock.monotonic_micros();
+        let mut runs = self.0.lock();
         runs.retain(|_, run| !run.is_over && now.saturating_sub(run.asked_at) < IDLE_MICROS_MAX);
         if runs.len() >= RUNS_MAX {
             let message =
@@ -168,8 +175,9 @@ impl HealRuns {
         }
         let (send, found) = mpsc::channel(ITEMS_MAX);
         let text = |name: &str| began[name].as_str().unwrap_or_default().to_owned();
+        let sender = send.downgrade();
         let task = tokio::spawn(async move {
-            if let Err(error) = walk.run(&send).await {
+            if let Err(error) = jobs.run(job).await {
                 let _ = send.send(HealFindings::Failure(error.to_string())).await;
             }
         });
@@ -179,6 +187,7 @@ impl HealRuns {
             asked_at: now,
             is_over: false,
             found,
+            sender,
             task: task.abort_handle(),
         };
         runs.insert(text("clientToken"), run);
@@ -214,6 +223,10 @@ impl HealRuns {
 
     /// Ends runs about `target`.
     fn end(&self, target: &str) {
-        self.0.lock().retain(|_, run| run.target != target);
+        let mut runs = self.0.lock();
+        for run in runs.values().filter(|run| run.target == target) {
+            run.task.abort();
+        }
+        runs.retain(|_, run| run.target != target);
     }
 }

@@ -1,0 +1,155 @@
+//! `adminctl jobs`: long passes over buckets, and waiting for them.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use holdfast_types::view::{JobState, JobView, JobsView};
+
+use crate::{
+    client::{Client, ClientError},
+    tables::{moment, print, table},
+};
+
+/// The pause between polls grows by this much each time, up to [`SLOW_POLL`] times.
+const POLL_STEP: Duration = Duration::from_millis(100);
+const SLOW_POLL: u32 = 10;
+
+/// Polls in a row that may fail, for example while the node restarts.
+const FAILED_POLLS_MAX: u32 = 60;
+
+#[derive(Subcommand)]
+pub(crate) enum JobsCommand {
+    /// List the unfinished and the recent jobs, and the pace of each kind.
+    List,
+    /// Show a job's position, counters and first findings.
+    Show {
+        /// Job ID.
+        id: String,
+    },
+    /// Cancel a job. Lifecycle jobs and necessary repairs start again by themselves; pause them
+    /// with `pace` instead.
+    Cancel {
+        /// Job ID.
+        id: String,
+    },
+    /// Set the share of the time in which the jobs of a kind work. It survives restarts.
+    Pace {
+        /// Kind of job, such as lifecycle, heal, rewrap, verify or repair.
+        kind: String,
+        /// From 1 to 100, or 0 to pause them.
+        #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
+        percent: u8,
+    },
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &JobsCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    match command {
+        JobsCommand::List => {
+            let view: JobsView = client.view("/_admin/v1/jobs").await?;
+            print(json, &view, || list(&view))
+        }
+        JobsCommand::Show { id } => {
+            let job = fetch(client, "/_admin/v1/jobs/show", id).await?;
+            print(json, &job, || describe(&job))
+        }
+        JobsCommand::Cancel { id } => client.post("/_admin/v1/jobs/cancel", &[("id", id)]).await,
+        JobsCommand::Pace { kind, percent } => {
+            let percent = percent.to_string();
+            client.post("/_admin/v1/jobs/pace", &[("kind", kind), ("percent", &percent)]).await
+        }
+    }
+}
+
+/// Polls `path` until all `jobs` have ended, and returns them in the same order.
+pub(crate) async fn wait(
+    client: &Client,
+    path: &str,
+    mut jobs: Vec<JobView>,
+) -> Result<Vec<JobView>, ClientError> {
+    let mut polls = 0;
+    let mut failures = 0;
+    while let Some(first) = jobs.iter().find(|job| !job.has_ended()) {
+        polls += 1;
+        if polls == SLOW_POLL {
+            let id = &first.id;
+            eprintln!(
+                "waiting for job {id}, which continues after Ctrl-C; see `adminctl jobs list`"
+            );
+        }
+        tokio::time::sleep(POLL_STEP * polls.min(SLOW_POLL)).await;
+        for job in jobs.iter_mut().filter(|job| !job.has_ended()) {
+            match fetch(client, path, &job.id).await {
+                Ok(newer) => *job = newer,
+                Err(error) if failures == FAILED_POLLS_MAX => return Err(error),
+                Err(_) => {
+                    failures += 1;
+                    break;
+                }
+            }
+            failures = 0;
+        }
+    }
+    Ok(jobs)
+}
+
+async fn fetch(client: &Client, path: &str, id: &str) -> Result<JobView, ClientError> {
+    Ok(serde_json::from_slice(&client.get(path, &[("id", id)]).await?)?)
+}
+
+fn list(view: &JobsView) -> String {
+    let mut rows = table(&["ID", "KIND", "BUCKET", "STATE", "NODE", "STARTED", "PROGRESS"]);
+    for job in &view.jobs {
+        let is_paused = !job.has_ended() && view.paces.get(&job.kind) == Some(&0);
+        let state = if is_paused { "paused" } else { state_name(job.state) };
+        let started = moment(job.started_micros / 1_000_000);
+        rows.add_row([&*job.id, &job.kind, scope(job), state, &job.owner, &started, &counts(job)]);
+    }
+    let jobs = if view.jobs.is_empty() { "no recent jobs".to_owned() } else { rows.to_string() };
+    let paces: Vec<_> = view.paces.iter().map(|(kind, pace)| format!("{kind} {pace}%")).collect();
+    format!("{jobs}\npace: {}", paces.join(", "))
+}
+
+/// All that is known of a job, in several lines.
+pub(crate) fn describe(job: &JobView) -> String {
+    let JobView { id, kind, progress, .. } = job;
+    let has_position = job.state != JobState::Done && !progress.bucket.is_empty();
+    let position = has_position.then(|| format!("{}/{}", progress.bucket, progress.key));
+    let facts = [
+        ("error", job.error.clone()),
+        ("node", job.owner.clone()),
+        ("started", moment(job.started_micros / 1_000_000)),
+        ("updated", moment(job.updated_micros / 1_000_000)),
+        ("position", position.unwrap_or_default()),
+        ("progress", counts(job)),
+    ];
+    let arguments = job.arguments.iter().map(|(name, value)| (name.as_str(), value.clone()));
+    let known = facts.into_iter().chain(arguments).filter(|(_, value)| !value.is_empty());
+    let mut lines = vec![format!("{kind} job {id} for {}: {}", scope(job), state_name(job.state))];
+    lines.extend(known.map(|(name, value)| format!("  {name}: {value}")));
+    lines.extend(progress.findings.iter().cloned());
+    lines.join("\n")
+}
+
+pub(crate) fn scope(job: &JobView) -> &str {
+    if job.bucket.is_empty() { "all buckets" } else { &job.bucket }
+}
+
+fn counts(job: &JobView) -> String {
+    let counts = job.progress.counts.iter();
+    let counts = counts.map(|(name, count)| format!("{count} {}", name.replace('_', " ")));
+    counts.collect::<Vec<_>>().join(", ")
+}
+
+const fn state_name(state: JobState) -> &'static str {
+    match state {
+        JobState::Running => "running",
+        JobState::Waiting => "waiting",
+        JobState::Done => "done",
+        JobState::Failed => "failed",
+        JobState::Cancelled => "cancelled",
+    }
+}

@@ -1,0 +1,177 @@
+//! The heal job: every version is located, and those that lack shards are healed and located again.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use holdfast_engine::{ObjectStore, StoreError, api::ListObjects};
+use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
+use holdfast_macros::dyn_async;
+use holdfast_types::{
+    VersionId,
+    limits::PAGE_KEYS_MAX,
+    view::{NodeQuestion, ObjectView, ShardState},
+};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::{DRY_RUN, HealFindings, HealRuns, IDLE_MICROS_MAX, PREFIX, RECURSIVE};
+use crate::{
+    cluster::AdminView,
+    reports::{self, NodeReports},
+};
+
+/// Versions that are located at a time.
+const LOCATED_AT_ONCE: usize = 8;
+
+type VersionName = (Bytes, VersionId);
+
+pub(super) struct HealWork {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) view: Arc<dyn AdminView>,
+    pub(super) nodes: Option<Arc<dyn NodeReports>>,
+    pub(super) runs: HealRuns,
+}
+
+#[dyn_async]
+impl JobWork for HealWork {
+    async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
+        let prefix = Bytes::from(run.job.argument(PREFIX).to_owned());
+        let is_recursive = run.job.argument(RECURSIVE) == "true";
+        let list = ListObjects {
+            bucket: bucket.to_owned(),
+            prefix: prefix.clone(),
+            limit: PAGE_KEYS_MAX,
+            ..ListObjects::default()
+        };
+        // Without `recursive` the prefix names an object.
+        let is_meant = |key: &Bytes| is_recursive || *key == prefix;
+        let mut pages = VersionPages::new(&*self.store, run, list);
+        while let Some(mut page) = pages.next(run).await? {
+            let is_last = page.versions.iter().any(|it| !is_meant(&it.object.key));
+            page.versions.retain(|it| !it.is_delete_marker && is_meant(&it.object.key));
+            let names = page.versions.into_iter().map(|it| (it.object.key, it.object.version));
+            let items = self.heal(run, bucket, names.collect()).await?;
+            self.send_to_client(&run.job.id, items).await;
+            if is_last {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl HealWork {
+    /// A job goes on without its client, for example after a restart.
+    async fn send_to_client(&self, id: &str, items: Vec<Value>) {
+        let sender: Option<mpsc::Sender<HealFindings>> =
+            self.runs.0.lock().get(id).and_then(|run| run.sender.upgrade());
+        let Some(sender) = sender else { return };
+        let patience = Duration::from_micros(IDLE_MICROS_MAX);
+        for item in items {
+            if sender.send_timeout(HealFindings::Item(item), patience).await.is_err() {
+                self.runs.0.lock().remove(id);
+                return;
+            }
+        }
+    }
+
+    /// Returns the state of each version before and after all nodes have healed.
+    async fn heal(
+        &self,
+        run: &mut JobRun,
+        bucket: &str,
+        names: Vec<VersionName>,
+    ) -> Result<Vec<Value>, StoreError> {
+        let before = self.locate_all(bucket, names).await?;
+        let short = before.iter().filter(|(_, object)| !is_whole(object));
+        let short: Vec<VersionName> = short.map(|(name, _)| name.clone()).collect();
+        let heals = !short.is_empty() && run.job.argument(DRY_RUN) != "true";
+        let mut after = BTreeMap::new();
+        if let Some(nodes) = self.nodes.as_ref().filter(|_| heals) {
+            reports::first_documents(nodes.as_ref(), &NodeQuestion::HealNow).await;
+            after.extend(self.locate_all(bucket, short).await?);
+        }
+        let mut items = Vec::new();
+        for (name, old) in &before {
+            let new = after.get(name).unwrap_or(old);
+            run.add("examined", 1);
+            if is_whole(new) {
+                run.add("healed", u64::from(!is_whole(old)));
+            } else {
+                run.report("degraded", format!("{bucket}/{} ({}) lacks shards", new.key, name.1));
+            }
+            items.push(item(name.1, old, new));
+        }
+        Ok(items)
+    }
+
+    /// Where the shards of versions are. One that was deleted meanwhile is left out.
+    async fn locate_all(
+        &self,
+        bucket: &str,
+        names: Vec<VersionName>,
+    ) -> Result<Vec<(VersionName, ObjectView)>, StoreError> {
+        let locate = |name: VersionName| async move {
+            match self.view.locate(bucket, &name.0, Some(name.1)).await {
+                Ok(object) => Ok(Some((name, object))),
+                Err(StoreError::NoSuchKey { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let located = futures::stream::iter(names.into_iter().map(locate));
+        let located: Vec<_> = located.buffered(LOCATED_AT_ONCE).collect().await;
+        located.into_iter().filter_map(Result::transpose).collect()
+    }
+}
+
+/// Every drive of an object, with what it lacks of it. Of objects with many parts the first are looked at.
+fn drives(object: &ObjectView) -> Vec<(&str, String, ShardState)> {
+    let mut drives: Vec<(&str, String, ShardState)> = Vec::new();
+    for shard in &object.shards {
+        let known = drives.iter_mut().find(|(drive, _, _)| *drive == shard.drive);
+        match (known, shard.state) {
+            (None, state) => {
+                drives.push((&shard.drive, format!("{}{}", shard.node, shard.path), state));
+            }
+            (Some(known), ShardState::Missing) => known.2 = ShardState::Missing,
+            (Some(known), ShardState::Present) if known.2 == ShardState::Unknown => {
+                known.2 = ShardState::Present;
+            }
+            _ => {}
+        }
+    }
+    drives
+}
+
+fn is_whole(object: &ObjectView) -> bool {
+    drives(object).iter().all(|(_, _, state)| *state == ShardState::Present)
+}
+
+/// An object as it was and as it is, in MinIO's words.
+fn item(version: VersionId, before: &ObjectView, after: &ObjectView) -> Value {
+    let states = |object: &ObjectView| {
+        let shown = drives(object).into_iter().map(|(drive, endpoint, state)| {
+            let state = match state {
+                ShardState::Present => "ok",
+                ShardState::Missing => "missing",
+                ShardState::Unknown => "offline",
+            };
+            json!({ "uuid": drive, "endpoint": endpoint, "state": state })
+        });
+        json!({ "drives": shown.collect::<Vec<_>>() })
+    };
+    json!({
+        "type": "object",
+        "bucket": after.bucket,
+        "object": after.key,
+        "versionId": if version.is_null() { String::new() } else { version.to_string() },
+        "detail": "",
+        "parityBlocks": after.parity_shards,
+        "dataBlocks": after.data_shards,
+        "diskCount": drives(after).len(),
+        "before": states(before),
+        "after": states(after),
+        "objectSize": after.size,
+    })
+}

@@ -1,0 +1,90 @@
+//! The listings that jobs work through.
+
+use std::time::Duration;
+
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListVersions, VersionPage},
+};
+use holdfast_types::{ErrorClass, limits::PAGE_KEYS_MAX};
+
+use crate::run::JobRun;
+
+/// The pauses before retries. Together they outlast the restart of a node.
+const RETRY_PAUSES_SECONDS: [u64; 4] = [1, 2, 4, 8];
+
+/// The names of all buckets.
+///
+/// # Errors
+/// When the store does not respond.
+pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
+    let mut names = Vec::new();
+    let mut after = String::new();
+    loop {
+        let page = store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
+        names.extend(page.buckets.into_iter().map(|bucket| bucket.name));
+        match page.next {
+            Some(next) => after = next,
+            None => return Ok(names),
+        }
+    }
+}
+
+/// Repeats `attempt` during a short outage, which should not end hours of work.
+///
+/// # Errors
+/// That of the last attempt.
+pub async fn retry_outages<T, F: Future<Output = Result<T, StoreError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, StoreError> {
+    let outages = [ErrorClass::Unavailable, ErrorClass::Overloaded, ErrorClass::TimedOut];
+    for pause in RETRY_PAUSES_SECONDS {
+        match attempt().await {
+            Err(error) if outages.contains(&error.class()) => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+    }
+    attempt().await
+}
+
+/// The versions that follow a job's position, page by page. A resumed job starts with the newest
+/// version of a key.
+pub struct VersionPages<'a> {
+    store: &'a dyn ObjectStore,
+    /// The next request; `None` after the last page.
+    request: Option<ListVersions>,
+    /// The position that is reached when the last returned page is done.
+    reached: Option<String>,
+}
+
+impl<'a> VersionPages<'a> {
+    /// `list` gives the bucket, the prefix and the size of a page.
+    #[must_use]
+    pub fn new(store: &'a dyn ObjectStore, run: &JobRun, list: ListObjects) -> Self {
+        let list = ListObjects { after: run.job.progress.key.clone().into(), ..list };
+        Self { store, request: Some(ListVersions { list, after_version: None }), reached: None }
+    }
+
+    /// Marks the previous page as done, and returns the next; `None` after the last.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn next(&mut self, run: &mut JobRun) -> Result<Option<VersionPage>, StoreError> {
+        let Some(request) = &mut self.request else { return Ok(None) };
+        if let Some(key) = &self.reached {
+            run.advance(key).await;
+        }
+        let page = retry_outages(|| self.store.list_versions(request.clone())).await?;
+        match page.next.clone() {
+            Some(next) => (request.list.after, request.after_version) = next,
+            None => self.request = None,
+        }
+        // The last key may have more versions in the next page.
+        let mut keys = page.versions.iter().rev().map(|version| &version.object.key);
+        let last = keys.next();
+        let complete = keys.find(|key| Some(*key) != last).and_then(|key| str::from_utf8(key).ok());
+        self.reached = Some(complete.unwrap_or(&run.job.progress.key).to_owned());
+        Ok(Some(page))
+    }
+}

@@ -1,0 +1,88 @@
+//! The rules for changes of the stored list of jobs. Pure.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::view::{JobState, JobView, JobsView};
+
+/// An owner that has stored nothing for this long has lost its job. It is well above the time
+/// between checkpoints plus the skew that clocks may have.
+const SILENCE_MICROS_MAX: u64 = 30_000_000;
+
+/// Ended jobs of each kind that stay in the list.
+const HISTORY_MAX: usize = 16;
+
+/// Beyond that history, a job stays this long, so that the client that waits for it sees its end.
+const RESULT_MICROS_MIN: u64 = 20_000_000;
+
+pub(crate) fn find<'a>(list: &'a JobsView, id: &str) -> Option<&'a JobView> {
+    list.jobs.iter().find(|job| job.id == id)
+}
+
+/// Whether `node`, which does not run the job now, may take it.
+pub(crate) fn is_free_for(job: &JobView, node: &str, now: u64) -> bool {
+    let is_silent = now.abs_diff(job.updated_micros) > SILENCE_MICROS_MAX;
+    job.state == JobState::Waiting || (!job.has_ended() && (job.owner == node || is_silent))
+}
+
+/// Stores an owner's copy, unless the job was cancelled or taken over.
+pub(crate) fn update(list: &mut JobsView, job: &JobView) {
+    match list.jobs.iter_mut().find(|stored| stored.id == job.id) {
+        Some(stored) if stored.has_ended() || stored.owner != job.owner => {}
+        Some(stored) => stored.clone_from(job),
+        None => list.jobs.push(job.clone()),
+    }
+    trim_history(list, job.updated_micros);
+}
+
+fn trim_history(list: &mut JobsView, now: u64) {
+    let mut ends: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for job in list.jobs.iter().filter(|job| job.has_ended()) {
+        ends.entry(job.kind.clone()).or_default().push(job.updated_micros);
+    }
+    list.jobs.retain(|job| {
+        !job.has_ended()
+            || now.abs_diff(job.updated_micros) < RESULT_MICROS_MIN
+            || ends[&job.kind].iter().filter(|end| **end > job.updated_micros).count() < HISTORY_MAX
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(id: u64, owner: &str, state: JobState) -> JobView {
+        let updated_micros = id * RESULT_MICROS_MIN;
+        let owner = owner.to_owned();
+        JobView { id: id.to_string(), owner, state, updated_micros, ..JobView::default() }
+    }
+
+    #[test]
+    fn a_running_job_is_free_only_after_a_restart_or_silence() {
+        let running = job(0, "a", JobState::Running);
+        assert!(is_free_for(&running, "a", 1));
+        assert!(!is_free_for(&running, "b", SILENCE_MICROS_MAX));
+        assert!(is_free_for(&running, "b", SILENCE_MICROS_MAX + 1));
+        assert!(!is_free_for(&job(0, "a", JobState::Cancelled), "a", u64::MAX));
+    }
+
+    #[test]
+    fn a_former_owner_changes_nothing() {
+        for stored in [job(1, "b", JobState::Running), job(1, "a", JobState::Cancelled)] {
+            let mut list = JobsView { jobs: vec![stored.clone()], ..JobsView::default() };
+            update(&mut list, &job(1, "a", JobState::Done));
+            assert_eq!(list.jobs, [stored]);
+        }
+    }
+
+    #[test]
+    fn history_is_limited_for_each_kind_and_spares_unfinished_jobs() {
+        let mut list = JobsView::default();
+        update(&mut list, &job(0, "a", JobState::Running));
+        update(&mut list, &JobView { kind: "rare".to_owned(), ..job(1, "a", JobState::Done) });
+        for id in 2..100 {
+            update(&mut list, &job(id, "a", JobState::Done));
+        }
+        let ids: Vec<_> = list.jobs.iter().map(|job| job.id.as_str()).collect();
+        assert_eq!((&ids[..3], ids.len()), (&["0", "1", "84"][..], 2 + HISTORY_MAX));
+    }
+}

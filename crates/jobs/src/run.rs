@@ -1,0 +1,119 @@
+//! A running job, as its work sees it.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
+use holdfast_types::{
+    seam::Clock,
+    view::{JobView, JobsView},
+};
+use parking_lot::Mutex;
+
+use crate::document::JsonDocument;
+
+/// The findings of a job are a sample, because they are stored with every checkpoint.
+const FINDINGS_MAX: usize = 50;
+const FINDINGS_BYTES_MAX: usize = 8 << 10;
+
+/// A resting job checks this often whether its pace has changed.
+const REST_MICROS_MAX: u64 = 1_000_000;
+
+/// Why a job ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum JobError {
+    /// This cluster failed or refused.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Any other cause, such as another server's error.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// What the jobs of one kind do. Every step must be safe to repeat.
+#[dyn_async]
+pub trait JobWork: Send + Sync + 'static {
+    /// The percentage of the time in which it works, unless an operator has set another.
+    fn default_pace(&self) -> u8 {
+        100
+    }
+
+    /// Works on the keys of `bucket` that follow the job's position.
+    async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError>;
+
+    /// Called after the last bucket.
+    async fn finish(&self, _run: &mut JobRun) -> Result<(), JobError> {
+        Ok(())
+    }
+}
+
+/// A job that this node runs.
+pub struct JobRun {
+    /// The job, including the results since its last position.
+    pub job: JobView,
+    /// The job as of its last position, which is what gets stored.
+    pub(crate) checkpoint: Arc<Mutex<JobView>>,
+    pub(crate) list: Arc<JsonDocument<JobsView>>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) default_pace: u8,
+    /// The monotonic time of the end of the last rest.
+    pub(crate) rested_micros: u64,
+}
+
+impl JobRun {
+    /// Adds to a counter.
+    pub fn add(&mut self, counter: &str, amount: u64) {
+        if amount > 0 {
+            let count = self.job.progress.counts.entry(counter.to_owned()).or_default();
+            *count = count.saturating_add(amount);
+        }
+    }
+
+    /// Counts a failure or a difference, and keeps its text if it is among the first.
+    pub fn report(&mut self, counter: &str, finding: String) {
+        self.add(counter, 1);
+        let findings = &mut self.job.progress.findings;
+        let bytes: usize = findings.iter().map(String::len).sum();
+        if findings.len() < FINDINGS_MAX && bytes < FINDINGS_BYTES_MAX {
+            findings.push(finding);
+        }
+    }
+
+    /// Records that all keys up to `key` are done, and rests as long as the pace demands.
+    pub async fn advance(&mut self, key: &str) {
+        key.clone_into(&mut self.job.progress.key);
+        self.checkpoint.lock().clone_from(&self.job);
+        self.rest().await;
+    }
+
+    pub(crate) async fn rest(&mut self) {
+        let worked = self.clock.monotonic_micros().saturating_sub(self.rested_micros);
+        let mut rested = 0;
+        loop {
+            let set = self.list.last_read().and_then(|it| it.paces.get(&self.job.kind).copied());
+            let due = rest_micros(worked, set.unwrap_or(self.default_pace));
+            let step = due.saturating_sub(rested).min(REST_MICROS_MAX);
+            if step == 0 {
+                break;
+            }
+            tokio::time::sleep(Duration::from_micros(step)).await;
+            rested += step;
+        }
+        self.rested_micros = self.clock.monotonic_micros();
+    }
+}
+
+fn rest_micros(worked: u64, pace: u8) -> u64 {
+    let idle = worked.saturating_mul(100_u8.saturating_sub(pace).into());
+    idle.checked_div(pace.into()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pace_is_the_share_of_work_and_zero_pauses() {
+        assert_eq!([100, 50, 10, 0].map(|pace| rest_micros(7, pace)), [0, 7, 63, u64::MAX]);
+    }
+}
