@@ -68,13 +68,19 @@ pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
     down_nodes(cluster).map(|node| {
         let fix = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
                    move its drives to other nodes";
-        let cause = node.detail.replace(": transport error", "");
-        let cause = match cause.split(" (os error").next().unwrap_or_default() {
+        let cause = match plain_cause(&node.detail).as_str() {
             "" => String::new(),
             cause => format!(" ({cause})"),
         };
         problem(Area::Drives, format!("{} is unreachable{cause}", node.node), fix)
     })
+}
+
+/// A chain of errors without the links that only name a layer of the network stack.
+fn plain_cause(chain: &str) -> String {
+    let chain = chain.split(" (os error").next().unwrap_or_default();
+    let is_cause = |link: &&str| !matches!(*link, "transport error" | "connection error");
+    chain.split(": ").filter(is_cause).collect::<Vec<_>>().join(": ")
 }
 
 fn down_nodes(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
@@ -164,5 +170,12 @@ mod tests {
         );
         let text = crate::text(&found);
         assert!(!text.contains("transport") && !text.contains("recover"), "{text}");
+    }
+
+    #[test]
+    fn a_cause_does_not_name_the_layers_that_reported_it() {
+        let reset = "transport error: connection error: connection reset";
+        assert_eq!(plain_cause(reset), "connection reset");
+        assert_eq!(plain_cause("transport error"), "");
     }
 }
