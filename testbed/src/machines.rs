@@ -66,6 +66,17 @@ pub enum Action {
     Link(usize, usize, LinkAction),
 }
 
+impl Action {
+    /// The same action on the nodes whose numbers are `offset` higher.
+    pub(crate) const fn shifted(self, offset: usize) -> Self {
+        match self {
+            Self::Node(node, action) => Self::Node(node + offset, action),
+            Self::Drive(node, drive, action) => Self::Drive(node + offset, drive, action),
+            Self::Link(node, other, action) => Self::Link(node + offset, other + offset, action),
+        }
+    }
+}
+
 /// What can happen to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeAction {

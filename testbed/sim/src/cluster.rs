@@ -21,12 +21,12 @@ pub(crate) struct SimCluster {
 impl SimCluster {
     pub(crate) fn new(scenario: &Scenario, hardware: Hardware) -> Self {
         let network = SimNetwork::default();
-        let new_node = |number| {
+        let new_node = |(number, drives): (usize, usize)| {
             let name = format!("node{number}");
             let seed = xxh3_64_with_seed(name.as_bytes(), scenario.seed());
-            SimNode::new(name, scenario.drives(), hardware, network.clone(), seed)
+            SimNode::new(name, drives, hardware, network.clone(), seed)
         };
-        Self { nodes: (1..=scenario.nodes()).map(new_node).collect(), network }
+        Self { nodes: (1..).zip(scenario.drives()).map(new_node).collect(), network }
     }
 
     /// The hash of the network traffic, and that of the disk writes.

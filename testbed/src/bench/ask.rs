@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
 use super::client::{Client, Payload, texts};
 
 /// An answer, whatever it says.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Answer {
     /// The HTTP status.
     pub status: StatusCode,
@@ -24,6 +24,8 @@ pub struct Answer {
     pub version: Option<String>,
     /// The Content-Length header.
     pub length: Option<u64>,
+    /// All headers.
+    pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
 }
@@ -90,7 +92,8 @@ impl Client {
         let etag = header("etag");
         let version = header("x-amz-version-id");
         let length = header("content-length").and_then(|text| text.parse().ok());
-        let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
+        let (head, body) = response.into_parts();
+        let body = body.collect().await.map_err(|error| error.to_string())?;
         let body = body.to_bytes();
         let (mut code, mut message) = (String::new(), String::new());
         if !status.is_success() {
@@ -98,6 +101,6 @@ impl Client {
             code = texts(&xml, "Code").into_iter().next().unwrap_or_default();
             message = texts(&xml, "Message").into_iter().next().unwrap_or_default();
         }
-        Ok(Answer { status, code, message, etag, version, length, body })
+        Ok(Answer { status, code, message, etag, version, length, headers: head.headers, body })
     }
 }

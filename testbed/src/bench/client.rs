@@ -502,7 +502,7 @@ fn amz_date(now: time::OffsetDateTime) -> String {
 
 /// The texts of all elements `name` of an S3 answer, in order. S3's answers never nest an element in
 /// one of the same name, and ours carry no attributes on those we read.
-pub(super) fn texts(xml: &str, name: &str) -> Vec<String> {
+pub(crate) fn texts(xml: &str, name: &str) -> Vec<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let inside = |piece: &str| piece.split_once(&close).map(|(text, _)| unescape(text));
     xml.split(&open).skip(1).filter_map(inside).collect()

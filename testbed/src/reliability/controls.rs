@@ -15,7 +15,7 @@ const REAL_SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const SIMULATED_SEEDS: &str = "1..300";
 
 /// Every bug, with the workloads and faults under which it shows. Others only take time.
-const CONTROLS: [(&str, &str); 19] = [
+const CONTROLS: [(&str, &str); 25] = [
     ("skip-log-sync", "powercut --runs 40"),
     ("skip-volume-sync", "powercut --runs 40"),
     (
@@ -52,6 +52,30 @@ const CONTROLS: [(&str, &str); 19] = [
     (
         "failed-rounds-forgotten",
         "simulate --shapes 4x1 --workloads writers --faults kill --overlap 1 --clients 6",
+    ),
+    (
+        "replica-age-ignored",
+        "simulate --shapes 1x4 --faults none --replication one-way --wan-faults very-late",
+    ),
+    (
+        "replica-delete-unrecorded",
+        "simulate --shapes 1x4 --faults none --replication one-way --wan-faults late",
+    ),
+    (
+        "replica-tombstone-ignored",
+        "simulate --shapes 1x4 --faults none --replication one-way --wan-faults late",
+    ),
+    (
+        "replica-delete-keeps-lock",
+        "simulate --shapes 1x4 --faults none --replication one-way --wan-faults cut",
+    ),
+    (
+        "replica-delete-any-null",
+        "simulate --shapes 1x4 --faults none --replication site --wan-faults late",
+    ),
+    (
+        "replica-delete-not-echoed",
+        "simulate --shapes 1x4 --faults none --replication two-way --wan-faults one-way-cut",
     ),
 ];
 

@@ -33,11 +33,15 @@ const NODE_PORT: u16 = 9000;
 /// The port of the webhook.
 pub(super) const WEBHOOK_PORT: u16 = 8080;
 
-/// The root password and the cluster secret.
-pub(super) const SECRET: &str = "a-secret-of-a-simulated-cluster-only";
+/// The root password and the cluster secret, of the first and the second cluster.
+const SECRETS: [&str; 2] =
+    ["a-secret-of-a-simulated-cluster-only", "the-secret-of-the-second-simulated-cluster"];
 
 const ROOT_USER: &str = "simulator";
-const KMS_KEY: &str = "simulated:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+const KMS_KEYS: [&str; 2] = [
+    "simulated:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
+    "simulated:YWJjMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
+];
 
 /// Drives are healthy, and repairs are done, within this time after the last fault.
 const CONVERGED_WITHIN: Duration = Duration::from_secs(240);
@@ -65,7 +69,19 @@ pub trait Simulator: Machines {
     fn configure(&self, node: usize, args: Vec<String>, env: Vec<(String, String)>);
 }
 
-/// The cluster of one run.
+/// The machines of one cluster, which numbers its own nodes from 1.
+struct ClusterMachines {
+    simulator: Arc<dyn Simulator>,
+    nodes_before: usize,
+}
+
+impl Machines for ClusterMachines {
+    fn apply(&self, action: Action) -> BoxFuture<'_, Result<()>> {
+        self.simulator.apply(action.shifted(self.nodes_before))
+    }
+}
+
+/// A cluster of one run.
 pub(super) struct SimulatedCluster {
     pub plan: Plan,
     pub shared: Arc<Shared>,
@@ -76,19 +92,21 @@ pub(super) struct SimulatedCluster {
     pub timeline: RefCell<Vec<String>>,
     /// The faults that began, by kind.
     pub faults: RefCell<BTreeMap<String, u64>>,
+    /// The number of simulated nodes that belong to an earlier cluster.
+    nodes_before: usize,
     injector: Injector,
     running: RefCell<BTreeSet<usize>>,
 }
 
 impl SimulatedCluster {
-    pub(super) fn new(plan: Plan, simulator: Arc<dyn Simulator>) -> Self {
+    pub(super) fn new(plan: Plan, simulator: Arc<dyn Simulator>, nodes_before: usize) -> Self {
         let credentials = Arc::new(Credentials {
             access_key: ROOT_USER.to_owned(),
-            secret_key: SECRET.to_owned(),
+            secret_key: SECRETS[usize::from(nodes_before > 0)].to_owned(),
             region: "us-east-1".to_owned(),
         });
-        let target = |node| Target {
-            authority: format!("node{node}:{NODE_PORT}"),
+        let target = |node: usize| Target {
+            authority: format!("node{}:{NODE_PORT}", nodes_before + node),
             tls: None,
             bucket: BUCKET.to_owned(),
             credentials: credentials.clone(),
@@ -103,8 +121,10 @@ impl SimulatedCluster {
             pace: Pace::in_bursts(),
             ..shared
         });
+        let machines = Arc::new(ClusterMachines { simulator: simulator.clone(), nodes_before });
         Self {
-            injector: Injector { machines: simulator.clone(), shared: shared.clone() },
+            nodes_before,
+            injector: Injector { machines, shared: shared.clone() },
             restarts: (0..plan.nodes()).map(|_| Mutex::new(())).collect(),
             timeline: RefCell::default(),
             faults: RefCell::default(),
@@ -128,6 +148,11 @@ impl SimulatedCluster {
             tokio::try_join!(self.apply_to(second, NodeAction::Start), added)?;
         }
         self.wait_healthy().await
+    }
+
+    /// The root password and the cluster secret.
+    pub(super) fn secret(&self) -> &str {
+        &self.shared.targets[0].credentials.secret_key
     }
 
     /// The nodes that have not been removed.
@@ -155,13 +180,13 @@ impl SimulatedCluster {
             _ => true,
         };
         if is_possible {
-            self.note(&format!("  {action:?}"));
+            self.note(&format!("  {:?}", action.shifted(self.nodes_before)));
             match action {
                 Action::Drive(node, drive, DriveAction::Restore)
                     if !self.running.borrow().contains(&node) =>
                 {
                     // The node starts with a healthy drive, so no repair remains to be noticed.
-                    self.simulator.apply(action).await?;
+                    self.injector.machines.apply(action).await?;
                     self.shared.end_outage(Outage::Drive(node, drive), Duration::ZERO);
                 }
                 _ => self.injector.apply(action).await?,
@@ -227,7 +252,7 @@ impl SimulatedCluster {
             (1..=self.plan.shape.drives)
                 .map(move |drive| format!("http://node{node}:{NODE_PORT}/drive{drive}"))
         };
-        nodes.flat_map(of_node).collect()
+        nodes.map(|node| self.nodes_before + node).flat_map(of_node).collect()
     }
 
     /// Gives each of `nodes` the volumes of all of them.
@@ -239,9 +264,9 @@ impl SimulatedCluster {
         let scale = format!("1/{scale}");
         let settings = [
             ("HOLDFAST_ROOT_USER", ROOT_USER),
-            ("HOLDFAST_ROOT_PASSWORD", SECRET),
-            ("HOLDFAST_CLUSTER_SECRET", SECRET),
-            ("HOLDFAST_KMS_KEY", KMS_KEY),
+            ("HOLDFAST_ROOT_PASSWORD", self.secret()),
+            ("HOLDFAST_CLUSTER_SECRET", self.secret()),
+            ("HOLDFAST_KMS_KEY", KMS_KEYS[usize::from(self.nodes_before > 0)]),
             ("HOLDFAST_SCALE", &scale),
             ("HOLDFAST_MEMORY", "1GiB"),
             ("HOLDFAST_READ_CACHE", if self.plan.seed.is_multiple_of(3) { "8MiB" } else { "off" }),
@@ -250,7 +275,9 @@ impl SimulatedCluster {
         if self.plan.has(Workload::Events) {
             env.extend(Webhook::env(&format!("{CLIENT_HOST}:{WEBHOOK_PORT}")));
         }
-        nodes.for_each(|node| self.simulator.configure(node, args.clone(), env.clone()));
+        for node in nodes {
+            self.simulator.configure(self.nodes_before + node, args.clone(), env.clone());
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 
 use super::{
-    cluster::{SECRET, SimulatedCluster},
+    cluster::SimulatedCluster,
     plan::{Fault, SKEW_MAX},
     selection::{FaultKind, name_of},
 };
@@ -34,7 +34,9 @@ pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Resu
     }
     try_join_all(wave.iter().map(|fault| Injection::new(cluster, *fault, false).run())).await?;
     if let Some(wiped) = wiped {
-        wiping::after(&cluster.shared, SECRET, &wiped).await.map_err(|why| anyhow!(why))?;
+        wiping::after(&cluster.shared, cluster.secret(), &wiped)
+            .await
+            .map_err(|why| anyhow!(why))?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@
 //! | `workloads` | The clients and their final checks |
 //! | `faults` | The steps of each fault |
 //! | `pools` | The operator who retires and removes the first pool |
+//! | `replication` | The runs of two clusters that replicate |
 //! | `report` | The result of a seed, and the summary of many |
 
 pub(crate) mod batch;
@@ -20,6 +21,7 @@ mod cluster;
 mod faults;
 mod plan;
 mod pools;
+mod replication;
 mod report;
 mod scenario;
 mod selection;

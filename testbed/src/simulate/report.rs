@@ -39,6 +39,20 @@ impl Report {
         if self.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
+    pub(super) fn add_second_cluster(&mut self, other: Self) {
+        self.shape = format!("{} and {}", self.shape, other.shape);
+        self.clients += other.clients;
+        self.requests += other.requests;
+        self.history += &other.history;
+        // Each line begins with its time, aligned to the right.
+        self.timeline.extend(other.timeline);
+        self.timeline.sort();
+        add_counts(&mut self.faults, other.faults);
+        add_counts(&mut self.explained, other.explained);
+        add_counts(&mut self.rare_paths, other.rare_paths);
+        self.violations.extend(other.violations.iter().map(|what| format!("side 1: {what}")));
+    }
+
     /// Describes a failed run.
     pub(super) fn describe(&self) -> String {
         let Self { seed, shape, clients, .. } = self;

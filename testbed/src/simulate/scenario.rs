@@ -14,6 +14,7 @@ use super::{
     faults::{run_liveness, run_operations, run_wave},
     plan::Plan,
     pools,
+    replication::{self, PairPlan},
     report::Report,
     selection::{FaultKind, Selection, Workload, name_of},
     workloads::Workloads,
@@ -34,20 +35,32 @@ struct Args {
 /// What happens in the run of one seed.
 #[derive(Clone)]
 pub struct Scenario {
-    plan: Plan,
+    seed: u64,
+    plans: Plans,
     selection: Selection,
+}
+
+#[derive(Clone)]
+enum Plans {
+    Single(Plan),
+    Pair(PairPlan),
 }
 
 impl Scenario {
     /// The scenario that the arguments name. Exits if they are invalid.
     pub fn from_command_line() -> Self {
         let Args { seed, selection } = Args::parse();
-        Self { plan: Plan::draw(seed, &selection), selection }
+        let plans = if selection.replication.is_empty() {
+            Plans::Single(Plan::draw(seed, &selection))
+        } else {
+            Plans::Pair(PairPlan::draw(seed, &selection))
+        };
+        Self { seed, plans, selection }
     }
 
     /// The seed.
     pub const fn seed(&self) -> u64 {
-        self.plan.seed
+        self.seed
     }
 
     /// The bug to plant.
@@ -60,50 +73,61 @@ impl Scenario {
         self.selection.log.as_deref()
     }
 
-    /// The number of nodes in all pools.
-    pub fn nodes(&self) -> usize {
-        self.plan.nodes()
-    }
-
-    /// The number of drives of each node.
-    pub const fn drives(&self) -> usize {
-        self.plan.shape.drives
+    /// The number of drives of each node, in all pools and clusters.
+    pub fn drives(&self) -> Vec<usize> {
+        let clusters = match &self.plans {
+            Plans::Single(plan) => std::slice::from_ref(plan),
+            Plans::Pair(plan) => &plan.sides[..],
+        };
+        clusters.iter().flat_map(|plan| vec![plan.shape.drives; plan.nodes()]).collect()
     }
 
     /// Runs the scenario on the clients' host.
     pub async fn run(self, simulator: Arc<dyn Simulator>) -> Report {
-        let begin = Instant::now();
-        let cluster = SimulatedCluster::new(self.plan, simulator);
-        let SimulatedCluster { plan, shared, .. } = &cluster;
-        let outcome = tokio::select! {
-            outcome = Box::pin(run_phases(&cluster)) => outcome,
-            () = first_violation(&cluster) => Ok(()),
-        };
-        if let Err(error) = outcome {
-            shared.book.violation(format!("{error:#}"));
-        }
-        let rare_paths = cluster.rare_paths().await;
-        let explained = shared.check_availability(plan.shape);
-        Report {
-            seed: plan.seed,
-            shape: format!("{}x{}", plan.shape.nodes, plan.shape.drives),
-            workloads: plan.workloads.iter().map(name_of).collect(),
-            clients: plan.clients,
-            virtual_seconds: begin.elapsed().as_secs_f64(),
-            requests: shared.book.counts().operations,
-            faults: cluster.faults.take(),
-            timeline: cluster.timeline.take(),
-            explained,
-            history: format!("{:016x}", shared.availability().digest()),
-            trace: String::new(),
-            rare_paths,
-            violations: shared.book.violations(),
+        match self.plans {
+            Plans::Single(plan) => run_single(plan, simulator).await,
+            Plans::Pair(plan) => replication::run(plan, simulator).await,
         }
     }
 }
 
+async fn run_single(plan: Plan, simulator: Arc<dyn Simulator>) -> Report {
+    let begin = Instant::now();
+    let cluster = SimulatedCluster::new(plan, simulator, 0);
+    let outcome = tokio::select! {
+        outcome = Box::pin(run_phases(&cluster)) => outcome,
+        () = first_violation(&cluster) => Ok(()),
+    };
+    if let Err(error) = outcome {
+        cluster.shared.book.violation(format!("{error:#}"));
+    }
+    report_of(&cluster, begin).await
+}
+
+/// Checks the cluster's availability, and sums up its run.
+pub(super) async fn report_of(cluster: &SimulatedCluster, begin: Instant) -> Report {
+    let SimulatedCluster { plan, shared, .. } = cluster;
+    let rare_paths = cluster.rare_paths().await;
+    let explained = shared.check_availability(plan.shape);
+    Report {
+        seed: plan.seed,
+        shape: format!("{}x{}", plan.shape.nodes, plan.shape.drives),
+        workloads: plan.workloads.iter().map(name_of).collect(),
+        clients: plan.clients,
+        virtual_seconds: begin.elapsed().as_secs_f64(),
+        requests: shared.book.counts().operations,
+        faults: cluster.faults.take(),
+        timeline: cluster.timeline.take(),
+        explained,
+        history: format!("{:016x}", shared.availability().digest()),
+        trace: String::new(),
+        rare_paths,
+        violations: shared.book.violations(),
+    }
+}
+
 /// Returns once the run has failed, so that a failure is quick to find and to replay.
-async fn first_violation(cluster: &SimulatedCluster) {
+pub(super) async fn first_violation(cluster: &SimulatedCluster) {
     let SimulatedCluster { plan, shared, .. } = cluster;
     let is_available = || shared.availability().check(plan.shape).1.is_empty();
     while shared.book.violations().is_empty() && is_available() {

@@ -3,6 +3,8 @@
 use clap::{ValueEnum, builder::PossibleValuesParser};
 use holdfast_types::sabotage::BUGS;
 
+const ALL_REPLICATION: &str = "one-way,two-way,mirror,site,switch,promote";
+
 /// Nodes times drives of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum PoolShape {
@@ -86,6 +88,42 @@ pub(super) enum FaultKind {
     Wipe,
 }
 
+/// How two clusters replicate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Replication {
+    /// A bucket rule.
+    OneWay,
+    /// A bucket rule in each direction. Clients change the same versions at both sides.
+    TwoWay,
+    /// A mirror, with deletes, of a bucket without versioning.
+    Mirror,
+    /// A standby site.
+    Site,
+    /// A standby site that swaps roles with its primary.
+    Switch,
+    /// A standby site that is promoted while its primary is cut off. The primary then rejoins.
+    Promote,
+}
+
+/// What goes wrong between two clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum WanFaultKind {
+    /// Requests without a fault.
+    None,
+    /// No request arrives.
+    Cut,
+    /// No request arrives at one of the clusters.
+    OneWayCut,
+    /// Requests wait until the fault ends.
+    Stall,
+    /// Some requests and some responses are lost.
+    Lossy,
+    /// Some writes fail for their sender, and arrive up to 40 s later.
+    Late,
+    /// Some writes fail for their sender, and arrive after all tombstones are purged.
+    VeryLate,
+}
+
 /// Limits on what a seed picks.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Selection {
@@ -104,6 +142,13 @@ pub(super) struct Selection {
     /// Leave faults of these kinds out.
     #[arg(long, value_delimiter = ',', hide_possible_values = true)]
     pub without_faults: Vec<FaultKind>,
+    /// Run two clusters. The seeds take these kinds of replication in turn, or else all kinds.
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_missing_value = ALL_REPLICATION)]
+    #[arg(conflicts_with_all = ["workloads", "without_workloads"])]
+    pub replication: Vec<Replication>,
+    /// Pick only these faults of the network between two clusters.
+    #[arg(long, value_delimiter = ',', requires = "replication")]
+    pub wan_faults: Vec<WanFaultKind>,
     /// Leave out the faults with these numbers, as a failure prints them.
     #[arg(long, value_delimiter = ',')]
     pub drop_faults: Vec<usize>,
@@ -137,17 +182,23 @@ impl Selection {
             self.faults.is_empty() || !self.faults.iter().all(is_left_out),
             "--without-faults leaves none of --faults; for a run without faults, use --faults none"
         );
+        anyhow::ensure!(
+            self.replication.is_empty() || !self.faults.contains(&FaultKind::Corrupt),
+            "--replication does not corrupt drives; remove corrupt from --faults"
+        );
         Ok(())
     }
 
     /// The arguments that give this selection.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let options: [(&str, Vec<String>); 11] = [
+        let options: [(&str, Vec<String>); 13] = [
             ("shapes", self.shapes.iter().map(name_of).collect()),
             ("workloads", self.workloads.iter().map(name_of).collect()),
             ("without-workloads", self.without_workloads.iter().map(name_of).collect()),
             ("faults", self.faults.iter().map(name_of).collect()),
             ("without-faults", self.without_faults.iter().map(name_of).collect()),
+            ("replication", self.replication.iter().map(name_of).collect()),
+            ("wan-faults", self.wan_faults.iter().map(name_of).collect()),
             ("drop-faults", self.drop_faults.iter().map(usize::to_string).collect()),
             ("clients", self.clients.iter().map(u64::to_string).collect()),
             ("burst", self.burst.iter().map(u16::to_string).collect()),

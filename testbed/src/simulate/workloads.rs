@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Clients stop when they are told to, which is long before this.
-const RUN_MAX: Duration = Duration::from_secs(7_200);
+pub(super) const RUN_MAX: Duration = Duration::from_secs(7_200);
 
 /// What a drive may hold after all objects are deleted: bucket records and cluster documents.
 const EMPTY_DRIVE_BYTES_MAX: u64 = 8 << 10;

@@ -159,7 +159,7 @@ impl Worker {
     }
 
     /// The same client for a bucket with versioning.
-    pub(super) fn of_bucket(self, bucket: &str) -> Self {
+    pub(crate) fn of_bucket(self, bucket: &str) -> Self {
         let clients = clients_of(&self.shared, bucket);
         Self { clients, bucket: bucket.to_owned(), writes: Purpose::NewVersion, ..self }
     }

@@ -96,6 +96,7 @@ mod tests {
             begun.note(1, "complete", &Outcome::NotSent);
         }
         let answer = Answer {
+            headers: http::HeaderMap::new(),
             status: StatusCode::NOT_FOUND,
             code: "NoSuchUpload".to_owned(),
             message: "upload does not exist".to_owned(),

@@ -75,7 +75,7 @@ pub(crate) mod life;
 pub(crate) mod lifecycle;
 pub(crate) mod mix;
 pub(crate) mod moves;
-mod outcome;
+pub(crate) mod outcome;
 pub(crate) mod pace;
 pub(crate) mod plan;
 mod processes;

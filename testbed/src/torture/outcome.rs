@@ -61,10 +61,8 @@ mod tests {
     #[test]
     fn an_error_in_a_body_is_no_success() {
         let of = |body: &'static str| {
-            let (etag, length) = (None, None);
-            let (code, message, body) = (String::new(), String::new(), Bytes::from(body));
             let answer =
-                Answer { status: StatusCode::OK, code, message, etag, version: None, length, body };
+                Answer { status: StatusCode::OK, body: Bytes::from(body), ..Answer::default() };
             as_error(Outcome::Answered { called: 1, returned: 2, answer })
         };
         assert!(matches!(of("<R><ETag>a</ETag></R>"), Outcome::Answered { .. }));

@@ -484,7 +484,7 @@ fn content_of(shared: &Shared, key: &str, size: u64) -> Bytes {
 }
 
 /// The checksum header of a body.
-pub(super) fn checksum(body: &[u8]) -> (&'static str, String) {
+pub(crate) fn checksum(body: &[u8]) -> (&'static str, String) {
     let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(body));
     ("x-amz-checksum-sha256", digest)
 }

@@ -1,0 +1,26 @@
+//! Two simulated clusters that replicate. Each has faults of its own, as a single cluster does,
+//! and so has the network between them. The clusters are called sides: 0 is the first source.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `plan` | What a seed picks |
+//! | `scenario` | The phases of one run |
+//! | `pair` | The state that all parts of a run share |
+//! | `wan` | The network between the clusters, which loses and delays requests |
+//! | `operator` | The admin requests |
+//! | `failover` | Switching sites, and promoting the standby |
+//! | `writer` | The clients |
+//! | `snapshot` | Reading what a cluster has, through S3 |
+//! | `history` | The clients' changes, and which snapshots they allow |
+
+mod failover;
+mod history;
+mod operator;
+mod pair;
+mod plan;
+mod scenario;
+mod snapshot;
+mod wan;
+mod writer;
+
+pub(super) use self::{plan::PairPlan, scenario::run};

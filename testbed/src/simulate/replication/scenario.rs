@@ -1,0 +1,191 @@
+//! One run of two clusters: existing objects, waves of faults, and convergence.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use futures::{FutureExt as _, future::try_join_all};
+use holdfast_types::limits::TOMBSTONE_MICROS;
+use tokio::time::sleep;
+
+use super::{
+    failover,
+    history::ALL_DUE,
+    operator,
+    pair::{POLL_INTERVAL, Pair, wait_for},
+    plan::{PairPlan, WanFault},
+    snapshot::Snapshot,
+    writer,
+};
+use crate::simulate::{
+    cluster::{SimulatedCluster, Simulator},
+    faults::{run_operations, run_wave},
+    report::Report,
+    scenario::{first_violation, report_of},
+    selection::{Replication, WanFaultKind, name_of},
+};
+
+/// The operations of each burst around the setup and during a fault of the WAN.
+const BURST: usize = 10;
+
+/// The bursts during a fault of the WAN.
+const BURSTS: u32 = 3;
+
+/// Traffic has ended when the backlogs are empty, and no request was sent for this long.
+const QUIET: Duration = Duration::from_secs(6);
+
+/// Tombstones are purged within this time.
+const PURGED_WITHIN: Duration = Duration::from_micros(TOMBSTONE_MICROS + 20_000_000);
+
+/// Runs the plan on the clients' host.
+pub(in crate::simulate) async fn run(plan: PairPlan, simulator: Arc<dyn Simulator>) -> Report {
+    let begin = Instant::now();
+    let pair = Pair::new(plan, &simulator);
+    let [first, second] = &pair.sides;
+    let outcome = tokio::select! {
+        outcome = run_phases(&pair).boxed_local() => outcome,
+        outcome = watch_recovery_point(&pair, 0).boxed_local() => outcome,
+        outcome = watch_recovery_point(&pair, 1).boxed_local() => outcome,
+        () = first_violation(first) => Ok(()),
+        () = first_violation(second) => Ok(()),
+    };
+    if let Err(error) = outcome {
+        first.shared.book.violation(format!("{error:#}"));
+    }
+    let mut report = report_of(first, begin).await;
+    report.add_second_cluster(report_of(second, begin).await);
+    report.workloads = vec![name_of(&pair.plan.mode)];
+    report.rare_paths.insert("recovery point checked".to_owned(), pair.recovery_checks.get());
+    report
+}
+
+async fn run_phases(pair: &Pair) -> Result<()> {
+    try_join_all(pair.sides.iter().map(SimulatedCluster::start)).await?;
+    operator::create_buckets(pair).await?;
+    tokio::try_join!(run_faults(pair).boxed_local(), writer::run(pair).map(Ok).boxed_local())?;
+    pair.note("convergence");
+    try_join_all(pair.sides.iter().map(SimulatedCluster::wait_healthy)).await?;
+    wait_until_quiet(pair).await?;
+    if pair.wan.has_kept() {
+        sleep(PURGED_WITHIN).await;
+        pair.note("very late requests");
+        pair.wan.deliver_kept().await?;
+        wait_until_quiet(pair).await?;
+    }
+    check_convergence(pair).boxed_local().await
+}
+
+async fn run_faults(pair: &Pair) -> Result<()> {
+    // Some objects exist before replication starts, and some are written while it does.
+    run_operations(&pair.sides[0], BURST).await;
+    pair.sides[0].shared.pace.release(BURST);
+    pair.note("setup");
+    operator::connect(pair).await?;
+    let mode = pair.plan.mode;
+    if pair.plan.waits_for_first_copy {
+        for source in pair.sources() {
+            wait_for("the first copy", async || operator::recovery_point(pair, source).await)
+                .await?;
+        }
+    }
+    run_waves(pair, 0).await?;
+    if mode == Replication::Switch {
+        tokio::try_join!(run_waves(pair, 1), failover::switch(pair).boxed_local())?;
+    } else if mode == Replication::Promote {
+        let unsent = failover::promote(pair).boxed_local().await?;
+        tokio::try_join!(run_waves(pair, 1), failover::rejoin(pair, &unsent).boxed_local())?;
+    } else {
+        run_waves(pair, 1).await?;
+    }
+    pair.sides.iter().for_each(|side| side.shared.pace.stop());
+    Ok(())
+}
+
+/// Runs one wave of each side, and one fault of the WAN, at the same time.
+async fn run_waves(pair: &Pair, wave: usize) -> Result<()> {
+    let sides = try_join_all(pair.sides.iter().map(|side| run_wave(side, &side.plan.waves[wave])));
+    tokio::try_join!(sides, run_wan_fault(pair, pair.plan.wan_faults[wave]).map(Ok)).map(drop)
+}
+
+async fn run_wan_fault(pair: &Pair, fault: WanFault) {
+    let name = format!("wan-{}", name_of(&fault.kind));
+    pair.note(&format!("fault {}: {name}", fault.number));
+    if fault.kind != WanFaultKind::None {
+        *pair.sides[0].faults.borrow_mut().entry(name).or_default() += 1;
+    }
+    pair.wan.set_fault(Some(fault));
+    for _ in 0..BURSTS {
+        pair.sides[0].shared.pace.release(BURST);
+        sleep(fault.length / BURSTS).await;
+    }
+    pair.wan.set_fault(None);
+    pair.note("  the WAN works again");
+}
+
+/// Checks the destination whenever the recovery point of `source` has passed more changes.
+/// Returns only with a violation.
+async fn watch_recovery_point(pair: &Pair, source: usize) -> Result<()> {
+    let mut checked = [0; 2];
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let newly_due = |horizons| -> BTreeSet<_> {
+            let history = pair.history.borrow();
+            let own = history.changes.values().filter(|change| change.side == source);
+            let due = own.filter(|change| change.is_due(horizons) && !change.is_due(checked));
+            due.map(|change| change.name.clone()).collect()
+        };
+        if !pair.sources().contains(&source) || newly_due(ALL_DUE).is_empty() {
+            continue;
+        }
+        // Faults make these requests fail. At the end, there must be a recovery point.
+        let Ok(point) = operator::recovery_point(pair, source).await else { continue };
+        let mut horizons = [0; 2];
+        horizons[source] = point;
+        let names = newly_due(horizons);
+        if !names.is_empty()
+            && let Ok(found) = Snapshot::read(pair, 1 - source, &|it| names.contains(it)).await
+        {
+            let context = || format!("at {}, the recovery point {point} is false", pair.now());
+            found.check(pair, horizons).with_context(context)?;
+            pair.recovery_checks.set(pair.recovery_checks.get() + 1);
+            checked = horizons;
+        }
+    }
+}
+
+async fn wait_until_quiet(pair: &Pair) -> Result<()> {
+    let begin = pair.now();
+    wait_for("replication to end", async || {
+        if let Some(request) = pair.wan.request_within(QUIET) {
+            bail!("requests are still sent, such as {request}");
+        }
+        for source in pair.sources() {
+            let status = operator::destination_status(pair, source).await?;
+            ensure!(status["waiting"] == 0, "side {source} has a backlog: {status}");
+            let point = operator::recovery_point(pair, source).await?;
+            ensure!(point > begin, "the recovery point of side {source} stays at {point}");
+        }
+        ensure!(pair.wan.request_within(QUIET).is_none(), "requests are sent again");
+        Ok(())
+    })
+    .await
+}
+
+async fn check_convergence(pair: &Pair) -> Result<()> {
+    pair.note("comparison");
+    let (first, second) =
+        tokio::try_join!(Snapshot::read(pair, 0, &|_| true), Snapshot::read(pair, 1, &|_| true))?;
+    first.check(pair, ALL_DUE)?;
+    second.check(pair, ALL_DUE)?;
+    first.compare(pair, &second)?;
+    second.compare(pair, &first)?;
+    for source in pair.sources() {
+        let result = operator::verify(pair, source).await?;
+        let differences = result["counts"]["differences"].as_u64().unwrap_or(0);
+        ensure!(differences == 0, "verify finds differences between equal sides: {result}");
+    }
+    Ok(())
+}
