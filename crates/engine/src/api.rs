@@ -6,13 +6,13 @@ use std::{ops::Range, pin::Pin};
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_crypt::{Envelope, Key};
-use holdfast_types::{BucketUsage, HybridTime, OperationId, Retention, VersionId};
+use holdfast_types::{BucketUsage, HybridTime, ObjectLock, OperationId, Retention, VersionId};
 
 use crate::{
-    attributes::{Acl, Tags},
+    attributes::{Acl, AttributeTimes, Tags},
     checksum::Algorithm,
     error::StoreError,
-    meta::{ListedMeta, ObjectMeta, PartMeta},
+    meta::{Checksum, ListedMeta, ObjectMeta, PartMeta},
 };
 
 pub use crate::{attributes::ObjectAttributes, checksum::BodyDigest};
@@ -150,9 +150,9 @@ pub struct KeyAccess {
 }
 
 /// What a replica write keeps of a version that another store has. The write fails with
-/// [`StoreError::PreconditionFailed`] if the version is there. Only `null` gives way to a later
-/// one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// [`StoreError::PreconditionFailed`] if the version is there, after merging its `state`. Only
+/// `null` gives way to a later one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replica {
     /// Its ID, which may be foreign.
     pub version: VersionId,
@@ -162,6 +162,67 @@ pub struct Replica {
     pub modified_micros: u64,
     /// Its ETag; `None` for the one that its body gives.
     pub etag: Option<String>,
+    /// The sender, which determines the rules for late and repeated requests.
+    pub sender: ReplicaSender,
+    /// Its tags, ACL and lock. The importer sends none, and neither does MinIO with a delete.
+    pub state: Option<ReplicaState>,
+    /// Set if an upload carries a version that has no parts at its source.
+    pub single_part: Option<SinglePart>,
+}
+
+/// The sender of a replica write.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ReplicaSender {
+    /// `adminctl import`, which is the only writer of its bucket.
+    #[default]
+    Importer,
+    /// MinIO's bucket replication.
+    Minio {
+        /// When the request arrived.
+        arrival_micros: u64,
+    },
+    /// Another Holdfast cluster.
+    Holdfast {
+        /// When it began to read the version, by its own clock.
+        read_micros: u64,
+    },
+}
+
+/// The attributes of a version that both sides can change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReplicaState {
+    /// The tags.
+    pub tags: Tags,
+    /// The ACL.
+    pub acl: Acl,
+    /// The retention and legal hold.
+    pub lock: ObjectLock,
+    /// When each was last changed.
+    pub times: AttributeTimes,
+}
+
+impl From<&ObjectMeta> for ReplicaState {
+    fn from(meta: &ObjectMeta) -> Self {
+        Self { tags: meta.tags.clone(), acl: meta.acl, lock: meta.lock, times: meta.times }
+    }
+}
+
+/// A version that was split into parts only for its transfer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SinglePart {
+    /// Its checksum at the source.
+    pub checksum: Option<Checksum>,
+}
+
+/// What MinIO says about a replica only when it creates the upload.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UploadReplica {
+    /// The version ID.
+    #[prost(string, tag = "1")]
+    pub version: String,
+    /// The times of the upload's attributes.
+    #[prost(message, required, tag = "2")]
+    pub times: AttributeTimes,
 }
 
 /// PutObject.
@@ -305,6 +366,14 @@ pub enum Revision {
     LegalHold(bool),
     /// Replaces all attributes of a replica with those at its source. It bypasses governance mode.
     Replica(Box<ObjectAttributes>),
+    /// Takes those attributes of a replica that are newer. It fails with
+    /// [`StoreError::PreconditionFailed`] if none is.
+    Merge {
+        /// The version at the sender.
+        replica: Box<Replica>,
+        /// Its headers and user metadata, if the request has them.
+        metadata: Option<Box<ObjectAttributes>>,
+    },
     /// Replaces the envelope of an encrypted object, if it is still `old`.
     Envelope {
         /// The envelope that was unwrapped.
@@ -439,6 +508,8 @@ pub struct CreateUpload {
     pub checksum_composite: bool,
     /// How the object is encrypted.
     pub encryption: Option<Sse>,
+    /// Set if MinIO's replication creates the upload.
+    pub replica: Option<UploadReplica>,
 }
 
 /// An upload.
@@ -458,6 +529,8 @@ pub struct UploadInfo {
     pub attributes: ObjectAttributes,
     /// The wrapped key, if the upload is encrypted.
     pub envelope: Option<Envelope>,
+    /// See [`CreateUpload::replica`].
+    pub replica: Option<UploadReplica>,
 }
 
 /// UploadPart.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use holdfast_types::ObjectLock;
+use sha2::{Digest, Sha256};
 
 // Tags, the ACL and the owner are stored among the headers, under these names, because all
 // releases read them there.
@@ -114,6 +115,18 @@ impl ObjectAttributes {
         let acl = headers.remove(ACL).and_then(|name| Acl::named(&name)).unwrap_or_default();
         let owner = headers.remove(OWNER);
         Self { headers, user, tags, acl, owner, lock }
+    }
+
+    /// A hash by which two clusters compare the attributes of a version. It leaves out the owner,
+    /// because their users may differ.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        let mut hash = Sha256::new_with_prefix(self.lock.prepend_to(&[]));
+        for map in [&stored_headers(&self.headers, &self.tags, self.acl, None), &self.user] {
+            hash.update(encode_tags(&map.clone().into_iter().collect()));
+            hash.update("\n");
+        }
+        hex::encode(&hash.finalize()[..16])
     }
 
     /// The headers as they are stored, which includes the tags, the ACL and the owner.

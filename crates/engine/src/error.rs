@@ -86,6 +86,20 @@ pub enum StoreError {
         message: String,
     },
 
+    /// A replica write may be outdated, and has changed nothing.
+    #[error("{reason}; read the version again and retry")]
+    StaleReplica {
+        /// Why it cannot be applied now.
+        reason: String,
+    },
+
+    /// A replica write would remove a version whose lock the sender did not know.
+    #[error("the destination keeps the version: {reason}")]
+    ReplicaLockConflict {
+        /// Which protection applies.
+        reason: String,
+    },
+
     /// S3: AccessDenied, because a retention or legal hold protects the version.
     #[error("the version is protected by object lock: {reason}")]
     ObjectLocked {
@@ -272,6 +286,8 @@ impl StoreError {
             | Self::InvalidBucketState { .. }
             | Self::PreconditionFailed { .. }
             | Self::NotModified { .. }
+            | Self::StaleReplica { .. }
+            | Self::ReplicaLockConflict { .. }
             | Self::ConditionalConflict => ErrorClass::Conflict,
             Self::IsDeleteMarker(_)
             | Self::AccessDenied { .. }

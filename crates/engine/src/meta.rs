@@ -84,6 +84,9 @@ pub struct ReplicaOrigin {
     /// The time of its order, in microseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub order_micros: u64,
+    /// Whether it was split into parts only for its transfer.
+    #[prost(bool, tag = "3")]
+    pub(crate) hides_parts: bool,
 }
 
 fn shown_id(origin: Option<&ReplicaOrigin>, register: VersionId) -> VersionId {
@@ -244,6 +247,12 @@ impl ObjectMeta {
     /// The ID that clients know this version by, given the register that it is stored in.
     pub(crate) fn version_id(&self, register: VersionId) -> VersionId {
         shown_id(self.origin.as_deref(), register)
+    }
+
+    /// The record without the parts that clients do not see, if it has such parts.
+    pub(crate) fn with_parts_hidden(&self) -> Option<Self> {
+        let hides_parts = self.origin.as_ref().is_some_and(|origin| origin.hides_parts);
+        hides_parts.then(|| Self { parts: PartList::EMPTY, ..self.clone() })
     }
 
     /// The index in [`Self::parts`] of the part with this number.

@@ -111,6 +111,14 @@ pub trait ObjectStore: Send + Sync + 'static {
         replica: &Replica,
     ) -> Result<(), StoreError>;
 
+    /// Removes a version that another store has deleted.
+    async fn delete_replica(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        replica: &Replica,
+    ) -> Result<Deleted, StoreError>;
+
     /// S3: HeadObject, GetObjectAttributes. `wanted` is resolved to a range as GET would.
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError>;
 

@@ -1,6 +1,7 @@
 //! The table from the store's errors to S3's codes. Their messages are in [`messages`].
 
 use holdfast_engine::{StoreError, error::DeleteMarker};
+use holdfast_types::replica;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use s3s::{S3Error, S3ErrorCode, StdError};
 
@@ -29,6 +30,8 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::AccessDenied { .. } | StoreError::ObjectLocked { .. } => {
             ("AccessDenied", S::FORBIDDEN)
         }
+        StoreError::StaleReplica { .. } => (replica::STALE, S::CONFLICT),
+        StoreError::ReplicaLockConflict { .. } => (replica::LOCK_CONFLICT, S::CONFLICT),
         StoreError::IsDeleteMarker(_) => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
         StoreError::PreconditionFailed { .. } => ("PreconditionFailed", S::PRECONDITION_FAILED),
         StoreError::NotModified { .. } => ("NotModified", S::NOT_MODIFIED),

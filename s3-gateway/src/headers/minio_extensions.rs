@@ -2,8 +2,8 @@
 //! something else than what the rest of the request says are named here, and refused.
 
 use holdfast_types::replica;
-use http::{HeaderMap, Uri};
-use s3s::S3Result;
+use http::{HeaderMap, HeaderValue, Uri};
+use s3s::{S3Error, S3Result};
 
 use crate::{
     error::not_implemented,
@@ -53,6 +53,16 @@ pub(crate) fn wants_tags(headers: &HeaderMap) -> bool {
 /// Whether a request stores a version as another store had it.
 pub(crate) fn is_replica_write(headers: &HeaderMap) -> bool {
     headers.get(replica::REQUEST).is_some_and(|sent| sent.as_bytes() == b"true")
+}
+
+/// MinIO replicates a delete marker only after a failed HEAD has said that the target is ready.
+pub(crate) fn with_readiness(mut error: S3Error, request: &HeaderMap) -> S3Error {
+    if request.contains_key("x-minio-check-replication-ready") {
+        let mut headers = error.headers().cloned().unwrap_or_default();
+        headers.insert("x-minio-replication-ready", HeaderValue::from_static("true"));
+        error.set_headers(headers);
+    }
+    error
 }
 
 /// Whether everything is to go with what is deleted.

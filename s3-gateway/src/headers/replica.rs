@@ -1,15 +1,23 @@
-//! The ID, times and ETag that a replica write keeps of a version.
+//! Parses the sender of a replica write, and the ID, times and ETag of its version.
 
-use holdfast_engine::api::Replica;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use holdfast_engine::{
+    api::{Replica, ReplicaSender, SinglePart},
+    attributes::AttributeTimes,
+    checksum::Algorithm,
+    meta::Checksum,
+};
 use holdfast_types::{
     HybridTime, VersionId,
-    replica::{ETAG, MODIFIED, ORDER},
+    replica::{
+        ACL_TIME, CHECK, ETAG, EXACT_ORDER, LEGAL_HOLD_TIME, MODIFIED, ORDER, OWNER, READ_TIME,
+        RETENTION_TIME, SINGLE_PART, TAGS_TIME,
+    },
 };
 use http::{HeaderMap, Uri};
 use s3s::{S3Error, S3Result};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::minio_extensions::is_replica_write;
 use crate::{error::invalid, query};
 
 /// Several times what any store uses.
@@ -18,21 +26,62 @@ const ETAG_BYTES_MAX: usize = 128;
 /// The start of the year 2100. A [`HybridTime`] ends soon after.
 const NANOS_MAX: u64 = 4_102_444_800_000_000_000;
 
-/// The replica that a request stores, if it is a replica write.
-pub(crate) fn of(uri: &Uri, headers: &HeaderMap) -> S3Result<Option<Box<Replica>>> {
-    is_replica_write(headers).then(|| described(uri, headers).map(Box::new)).transpose()
+/// MinIO's replication sends it with everything but parts and completions.
+pub(crate) const STATUS: &str = "x-amz-replication-status";
+
+/// Whether a replica write only checks that it is allowed.
+pub(crate) fn is_trial(headers: &HeaderMap) -> bool {
+    headers.contains_key(CHECK)
 }
 
-/// As [`of`], for a request that is known to be one.
-pub(crate) fn described(uri: &Uri, headers: &HeaderMap) -> S3Result<Replica> {
-    let order = nanos(headers, ORDER)?.ok_or_else(|| missing(ORDER))?;
-    Ok(Replica {
-        version: version(uri)?,
-        // The counter below the microseconds has room for the nanoseconds.
-        order: HybridTime(HybridTime::from_micros(order / 1000).0 + order % 1000),
-        modified_micros: nanos(headers, MODIFIED)?.unwrap_or(order) / 1000,
-        etag: etag(headers)?,
+/// The kind of sender that a replica write is from. All trials have MinIO's form.
+pub(crate) fn sender(uri: &Uri, headers: &HeaderMap, now_micros: u64) -> S3Result<ReplicaSender> {
+    if let Some(read) = nanos(headers, READ_TIME)? {
+        return Ok(ReplicaSender::Holdfast { read_micros: read / 1000 });
+    }
+    let query = query::pairs(uri.query().unwrap_or_default());
+    let has = |name| query::value(&query, name).is_some();
+    let completes_without_id = has("uploadId") && !has("partNumber") && !has("versionId");
+    Ok(match headers.contains_key(STATUS) || is_trial(headers) || completes_without_id {
+        true => ReplicaSender::Minio { arrival_micros: now_micros },
+        false => ReplicaSender::Importer,
     })
+}
+
+/// The replica that these headers describe, without its tags, ACL and lock.
+pub(crate) fn described(
+    version: VersionId,
+    sender: ReplicaSender,
+    headers: &HeaderMap,
+) -> S3Result<Replica> {
+    let order = order(headers)?;
+    Ok(Replica {
+        version,
+        order,
+        modified_micros: nanos(headers, MODIFIED)?.map_or(order.micros(), |nanos| nanos / 1000),
+        etag: etag(headers)?,
+        sender,
+        state: None,
+        single_part: parsed(headers, SINGLE_PART, "none or ALGORITHM:BASE64", single_part)?,
+    })
+}
+
+/// When the attributes were last changed. MinIO's default is the exact time of its version, which
+/// an imported copy does not have.
+pub(crate) fn times(headers: &HeaderMap) -> S3Result<AttributeTimes> {
+    let written = nanos(headers, ORDER)?.unwrap_or(0);
+    let micros = |name| nanos(headers, name).map(|nanos| nanos.unwrap_or(written) / 1000);
+    Ok(AttributeTimes {
+        tags: micros(TAGS_TIME)?,
+        acl: micros(ACL_TIME)?,
+        retention: micros(RETENTION_TIME)?,
+        legal_hold: micros(LEGAL_HOLD_TIME)?,
+    })
+}
+
+/// The version's owner at the other site.
+pub(crate) fn owner(headers: &HeaderMap) -> S3Result<Option<String>> {
+    parsed(headers, OWNER, "Base64", |text| String::from_utf8(STANDARD.decode(text).ok()?).ok())
 }
 
 /// The version that a replica write is about.
@@ -42,13 +91,42 @@ pub(crate) fn version(uri: &Uri) -> S3Result<VersionId> {
     id.ok_or_else(|| missing("a versionId that is null or a UUID"))
 }
 
+fn order(headers: &HeaderMap) -> S3Result<HybridTime> {
+    if let Some(exact) = parsed(headers, EXACT_ORDER, "a number", |text| text.parse().ok())? {
+        return Ok(HybridTime(exact));
+    }
+    let nanos = nanos(headers, ORDER)?.ok_or_else(|| missing(ORDER))?;
+    // The counter below the microseconds has room for the nanoseconds.
+    Ok(HybridTime(HybridTime::from_micros(nanos / 1000).0 + nanos % 1000))
+}
+
+fn single_part(text: &str) -> Option<SinglePart> {
+    if text == "none" {
+        return Some(SinglePart { checksum: None });
+    }
+    let (name, value) = text.split_once(':')?;
+    let kind = Algorithm::by_name(name).filter(|kind| kind.parse_value(value).is_some())?;
+    let checksum =
+        Checksum { algorithm: kind.name().to_owned(), value: value.to_owned(), composite: false };
+    Some(SinglePart { checksum: Some(checksum) })
+}
+
 fn nanos(headers: &HeaderMap, name: &str) -> S3Result<Option<u64>> {
-    let Some(value) = headers.get(name) else { return Ok(None) };
-    let time = value.to_str().ok().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
-    let nanos = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos()).ok());
-    nanos.filter(|nanos| *nanos < NANOS_MAX).map(Some).ok_or_else(|| {
-        invalid("InvalidArgument", format!("{name} must be an RFC 3339 time from 1970 to 2099"))
+    parsed(headers, name, "an RFC 3339 time from 1970 to 2099", |text| {
+        let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+        u64::try_from(time.unix_timestamp_nanos()).ok().filter(|nanos| *nanos < NANOS_MAX)
     })
+}
+
+fn parsed<T>(
+    headers: &HeaderMap,
+    name: &str,
+    expected: &str,
+    parse: fn(&str) -> Option<T>,
+) -> S3Result<Option<T>> {
+    let Some(value) = headers.get(name) else { return Ok(None) };
+    let value = value.to_str().ok().and_then(parse);
+    value.map(Some).ok_or_else(|| invalid("InvalidArgument", format!("{name} must be {expected}")))
 }
 
 fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {

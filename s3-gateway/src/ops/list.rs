@@ -16,7 +16,7 @@ use crate::{
     error::{invalid, s3_error},
     headers::minio_extensions,
     identity::{Authority, asks},
-    ops::{Gateway, list_token},
+    ops::{Gateway, list_token, replica},
     xml::list_xml::ListXml,
 };
 
@@ -269,8 +269,10 @@ pub(crate) async fn versions(
         return Err(invalid("InvalidArgument", message));
     }
     let after_version = version(version_marker.as_deref())?;
-    let list =
+    let mut list =
         api::ListVersions { list: asked.request(Bytes::from(key_marker.clone())), after_version };
+    let with_digests = replica::lists_digests(gateway, &asked.bucket).await?;
+    list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
     if asked.with_attributes {
         let rows = page.versions.iter_mut().filter(|row| !row.is_delete_marker).map(|row| {
@@ -294,7 +296,7 @@ pub(crate) async fn versions(
         },
         asked,
         page,
-        ListXml::of_versions(&page.versions, asked.keys, &owner)
+        ListXml::of_versions(&page.versions, asked.keys, &owner, with_digests)
     );
     Ok(output)
 }

@@ -23,12 +23,14 @@ mod public_access;
 mod put;
 mod read;
 mod replica;
+pub mod replica_headers;
 mod setting_version;
 mod settings;
 mod tagging;
 mod terms;
 mod unconfigured;
 mod versioning;
+mod write_gate;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -78,6 +80,7 @@ type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 /// How the store is called, and its defaults.
 pub(crate) struct StoreNames {
     pub(crate) region: String,
+    pub(crate) deployment_id: String,
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) destinations: Arc<DestinationRegistry>,
@@ -193,6 +196,7 @@ impl Operations {
     ) -> Self {
         let names = StoreNames {
             region: config.region.clone(),
+            deployment_id: config.deployment_id.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             destinations,

@@ -22,7 +22,7 @@ use crate::{
     },
     dates::timestamp,
     error::{invalid, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders, replica},
+    headers::{conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders},
     identity::authority::authorship,
     ops::{
         Gateway,
@@ -30,6 +30,7 @@ use crate::{
         object_lock,
         object_metadata::{ACL, TAGGING},
         put::attributes,
+        replica,
     },
 };
 
@@ -52,6 +53,7 @@ pub(crate) async fn create(
         attributes,
         checksum_algorithm: algorithm.map(|algorithm| algorithm.name().to_owned()),
         checksum_composite: composite,
+        replica: replica::of_new_upload(gateway)?,
         encryption: Encrypting(gateway).new_object(&input.bucket, None).await?,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
@@ -128,17 +130,26 @@ pub(crate) async fn complete(
     };
     let listed = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
     let parts = completed(listed)?;
-    let complete = api::CompleteUpload {
+    let mut complete = api::CompleteUpload {
         bucket: input.bucket.clone(),
         key: Bytes::from(input.key.clone()),
         upload,
         parts,
         conditions,
         announced,
-        replica: replica::of(&request.uri, &request.headers)?,
+        replica: None,
         customer_key: Encrypting(gateway).upload(&input.bucket).await?,
     };
-    let gateway = as_begun(gateway, &complete).await?;
+    let begun = match gateway.store.upload(&input.bucket, &complete.key, upload).await {
+        // Clients complete again when they did not hear that it was done.
+        Err(StoreError::NoSuchUpload) => None,
+        begun => Some(begun.map_err(s3_error)?),
+    };
+    if is_replica_write(&request.headers) {
+        let sent = replica::of_completion(gateway, &input.bucket, begun.as_ref());
+        complete.replica = Some(Box::pin(sent).await?);
+    }
+    let gateway = begun.map_or_else(|| gateway.clone(), |it| as_begun(gateway, &it.attributes));
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;
     gateway.announce(&info).await;
     let request_info = request.extensions.get::<Arc<RequestInfo>>();
@@ -159,14 +170,7 @@ pub(crate) async fn complete(
 
 /// The gateway for a request that completes an upload. What the upload's beginning asked for must still be allowed: its object
 /// gets it now.
-async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result<Gateway> {
-    let upload = gateway.store.upload(&complete.bucket, &complete.key, complete.upload).await;
-    let attributes = match upload {
-        Ok(upload) => upload.attributes,
-        // Clients complete again when they did not hear that it was done.
-        Err(StoreError::NoSuchUpload) => return Ok(gateway.clone()),
-        Err(error) => return Err(s3_error(error)),
-    };
+fn as_begun(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
     let tags = encode_tags(&attributes.tags);
     let said = [
         attributes.acl.is_public().then(|| (ACL, attributes.acl.name())),
@@ -176,7 +180,7 @@ async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result
     let lock = object_lock::headers::describe(attributes.lock);
     let lock = lock.iter().map(|(name, value)| (*name, value.as_str()));
     let said: Vec<_> = said.into_iter().flatten().chain(lock).collect();
-    Ok(gateway.saying(&said))
+    gateway.saying(&said)
 }
 
 fn completed(listed: Vec<CompletedPart>) -> S3Result<Vec<api::CompletedPart>> {

@@ -15,9 +15,14 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders, replica},
+    headers::{
+        conditions,
+        minio_extensions::is_replica_write,
+        original_headers::OriginalHeaders,
+        replica::{is_trial, owner as sent_owner},
+    },
     ops::{
-        Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging,
+        Gateway, acl, encryption::Encrypting, object_lock, object_metadata, replica, tagging,
         terms::default_encryption_changed,
     },
 };
@@ -26,16 +31,27 @@ pub(crate) async fn put(
     gateway: &Gateway,
     request: S3Request<PutObjectInput>,
 ) -> S3Result<S3Response<PutObjectOutput>> {
+    let bucket = &request.input.bucket;
+    let replica = match is_replica_write(&request.headers) {
+        false => None,
+        true if is_trial(&request.headers) => {
+            return Err(Box::pin(replica::trial(gateway, bucket)).await);
+        }
+        true => Some(Box::pin(replica::described(gateway, bucket)).await?),
+    };
     let mut announced = IntegrityHeaders::from_headers(&request.headers)?;
-    announced.checksum.get_or_insert((Algorithm::DEFAULT, ChecksumSource::Computed));
+    // Another Holdfast sends the checksum that its version has.
+    if !replica.as_ref().is_some_and(|it| matches!(it.sender, api::ReplicaSender::Holdfast { .. }))
+    {
+        announced.checksum.get_or_insert((Algorithm::DEFAULT, ChecksumSource::Computed));
+    }
     let sent = RequestBody::of(&request);
     if !sent.ends_by_itself() {
         check_length(&announced)?;
     }
     let original = OriginalHeaders::of(&request);
     let conditions = conditions::of_write(&original)?;
-    let replica = replica::of(&request.uri, &request.headers)?;
-    let (bucket, metadata) = (&request.input.bucket, request.input.metadata.clone());
+    let metadata = request.input.metadata.clone();
     let attributes = attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let input = request.input;
     let encryption = Encrypting(gateway).new_object(&input.bucket, announced.length).await?;
@@ -76,7 +92,7 @@ async fn put_small(
     match gateway.store.put_object(put.clone(), Box::pin(body.clone())).await {
         Err(error) if error == default_encryption_changed() => {}
         Err(error) if error == StoreError::bucket_recreated() => {
-            put.attributes.owner = Box::pin(gateway.authority.writer()).await.map_err(s3_error)?;
+            put.attributes.owner = Box::pin(owner(gateway)).await?;
         }
         outcome => return outcome.map_err(s3_error),
     }
@@ -95,8 +111,16 @@ pub(crate) async fn attributes(
     attributes.acl = acl::of_new(gateway, bucket, headers).await?;
     attributes.tags = tagging::of_header(headers)?;
     attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
-    attributes.owner = gateway.authority.writer().await.map_err(s3_error)?;
+    attributes.owner = owner(gateway).await?;
     Ok(attributes)
+}
+
+/// Only the other site may name an owner, because only it has the same users.
+async fn owner(gateway: &Gateway) -> S3Result<Option<String>> {
+    match gateway.authority.caller.is_site() {
+        true => sent_owner(&gateway.authority.facts.headers),
+        false => gateway.authority.writer().await.map_err(s3_error),
+    }
 }
 
 /// S3 requires the length of a body, and takes at most 5 GiB in one request.

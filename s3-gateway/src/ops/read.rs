@@ -141,7 +141,10 @@ where
             gateway.events.announce(&gateway.authority, &found.0.info, Some(bytes)).await;
             Ok(found)
         }
-        Err(error) => Err(read_error(Box::pin(gateway.authority.absent(error)).await)),
+        Err(error) => {
+            let error = read_error(Box::pin(gateway.authority.absent(error)).await);
+            Err(minio_extensions::with_readiness(error, &gateway.authority.facts.headers))
+        }
     }
 }
 

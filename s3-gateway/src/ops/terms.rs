@@ -14,13 +14,18 @@ use holdfast_types::OperationId;
 
 use crate::{
     identity::{Authority, asks::AskedAction},
-    ops::{events::RequestEvents, grants::NamedAcl},
+    ops::{events::RequestEvents, grants::NamedAcl, write_gate},
     sse,
 };
 
 /// Actions by which something gets an access control list.
-const GIVE_LISTS: [&str; 4] =
-    ["s3:PutObject", "s3:PutObjectAcl", "s3:PutObjectVersionAcl", "s3:PutBucketAcl"];
+const GIVE_LISTS: [&str; 5] = [
+    "s3:PutObject",
+    "s3:PutObjectAcl",
+    "s3:PutObjectVersionAcl",
+    "s3:PutBucketAcl",
+    "s3:ReplicateObject",
+];
 
 /// The error of a write that has stored nothing, because it used an outdated default.
 pub(crate) fn default_encryption_changed() -> StoreError {
@@ -47,7 +52,8 @@ pub(crate) struct DecidedTerms {
 impl Terms for RequestTerms {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         self.authority.check(bucket, settings).await?;
-        self.check_import(bucket, settings)?;
+        let allowed = self.decided.as_ref().map_or(&[][..], |decided| &decided.allowed);
+        write_gate::check(&self.authority, allowed, bucket, settings)?;
         if let Some(decided) = &self.decided {
             return decided.check(&self.authority, settings).await;
         }
@@ -81,24 +87,6 @@ impl Terms for RequestTerms {
 }
 
 impl RequestTerms {
-    /// A bucket takes replica writes while it is imported, and other writes otherwise
-    /// (INV-REPLICA-2).
-    fn check_import(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
-        let decided = self.decided.iter().flat_map(|decided| &decided.allowed);
-        let mut asked = self.authority.asked.iter().chain(decided);
-        let message = if settings.is_importing() {
-            let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
-            changes.then_some("is being imported, and is read-only until `adminctl import finish`")
-        } else {
-            // A replica write names one bucket, and asks for its own action first.
-            let replicates = asked.next().is_some_and(AskedAction::replicates);
-            replicates.then_some("accepts replica writes only while it is being imported")
-        };
-        message.map_or(Ok(()), |message| {
-            Err(StoreError::InvalidBucketState { message: format!("bucket {bucket} {message}") })
-        })
-    }
-
     /// Fails when the body was encrypted, or left unencrypted, by a default that has changed since.
     fn check_default_encryption(
         &self,
@@ -121,7 +109,8 @@ impl RequestTerms {
         let gives = asked
             .first()
             .is_some_and(|asked| asked.bucket == bucket && GIVE_LISTS.contains(&asked.action));
-        if !gives {
+        // A standby also keeps ACLs that are older than the setting that blocks them.
+        if !gives || self.authority.caller.is_site() {
             return Ok(());
         }
         let rules = authorizer.rules.of(settings);

@@ -23,7 +23,7 @@ use s3s::{S3Result, access::S3AccessContext};
 
 use crate::{
     error::{header_not_implemented, invalid, not_implemented},
-    headers::minio_extensions,
+    headers::{minio_extensions, replica::STATUS},
     query::{Pair, pairs},
     request::unserved,
 };
@@ -173,29 +173,44 @@ const LIST_BUCKETS: &[&str] = &["bucket-region", "continuation-token", "max-buck
 const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker", "uploadId"];
 
 /// The headers that name and date a replica.
-const REPLICA: &[&str] = &[replica::REQUEST, replica::ORDER, replica::MODIFIED, replica::ETAG];
+const REPLICA: &[&str] = &[
+    replica::REQUEST,
+    replica::ORDER,
+    replica::EXACT_ORDER,
+    replica::MODIFIED,
+    replica::ETAG,
+    replica::READ_TIME,
+    replica::OWNER,
+    replica::TAGS_TIME,
+    replica::ACL_TIME,
+    replica::RETENTION_TIME,
+    replica::LEGAL_HOLD_TIME,
+    STATUS,
+    // It differs from the size of the body only with SSE-C, whose other headers are refused.
+    "x-minio-replication-actual-object-size",
+];
 
 /// What operations take as replica writes, instead of their usual names. None takes conditions.
 const REPLICA_OPERATIONS: &[AllowedNames] = &[
     AllowedNames {
         operation: "PutObject",
         query: &["versionId"],
-        headers: &[CHECKSUM, OBJECT, REPLICA],
+        headers: &[CHECKSUM, OBJECT, REPLICA, &[replica::CHECK]],
     },
     AllowedNames {
         operation: "CopyObject",
         query: &["versionId"],
-        headers: &[OBJECT, &[replica::REQUEST, "x-amz-copy-source"]],
+        headers: &[OBJECT, REPLICA, &["x-amz-copy-source"]],
     },
     AllowedNames {
         operation: "DeleteObject",
         query: &["versionId"],
-        headers: &[REPLICA, &[replica::DELETE_MARKER]],
+        headers: &[OBJECT, REPLICA, &[replica::DELETE_MARKER, replica::CHECK]],
     },
     AllowedNames {
         operation: "CreateMultipartUpload",
-        query: &["uploads"],
-        headers: &[ALGORITHM, OBJECT, &[replica::REQUEST]],
+        query: &["uploads", "versionId"],
+        headers: &[CHECKSUM, OBJECT, REPLICA],
     },
     AllowedNames {
         operation: "UploadPart",
@@ -205,7 +220,7 @@ const REPLICA_OPERATIONS: &[AllowedNames] = &[
     AllowedNames {
         operation: "CompleteMultipartUpload",
         query: &["uploadId", "versionId"],
-        headers: &[CHECKSUM, WHOLE, REPLICA],
+        headers: &[CHECKSUM, WHOLE, OBJECT, REPLICA, &[replica::SINGLE_PART]],
     },
 ];
 

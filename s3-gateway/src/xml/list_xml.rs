@@ -38,18 +38,26 @@ impl ListXml {
             let modified = Duration::from_secs(object.meta.modified_micros / 1_000_000);
             // Writing to a string does not fail.
             let _ = write_object(&mut rows, object, modified, keys, &owner);
+            if let Some(attributes) = &object.attributes {
+                write_attributes(&mut rows, attributes);
+            }
             rows.push_str("</Contents>");
         }
         Self(rows)
     }
 
     /// Writes versions and delete markers in their order, which clients rely on.
-    pub(crate) fn of_versions(versions: &[ListedVersion], keys: KeyText, owner: &Owner) -> Self {
+    pub(crate) fn of_versions(
+        versions: &[ListedVersion],
+        keys: KeyText,
+        owner: &Owner,
+        with_digests: bool,
+    ) -> Self {
         let owner = owner_element(owner);
         let mut rows = String::with_capacity(versions.len() * (2 * ROW_BYTES + owner.len()));
         for version in versions {
             // Writing to a string does not fail.
-            let _ = write_version(&mut rows, version, keys, &owner);
+            let _ = write_version(&mut rows, version, keys, &owner, with_digests);
         }
         Self(rows)
     }
@@ -73,6 +81,7 @@ fn write_version(
     ListedVersion { object, is_latest, is_delete_marker }: &ListedVersion,
     keys: KeyText,
     owner: &str,
+    with_digest: bool,
 ) -> std::fmt::Result {
     let name = if *is_delete_marker { "DeleteMarker" } else { "Version" };
     out.extend(["<", name, ">"]);
@@ -81,6 +90,13 @@ fn write_version(
     match is_delete_marker {
         true => write_entry(out, object, modified, keys, owner)?,
         false => write_object(out, object, modified, keys, owner)?,
+    }
+    match object.attributes.as_ref().filter(|_| !is_delete_marker) {
+        Some(attributes) if with_digest => {
+            out.extend(["<AttributesDigest>", &attributes.digest(), "</AttributesDigest>"]);
+        }
+        Some(attributes) => write_attributes(out, attributes),
+        None => {}
     }
     write!(
         out,
@@ -106,11 +122,7 @@ fn write_object(
     }
     out.extend(["<ETag>\"", &escape_xml(&meta.etag), "\"</ETag>"]);
     write_entry(out, object, modified, keys, owner)?;
-    write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)?;
-    if let Some(attributes) = &object.attributes {
-        write_attributes(out, attributes);
-    }
-    Ok(())
+    write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)
 }
 
 /// The elements that a delete marker has, too.

@@ -78,14 +78,13 @@ impl Uploads {
     /// S3: `CompleteMultipartUpload`.
     pub(crate) async fn complete(
         &self,
-        complete: CompleteUpload,
+        complete: &CompleteUpload,
     ) -> Result<ObjectInfo, StoreError> {
         if let Some(replica) = &complete.replica {
             replica.wait_for_clock(&self.sets).await?;
         }
         let operation = self.sets.draw_operation();
         let request = request_digest(&complete.parts);
-        let complete = &complete;
         let request = &request;
         let work = |live: LiveBucket| async move {
             let at = self.locate(&live, &complete.key, complete.upload).await?;
@@ -336,7 +335,9 @@ impl Uploads {
             .of_client(client);
         if let Some(replica) = &complete.replica {
             let bucket = (complete.bucket.as_str(), &live);
-            replica.check_bucket(&self.buckets, bucket, &made.meta, &draft).await?;
+            replica
+                .check_bucket(&self.buckets, bucket, draft.kind, made.meta.lock.protects())
+                .await?;
             let register = replica.write(set, &live, at.object(), draft).await?;
             return Ok(without_parts(register, made.meta));
         }
@@ -382,6 +383,8 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::KeyUnavailable { .. }
             | StoreError::LevelTooLow { .. }
             | StoreError::PreconditionFailed { .. }
+            | StoreError::StaleReplica { .. }
+            | StoreError::ReplicaLockConflict { .. }
             | StoreError::NoSuchKey { .. }
     )
 }

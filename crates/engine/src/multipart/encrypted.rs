@@ -56,7 +56,7 @@ pub(super) async fn assemble(
         return assemble_with(RecordKey::Completion(&key, envelope), upload, &parts, complete);
     }
     let Some(key) = key_of(keys, at, upload, complete.customer_key.as_ref()).await? else {
-        return judge::assemble(upload, &parts, &complete.parts, &complete.announced);
+        return assemble_plain(upload, &parts, complete);
     };
     parts.values_mut().try_for_each(|part| reveal(&key, &mut part.record))?;
     assemble_with(RecordKey::Object(&key), upload, &parts, complete)
@@ -73,13 +73,26 @@ async fn check_without_key(keys: &KeyRing, complete: &CompleteUpload) -> Result<
     keys.store()?.require_level(ClusterLevel::RECOVERY, feature).await
 }
 
+/// The object before its checksums are encrypted.
+fn assemble_plain(
+    upload: &UploadRecord,
+    parts: &BTreeMap<u16, FrozenPart>,
+    complete: &CompleteUpload,
+) -> Result<Assembled, StoreError> {
+    let mut made = judge::assemble(upload, parts, &complete.parts, &complete.announced)?;
+    if let Some(single) = complete.replica.as_ref().and_then(|it| it.single_part.as_ref()) {
+        made.meta.checksum.clone_from(&single.checksum);
+    }
+    Ok(made)
+}
+
 fn assemble_with(
     key: RecordKey<'_>,
     upload: &UploadRecord,
     parts: &BTreeMap<u16, FrozenPart>,
     complete: &CompleteUpload,
 ) -> Result<Assembled, StoreError> {
-    let mut made = judge::assemble(upload, parts, &complete.parts, &complete.announced)?;
+    let mut made = assemble_plain(upload, parts, complete)?;
     let mut headers = BytesMut::new();
     for part in &made.meta.parts {
         let number = part.number as u16;

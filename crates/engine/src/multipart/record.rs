@@ -15,7 +15,7 @@ use holdfast_types::{
 use prost::Message;
 
 use crate::{
-    api::{ObjectAttributes, ObjectInfo, UploadInfo},
+    api::{ObjectAttributes, ObjectInfo, UploadInfo, UploadReplica},
     meta::ObjectMeta,
 };
 
@@ -61,6 +61,9 @@ pub(crate) struct UploadRecord {
     /// The completion key of an unfinished SSE-C upload without a checksum algorithm.
     #[prost(bytes = "bytes", tag = "21")]
     pub(crate) completion_key: Bytes,
+    /// Set if MinIO's replication created the upload.
+    #[prost(message, optional, tag = "30")]
+    pub(crate) replica: Option<UploadReplica>,
 }
 
 impl UploadRecord {
@@ -199,6 +202,7 @@ impl UploadState {
     pub(crate) fn info(&self, key: Bytes, upload: OperationId) -> UploadInfo {
         let record = &self.record;
         UploadInfo {
+            replica: self.record.replica.clone(),
             key,
             upload,
             created_micros: record.created_micros,

@@ -44,6 +44,7 @@ impl Uploads {
             created_micros: now,
             checksum_algorithm: create.checksum_algorithm,
             checksum_composite: create.checksum_composite,
+            replica: create.replica,
             ..UploadRecord::with_attributes(create.attributes)
         };
         let upload = self.draw_upload(now);

@@ -85,7 +85,8 @@ impl Objects {
                 encryption::unlock(&self.keys, stamp.id, get, &mut meta, parts, wants_body);
             let object_key = object_key.await?;
             check_read(&get.conditions, &meta)?;
-            let range = resolve_range(get.wanted, &meta)?;
+            let shown = meta.with_parts_hidden().map(Box::new);
+            let range = resolve_range(get.wanted, shown.as_deref().unwrap_or(&meta))?;
             let open = |stored| set.open_found(&question, found, stored);
             let body = match &object_key {
                 _ if !wants_body => Ok(stream::empty().boxed()),
@@ -94,6 +95,7 @@ impl Objects {
             };
             match body {
                 Ok(body) => {
+                    let meta = shown.map_or(meta, |shown| *shown);
                     return Ok(ObjectRead { info: ObjectInfo { version, meta }, range, body });
                 }
                 Err(error) => failed = Some((operation, error)),

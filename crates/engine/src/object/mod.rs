@@ -6,7 +6,7 @@
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
 //! | `entry_cache` | the entries of multipart objects that were read recently |
 //! | `incoming` | the received body of a PUT, until its entry is written |
-//! | `replica` | objects and delete markers as another store had them |
+//! | `replica`, `replica_delete` | the versions and deletes of another store |
 //! | `document` | documents of the cluster, beside all buckets |
 //! | `copy` | copies of objects, and into parts |
 //! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
@@ -27,6 +27,7 @@ mod list_merge;
 mod put;
 mod range;
 mod replica;
+mod replica_delete;
 mod rewrap;
 mod rewrite;
 pub mod store;

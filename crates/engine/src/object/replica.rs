@@ -4,14 +4,15 @@ use bytes::Bytes;
 use holdfast_types::{EntryKind, RegisterKey};
 
 use crate::{
-    api::{BoxBody, ObjectInfo, PutObject, Replica},
+    api::{BoxBody, ObjectAttributes, ObjectInfo, PutObject, Replica, Revision},
     bucket::LiveBucket,
     error::StoreError,
     meta::ObjectMeta,
+    replica::{IS_THERE, stale},
     set::draft::Draft,
 };
 
-use super::{Objects, check_key, incoming::IncomingObject};
+use super::{Objects, check_key, incoming::IncomingObject, rewrite::revise};
 
 /// The replica writes to all buckets.
 pub(super) struct Replicas<'a>(pub(super) &'a Objects);
@@ -29,19 +30,52 @@ impl Replicas<'_> {
         let live = buckets.allowed(&put.bucket).await?;
         let live = buckets.wait_for_room(&put.bucket, live, (&put.key[..], put.length)).await?;
         replica.wait_for_clock(sets).await?;
-        let (incoming, meta) = IncomingObject::receive(self.0, &live, &mut put, body).await?;
+        let (received, meta) = IncomingObject::receive(self.0, &live, &mut put, body).await?;
         let meta = replica.record(meta);
-        let incoming = &incoming;
+        let incoming = &received;
         let record = &meta;
         let bucket = &put.bucket;
         let write = |live: LiveBucket| async move {
             let (set, draft, _memory) = incoming.draft(&live, record).await?;
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
-            replica.check_bucket(buckets, (bucket, &live), record, &draft).await?;
+            replica
+                .check_bucket(buckets, (bucket, &live), draft.kind, record.lock.protects())
+                .await?;
             replica.write(set, &live, incoming.key.clone(), draft).await
         };
-        buckets.with_live(bucket, write).await?;
-        Ok(ObjectInfo { version: replica.version, meta })
+        let outcome = buckets.with_live(bucket, write).await;
+        // The revision may have to wait for the memory that the body holds.
+        drop(received);
+        if outcome == Err(IS_THERE) {
+            self.merge(bucket, &put.key, replica, Some(Box::new(meta.clone().into()))).await?;
+        }
+        outcome.map(|_| ObjectInfo { version: replica.version, meta })
+    }
+
+    /// Merges the state of a replica into a version that was there a moment ago.
+    pub(super) async fn merge(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        replica: &Replica,
+        metadata: Option<Box<ObjectAttributes>>,
+    ) -> Result<(), StoreError> {
+        if replica.state.is_none() {
+            return Ok(());
+        }
+        let revision = Revision::Merge { replica: Box::new(replica.clone()), metadata };
+        match Box::pin(revise(self.0, (bucket, key), Some(replica.version), &revision)).await {
+            Ok(_) | Err(StoreError::PreconditionFailed { .. }) => Ok(()),
+            // A later `null` has taken its place.
+            Err(StoreError::NoSuchVersion | StoreError::IsDeleteMarker(_))
+                if replica.version.is_null() =>
+            {
+                Ok(())
+            }
+            // It may carry a lock that keeps the version at the sender.
+            Err(StoreError::NoSuchVersion) => Err(stale("the version was just deleted here")),
+            Err(error) => Err(error),
+        }
     }
 
     pub(super) async fn put_marker(
@@ -63,7 +97,7 @@ impl Replicas<'_> {
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
             let set = buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
-            replica.check_bucket(buckets, (bucket, &live), meta, &draft).await?;
+            replica.check_bucket(buckets, (bucket, &live), draft.kind, false).await?;
             replica.write(set, &live, key, draft).await
         };
         buckets.with_live(bucket, write).await.map(drop)

@@ -34,7 +34,11 @@ use crate::{
     error::StoreError,
     events::ObjectChange,
     meta::ObjectMeta,
-    replica::{check_named, register_of},
+    replica::{
+        check_named,
+        merge::{merged, raise_times},
+        register_of,
+    },
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -63,6 +67,7 @@ pub(super) async fn revise(
     revision: &Revision,
 ) -> Result<ObjectInfo, StoreError> {
     let revise = |old: &ObjectMeta| {
+        let now_micros = objects.sets.now_micros();
         let mut meta = old.clone();
         match revision {
             Revision::Tags(tags) => meta.tags.clone_from(tags),
@@ -70,20 +75,26 @@ pub(super) async fn revise(
             Revision::Retention { retention, .. } => meta.lock.retention = *retention,
             Revision::LegalHold(is_on) => meta.lock.legal_hold = Some(*is_on),
             Revision::Replica(source) => meta = meta.with_attributes((**source).clone()),
+            Revision::Merge { replica, metadata } => {
+                meta = merged(old, replica, metadata.as_deref(), now_micros)?;
+            }
             Revision::Envelope { old, new } => meta.replace_envelope(old, new)?,
         }
+        raise_times(revision, &mut meta, now_micros);
         Ok(Rewritten { meta, sums: Sums::Stay })
     };
     let bypass_governance = matches!(
         revision,
-        Revision::Retention { bypass_governance: true, .. } | Revision::Replica(_)
+        Revision::Retention { bypass_governance: true, .. }
+            | Revision::Replica(_)
+            | Revision::Merge { .. }
     );
     let change = match revision {
         Revision::Tags(_) => Some(ObjectChange::Tags),
         Revision::Acl(_) => Some(ObjectChange::Acl),
         Revision::Retention { .. } => Some(ObjectChange::Retention),
         Revision::LegalHold(_) => Some(ObjectChange::LegalHold),
-        Revision::Replica(_) | Revision::Envelope { .. } => None,
+        Revision::Replica(_) | Revision::Merge { .. } | Revision::Envelope { .. } => None,
     };
     let rewriting =
         &Rewriting { objects, object, version, bypass_governance, change, revise: &revise };

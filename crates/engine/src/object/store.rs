@@ -28,6 +28,7 @@ use super::{
     document::{self, DocumentUpgrades},
     list::Lists,
     replica::Replicas,
+    replica_delete::ReplicaRemoval,
     rewrap::rewrap,
     rewrite::revise,
 };
@@ -185,6 +186,16 @@ impl ObjectStore for Store {
         Replicas(&self.objects).put_marker(bucket, key, replica).await
     }
 
+    async fn delete_replica(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        replica: &Replica,
+    ) -> Result<Deleted, StoreError> {
+        let _under_way = self.admission.operation();
+        ReplicaRemoval { objects: &self.objects, bucket, key, replica }.run().await
+    }
+
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {
         let _under_way = self.admission.operation();
         self.objects.head(&get).await
@@ -326,7 +337,13 @@ impl ObjectStore for Store {
 
     async fn complete_upload(&self, complete: CompleteUpload) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
-        self.uploads.complete(complete).await
+        let outcome = self.uploads.complete(&complete).await;
+        if let (Err(StoreError::PreconditionFailed { .. }), Some(replica)) =
+            (&outcome, &complete.replica)
+        {
+            Replicas(&self.objects).merge(&complete.bucket, &complete.key, replica, None).await?;
+        }
+        outcome
     }
 
     async fn abort_upload(

@@ -331,7 +331,8 @@ async fn imported_versions_keep_their_foreign_ids_and_their_order() {
     let foreign = |number: u128| VersionId(0x4 << 76 | 0b10 << 62 | number);
     let import = async |version, micros| {
         let order = HybridTime::from_micros(micros);
-        let replica = Some(Box::new(Replica { version, order, modified_micros: 7, etag: None }));
+        let replica =
+            Some(Box::new(Replica { version, order, modified_micros: 7, ..Replica::default() }));
         let key = versions::KEY;
         let put = PutObject { bucket: "b".to_owned(), key, replica, ..PutObject::default() };
         engine.store.put_object(put, body(pattern(micros, 400_000))).await.unwrap();

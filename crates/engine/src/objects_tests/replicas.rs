@@ -33,7 +33,13 @@ const fn foreign(number: u128) -> VersionId {
 
 fn replica(version: VersionId, micros: u64) -> Replica {
     let order = HybridTime::from_micros(micros);
-    Replica { version, order, modified_micros: 7, etag: Some("theirs".to_owned()) }
+    Replica {
+        version,
+        order,
+        modified_micros: 7,
+        etag: Some("theirs".to_owned()),
+        ..Replica::default()
+    }
 }
 
 async fn store(engine: &Engine, replica: Replica, bytes: Bytes) -> Result<VersionId, StoreError> {

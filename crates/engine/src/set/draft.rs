@@ -166,7 +166,7 @@ impl Draft {
 
     /// Checks that the object lock of `current` lets this draft replace it, and adds the mark that
     /// drives then insist on (INV-LOCK-1).
-    pub(super) fn replacing(self, current: &Entry, now_micros: u64) -> Result<Self, StoreError> {
+    pub(crate) fn replacing(self, current: &Entry, now_micros: u64) -> Result<Self, StoreError> {
         let Self { is_revision, bypass_governance, .. } = self;
         let new = Successor { metadata: &self.metadata, is_revision, bypass_governance };
         let metadata = may_replace(current, new, now_micros)

@@ -1,0 +1,162 @@
+//! Replica deletes: the removal of a version that another store has deleted.
+
+use bytes::Bytes;
+use holdfast_register::Candidate;
+use holdfast_types::{
+    EntryKind, OperationId, RegisterKey,
+    sabotage::{Bug, planted},
+};
+
+use crate::{
+    api::{DeleteKey, Deleted, KeyVersion, Replica, ReplicaSender},
+    bucket::LiveBucket,
+    error::StoreError,
+    meta::ObjectMeta,
+    replica::{merge::merge_lock, stale},
+    set::{
+        draft::{Draft, DraftDecision},
+        owed::ensure_event,
+    },
+};
+
+use super::{Objects, check_key, key_version, replica::Replicas};
+
+/// A delete needs two rounds if it merges a lock, and more only if other writes interfere.
+const ROUNDS_MAX: u32 = 8;
+
+/// What follows one conditional write.
+enum RemovalStep {
+    Done {
+        was_marker: bool,
+    },
+    /// The sender's lock is newer. This revision stores it.
+    MergeLock(Box<Replica>),
+    /// The tombstone that is to be renewed may still owe its event.
+    StoreEvent(Box<Candidate>),
+}
+
+/// One replica delete.
+pub(super) struct ReplicaRemoval<'a> {
+    pub(super) objects: &'a Objects,
+    pub(super) bucket: &'a str,
+    pub(super) key: &'a Bytes,
+    pub(super) replica: &'a Replica,
+}
+
+impl ReplicaRemoval<'_> {
+    pub(super) async fn run(&self) -> Result<Deleted, StoreError> {
+        let Self { objects, bucket, key, replica } = *self;
+        let version = Some(replica.version);
+        if replica.sender == ReplicaSender::Importer {
+            let key = key.clone();
+            let delete = DeleteKey { key, version, bypass_governance: true, ..Default::default() };
+            return Box::pin(objects.delete(bucket, &delete)).await;
+        }
+        check_key(key)?;
+        objects.buckets.allowed(bucket).await?;
+        replica.wait_for_clock(&objects.sets).await?;
+        let delete_marker = objects.buckets.with_live(bucket, |live| self.under(live)).await?;
+        Ok(Deleted { version, delete_marker })
+    }
+
+    /// Returns whether it removed a delete marker.
+    async fn under(&self, live: LiveBucket) -> Result<bool, StoreError> {
+        let Self { objects, bucket, replica, .. } = *self;
+        replica
+            .check_bucket(&objects.buckets, (bucket, &live), EntryKind::Tombstone, false)
+            .await?;
+        let set = objects.buckets.set_of(&live, self.key).await?;
+        let key = RegisterKey::object(live.stamp.id, self.key.clone());
+        let register = replica.find_register(set, live.stamp, &key).await?;
+        let client = objects.buckets.writer_of(bucket, &live);
+        let mut event_stored = None;
+        for _ in 0..ROUNDS_MAX {
+            let decide = |current: Option<&Candidate>| {
+                // The content depends on what is found, so each decision is its own operation.
+                let tombstone = Draft::tombstone(objects.sets.draw_operation());
+                self.decide(current, tombstone.of_client(client.clone()), event_stored)
+            };
+            match set.update(live.stamp, key.clone(), register, decide).await? {
+                RemovalStep::Done { was_marker } => return Ok(was_marker),
+                RemovalStep::MergeLock(lock) => {
+                    Replicas(objects).merge(bucket, self.key, &lock, None).await?;
+                }
+                RemovalStep::StoreEvent(found) => {
+                    ensure_event(set, live.stamp, &key, &found).await?;
+                    event_stored = Some(found.entry.operation);
+                }
+            }
+        }
+        Err(StoreError::ConditionalConflict)
+    }
+
+    fn decide(
+        &self,
+        current: Option<&Candidate>,
+        tombstone: Draft,
+        event_stored: Option<OperationId>,
+    ) -> Result<DraftDecision<RemovalStep>, StoreError> {
+        self.replica.sender.check_age(self.objects.sets.now_micros())?;
+        let done = RemovalStep::Done { was_marker: false };
+        Ok(match current {
+            Some(found) if found.entry.kind != EntryKind::Tombstone => {
+                self.decide_live(found, tombstone)?
+            }
+            _ if planted(Bug::ReplicaDeleteUnrecorded) => DraftDecision::Keep(done),
+            Some(found) if found.owes_event() && event_stored != Some(found.entry.operation) => {
+                DraftDecision::Keep(RemovalStep::StoreEvent(Box::new(found.clone())))
+            }
+            // An older tombstone could be purged while the version is on its way (INV-REPLICA-3).
+            _ => DraftDecision::Write(tombstone, done),
+        })
+    }
+
+    fn decide_live(
+        &self,
+        found: &Candidate,
+        tombstone: Draft,
+    ) -> Result<DraftDecision<RemovalStep>, StoreError> {
+        let replica = self.replica;
+        let KeyVersion { version, is_delete_marker, meta } = key_version(found)?;
+        let is_later = version.is_null() && found.entry.order.time > replica.order;
+        if version != replica.version || (is_later && !planted(Bug::ReplicaDeleteAnyNull)) {
+            return Ok(DraftDecision::Keep(RemovalStep::Done { was_marker: false }));
+        }
+        if let Some(newer) = self.newer_lock(&meta) {
+            return Ok(DraftDecision::Keep(RemovalStep::MergeLock(newer)));
+        }
+        // The sender has overridden only the retention that it knew. MinIO does not say which.
+        let sent = replica.state.as_ref().map(|state| state.lock);
+        let bypass_governance = sent.is_none_or(|sent| sent.retention == meta.lock.retention);
+        let tombstone = Draft { bypass_governance, ..tombstone };
+        match tombstone.clone().replacing(&found.entry, self.objects.sets.now_micros()) {
+            Err(_) if sent == Some(meta.lock) => {
+                Err(stale("the version's lock has not yet ended by this cluster's clock"))
+            }
+            Err(StoreError::ObjectLocked { reason }) => {
+                tracing::debug!(rare_path = "replica lock conflict", "a lock keeps the version");
+                Err(StoreError::ReplicaLockConflict { reason })
+            }
+            _ => {
+                let done = RemovalStep::Done { was_marker: is_delete_marker };
+                Ok(DraftDecision::Write(tombstone, done))
+            }
+        }
+    }
+
+    /// The revision that gives a protected version the sender's lock, if that is newer.
+    fn newer_lock(&self, meta: &ObjectMeta) -> Option<Box<Replica>> {
+        let matters = meta.lock.protects() && !planted(Bug::ReplicaDeleteKeepsLock);
+        let sent = self.replica.state.as_ref().filter(|_| matters)?;
+        let mut merged = meta.clone();
+        merge_lock(&mut merged, sent, self.replica.sender);
+        (merged.lock != meta.lock).then(|| {
+            Box::new(Replica {
+                modified_micros: meta.modified_micros,
+                etag: Some(meta.etag.clone()),
+                state: Some((&merged).into()),
+                ..self.replica.clone()
+            })
+        })
+    }
+}

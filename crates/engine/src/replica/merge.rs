@@ -1,0 +1,152 @@
+//! Merges the tags, ACL and lock of two copies of a version.
+//!
+//! The values of each attribute have one total order, which starts with the time of their change.
+//! Both sides therefore end with the same value, in whatever order requests arrive (INV-REPLICA-4).
+
+use holdfast_types::{Retention, RetentionMode};
+
+use crate::{
+    api::{ObjectAttributes, Replica, ReplicaSender, ReplicaState, Revision},
+    attributes::AttributeTimes,
+    error::StoreError,
+    meta::ObjectMeta,
+};
+
+use super::IS_THERE;
+
+/// Raises the time of the attribute that a local revision sets, even if the clock is behind it.
+pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros: u64) {
+    let written = meta.modified_micros;
+    let raise = |time: &mut u64| *time = now_micros.max(written.max(*time) + 1);
+    let AttributeTimes { tags, acl, retention, legal_hold } = &mut meta.times;
+    match revision {
+        Revision::Tags(_) => raise(tags),
+        Revision::Acl(_) => raise(acl),
+        Revision::Retention { .. } => raise(retention),
+        Revision::LegalHold(_) => raise(legal_hold),
+        // An import does not know when its source changed. That source may send later changes.
+        Revision::Replica(_) => {
+            for time in [tags, acl, retention, legal_hold] {
+                *time = written.max(*time) + 1;
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The record that [`Revision::Merge`] makes of `old`.
+pub(crate) fn merged(
+    old: &ObjectMeta,
+    replica: &Replica,
+    metadata: Option<&ObjectAttributes>,
+    now_micros: u64,
+) -> Result<ObjectMeta, StoreError> {
+    replica.sender.check_age(now_micros)?;
+    if replica.version.is_null() && !replica.describes(old) {
+        return Err(StoreError::NoSuchVersion);
+    }
+    let mut meta = old.clone();
+    // These have no time, so they only flow away from the original.
+    if let Some(sent) = metadata.filter(|_| old.origin.is_some()) {
+        meta.headers.clone_from(&sent.headers);
+        meta.user.clone_from(&sent.user);
+    }
+    if let Some(sent) = &replica.state {
+        merge_tags_and_acl(&mut meta, sent, replica.sender);
+        merge_lock(&mut meta, sent, replica.sender);
+    }
+    if meta == *old { Err(IS_THERE) } else { Ok(meta) }
+}
+
+fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
+    let written = meta.modified_micros;
+    // Values differ without a time if a release that kept none has changed them. The sender wins.
+    let wins = |theirs: u64, ours: u64, wins_tie: bool| {
+        ours <= written || theirs > ours || (theirs == ours && wins_tie)
+    };
+    // MinIO removes tags without raising their time, and has no ACLs.
+    let is_minio = sender.is_minio();
+    if wins(sent.times.tags, meta.times.tags, is_minio || sent.tags > meta.tags) {
+        meta.tags.clone_from(&sent.tags);
+        meta.times.tags = sent.times.tags;
+    }
+    if !is_minio && wins(sent.times.acl, meta.times.acl, (sent.acl as u8) < meta.acl as u8) {
+        meta.acl = sent.acl;
+        meta.times.acl = sent.times.acl;
+    }
+}
+
+/// Takes the retention and the hold of `sent` where they are newer. At equal times the stronger
+/// protection wins, or MinIO's value.
+pub(crate) fn merge_lock(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
+    let written = meta.modified_micros;
+    let is_minio = sender.is_minio();
+    let theirs = (sent.times.legal_hold.max(written), is_minio, sent.lock.legal_hold);
+    if theirs > (meta.times.legal_hold.max(written), false, meta.lock.legal_hold) {
+        meta.lock.legal_hold = sent.lock.legal_hold;
+        meta.times.legal_hold = sent.times.legal_hold;
+    }
+    let theirs = retention_rank(sent.lock.retention, sent.times.retention.max(written), is_minio);
+    if theirs > retention_rank(meta.lock.retention, meta.times.retention.max(written), false) {
+        meta.lock.retention = sent.lock.retention;
+        meta.times.retention = sent.times.retention;
+    }
+}
+
+/// A compliance retention ranks as if it were set at its end. Only a longer one replaces it, or a
+/// change that was made after it had ended.
+fn retention_rank(retention: Option<Retention>, time: u64, wins_tie: bool) -> impl Ord {
+    let until = retention.map(|it| it.until_micros);
+    let is_compliance = retention.is_some_and(|it| it.mode == RetentionMode::Compliance);
+    let binding_until = until.filter(|_| is_compliance).unwrap_or(0);
+    (time.max(binding_until), time, wins_tie, is_compliance, until)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::ObjectLock;
+
+    use super::*;
+    use crate::attributes::Acl;
+
+    /// Three values of each attribute, at three times.
+    fn copies() -> Vec<ObjectMeta> {
+        let retention = |mode| Some(Retention { mode, until_micros: 2 });
+        let values = [
+            (Acl::Private, None, None),
+            (Acl::PublicRead, Some(true), retention(RetentionMode::Governance)),
+            (Acl::AuthenticatedRead, Some(false), retention(RetentionMode::Compliance)),
+        ];
+        let at = |time| {
+            values.map(|(acl, legal_hold, retention)| ObjectMeta {
+                tags: [("acl".to_owned(), acl.name().to_owned())].into(),
+                acl,
+                lock: ObjectLock { retention, legal_hold },
+                times: AttributeTimes { tags: time, acl: time, retention: time, legal_hold: time },
+                ..ObjectMeta::default()
+            })
+        };
+        (1..=3).flat_map(at).collect()
+    }
+
+    fn join(ours: &ObjectMeta, theirs: &ObjectMeta) -> ObjectMeta {
+        let sender = ReplicaSender::Holdfast { read_micros: 0 };
+        let mut meta = ours.clone();
+        merge_tags_and_acl(&mut meta, &theirs.into(), sender);
+        merge_lock(&mut meta, &theirs.into(), sender);
+        meta
+    }
+
+    #[test]
+    fn the_order_of_arrival_does_not_change_the_result() {
+        let copies = copies();
+        for a in &copies {
+            for b in &copies {
+                assert_eq!(join(a, b), join(b, a));
+                for c in &copies {
+                    assert_eq!(join(&join(a, b), c), join(a, &join(b, c)));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! Replica writes, which store a version as another store had it, and foreign version IDs.
+//!
+//! | The source's ID | Register | Rank |
+//! |---|---|---|
+//! | `null` | `null` | the order that was sent |
+//! | of Holdfast's form | that ID | that ID |
+//! | foreign | the ID of the order that was sent | that register |
+//!
+//! A foreign ID is kept in the version's metadata. Clients see and name only that ID, so a request
+//! that names one searches the versions of its key.
+
+pub(crate) mod merge;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_register::Candidate;
+use holdfast_types::{
+    Ballot, BucketStamp, EntryKind, RegisterKey, VersionId, WriterId, limits,
+    sabotage::{Bug, planted},
+};
+
+use crate::{
+    api::{Replica, ReplicaSender},
+    bucket::{Buckets, LiveBucket},
+    bucket_lock::BucketLock,
+    error::{StoreError, damaged},
+    meta::{ListedMeta, ObjectMeta, ReplicaOrigin},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        scan::ScanPosition,
+        sets::Sets,
+    },
+    settings::Versioning,
+};
+
+/// Versions in the first page of a search. Most requests name one of the newest.
+const FIRST_PAGE_VERSIONS: usize = 16;
+
+/// The error of a replica write whose version is already stored.
+pub(crate) const IS_THERE: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
+
+/// An import knows the times of MinIO's versions only to the millisecond.
+const IMPORTED_PRECISION_MICROS: u64 = 1000;
+
+pub(crate) fn stale(reason: impl Into<String>) -> StoreError {
+    StoreError::StaleReplica { reason: reason.into() }
+}
+
+impl ReplicaSender {
+    /// Whether it is MinIO's replication.
+    #[must_use]
+    pub const fn is_minio(self) -> bool {
+        matches!(self, Self::Minio { .. })
+    }
+
+    /// Fails if a tombstone that is newer than the sender's read may have been purged
+    /// (INV-REPLICA-3). MinIO is exempt, because it cannot split a slow body into parts.
+    pub(crate) fn check_age(self, now_micros: u64) -> Result<(), StoreError> {
+        let Self::Holdfast { read_micros } = self else { return Ok(()) };
+        let seconds = read_micros.abs_diff(now_micros) / 1_000_000;
+        if read_micros > now_micros + limits::CLOCK_SKEW_MICROS_MAX {
+            let reason = format!("the sender's clock is {seconds} s ahead; synchronize the clocks");
+            return Err(stale(reason));
+        }
+        if now_micros > read_micros + limits::REQUEST_MICROS_MAX && !planted(Bug::ReplicaAgeIgnored)
+        {
+            tracing::debug!(rare_path = "replica too old", "refused a late replica write");
+            return Err(stale(format!(
+                "the version was read {seconds} s ago, so the link is slow or the clocks differ"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether the sender certainly read its version after `found` was written here.
+    const fn has_read_after(self, found: &Candidate) -> bool {
+        match self {
+            Self::Importer => true,
+            Self::Minio { arrival_micros: micros } | Self::Holdfast { read_micros: micros } => {
+                micros > found.entry.ballot.time.micros() + limits::CLOCK_SKEW_MICROS_MAX
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Its order. A foreign ID takes the place of the writer, so that equal times do not collide.
+    fn ballot(&self) -> Ballot {
+        let sent = Ballot { generation: 0, time: self.order, writer: WriterId(self.version.0) };
+        self.version.order().unwrap_or(sent)
+    }
+
+    /// The register that has this version, or will have it.
+    pub(crate) async fn find_register(
+        &self,
+        set: &Set,
+        stamp: BucketStamp,
+        key: &RegisterKey,
+    ) -> Result<VersionId, StoreError> {
+        let found = match self.sender {
+            // It has compared the listings.
+            ReplicaSender::Importer => self.version,
+            // An import may have stored a foreign ID under a less exact time.
+            _ => register_of(set, stamp, key, self.version).await?,
+        };
+        Ok(if found.is_foreign() { VersionId::of(self.ballot()) } else { found })
+    }
+
+    /// Whether its Last-Modified is this time, as far as its sender can tell.
+    #[must_use]
+    pub const fn has_time(&self, modified_micros: u64) -> bool {
+        let tolerance = if self.sender.is_minio() { IMPORTED_PRECISION_MICROS } else { 0 };
+        self.modified_micros.abs_diff(modified_micros) <= tolerance
+    }
+
+    /// Whether `stored` is this version. The ID `null` does not tell.
+    fn describes(&self, stored: &ObjectMeta) -> bool {
+        self.has_time(stored.modified_micros)
+            && self.etag.as_ref().is_none_or(|etag| *etag == stored.etag)
+    }
+
+    /// Waits until this node's clock has passed the replica's order. Its entry then gets a higher
+    /// ballot, and so does every later write to the key (INV-REPLICA-1).
+    pub(crate) async fn wait_for_clock(&self, sets: &Sets) -> Result<(), StoreError> {
+        let ahead = (self.ballot().time.micros() + 1).saturating_sub(sets.now_micros());
+        if ahead > limits::CLOCK_SKEW_MICROS_MAX {
+            let seconds = ahead / 1_000_000;
+            let message = format!(
+                "the replica's time is {seconds} s ahead of this node's clock; synchronize the \
+                 clocks of both servers"
+            );
+            return Err(StoreError::Overloaded { message });
+        }
+        if ahead > 0 {
+            tokio::time::sleep(Duration::from_micros(ahead)).await;
+        }
+        Ok(())
+    }
+
+    /// The record of this version, given that of the body that was received.
+    pub(crate) fn record(&self, mut received: ObjectMeta) -> ObjectMeta {
+        if let Some(state) = &self.state {
+            received.tags.clone_from(&state.tags);
+            received.acl = state.acl;
+            received.lock = state.lock;
+            received.times = state.times;
+        }
+        let foreign_id = match self.version.is_foreign() {
+            true => Bytes::copy_from_slice(&self.version.0.to_be_bytes()),
+            false => Bytes::new(),
+        };
+        let origin = ReplicaOrigin {
+            foreign_id,
+            order_micros: self.ballot().time.micros(),
+            hides_parts: self.single_part.is_some(),
+        };
+        ObjectMeta {
+            etag: self.etag.clone().unwrap_or(received.etag),
+            modified_micros: self.modified_micros,
+            origin: Some(Box::new(origin)),
+            ..received
+        }
+    }
+
+    /// Fails if the bucket lacks the versioning or the object lock that the new entry needs.
+    pub(crate) async fn check_bucket(
+        &self,
+        buckets: &Buckets,
+        (name, live): (&str, &LiveBucket),
+        kind: EntryKind,
+        is_locked: bool,
+    ) -> Result<(), StoreError> {
+        let needs_versions = !self.version.is_null() || kind == EntryKind::DeleteMarker;
+        let refusal = if needs_versions && live.settings.versioning() == Versioning::Unversioned {
+            let message =
+                format!("enable versioning on bucket {name}, which is to receive versions");
+            Some(StoreError::InvalidRequest { message })
+        } else if is_locked {
+            BucketLock::required(&live.settings.texts).err()
+        } else {
+            None
+        };
+        let Some(refusal) = refusal else { return Ok(()) };
+        // A refused write reaches no drive that could report newer settings.
+        let current = Box::pin(buckets.newest(name)).await?.stamp;
+        Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
+    }
+
+    /// Writes `draft` unless the version is there, and returns its register.
+    /// Neither the bucket's quota nor its default retention applies.
+    pub(crate) async fn write(
+        &self,
+        set: &Set,
+        live: &LiveBucket,
+        key: RegisterKey,
+        draft: Draft,
+    ) -> Result<VersionId, StoreError> {
+        let register = self.find_register(set, live.stamp, &key).await?;
+        let replica_order = register.is_null().then(|| Box::new(self.ballot()));
+        let is_import = self.sender == ReplicaSender::Importer;
+        let draft = Draft { replica_order, bypass_governance: is_import, ..draft };
+        let decide = |current: Option<&Candidate>| {
+            if current.is_some_and(|own| own.entry.operation == draft.operation) {
+                return Ok(DraftDecision::Keep(()));
+            }
+            self.sender.check_age(set.drives.clock.wall_micros())?;
+            current.map_or(Ok(()), |found| self.check_replaces(&key, found))?;
+            Ok(DraftDecision::Write(draft.clone(), ()))
+        };
+        match set.update(live.stamp, key.clone(), register, decide).await {
+            Err(StoreError::ObjectLocked { reason }) if !is_import => {
+                Err(StoreError::ReplicaLockConflict { reason })
+            }
+            outcome => outcome.map(|()| register),
+        }
+    }
+
+    /// Fails unless this version may replace what its register has.
+    fn check_replaces(&self, key: &RegisterKey, found: &Candidate) -> Result<(), StoreError> {
+        let entry = &found.entry;
+        if entry.kind == EntryKind::Tombstone {
+            if self.sender.has_read_after(found) || planted(Bug::ReplicaTombstoneIgnored) {
+                return Ok(());
+            }
+            tracing::debug!(rare_path = "replica after tombstone", "refused a replica write");
+            return Err(stale("the version may have been deleted after it was read"));
+        }
+        if !found.version.is_null() || entry.order.time > self.order {
+            return Err(IS_THERE);
+        }
+        let stored = ObjectMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
+        let is_same = self.describes(&stored);
+        match self.sender {
+            ReplicaSender::Minio { .. } if is_same => Err(IS_THERE),
+            _ if entry.order.time < self.order => Ok(()),
+            // Two writes to an unversioned bucket can have one time. A later read shows which won.
+            ReplicaSender::Holdfast { .. } if !is_same => match self.sender.has_read_after(found) {
+                true => Ok(()),
+                false => Err(stale("the object may have been overwritten after it was read")),
+            },
+            _ => Err(IS_THERE),
+        }
+    }
+}
+
+/// The register of the version that a client calls `id`. If the key has no such version, it is
+/// `id` itself: a register that is empty.
+pub(crate) async fn register_of(
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+    id: VersionId,
+) -> Result<VersionId, StoreError> {
+    if id.is_foreign() { Box::pin(search(set, stamp, key, id)).await } else { Ok(id) }
+}
+
+async fn search(
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+    id: VersionId,
+) -> Result<VersionId, StoreError> {
+    let end = Bytes::from([&key.name[..], &[0]].concat());
+    let mut start = Some(ScanPosition { name: key.name.clone(), version: VersionId::NULL });
+    let mut limit = FIRST_PAGE_VERSIONS;
+    while let Some(from) = start.filter(|position| position.name == key.name) {
+        let page = set.scan_versions(stamp, from, Some(end.clone()), limit).await?;
+        for Candidate { version, entry, .. } in page.versions.into_iter().map(|it| it.candidate) {
+            let meta = ListedMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
+            if meta.version_id(version) == id {
+                return Ok(version);
+            }
+        }
+        start = page.next;
+        limit = limits::PAGE_KEYS_MAX;
+    }
+    Ok(id)
+}
+
+/// Fails if a request named a version by its register instead of its foreign ID. A policy that
+/// denies an ID must not be avoidable in that way.
+pub(crate) fn check_named(named: Option<VersionId>, id: VersionId) -> Result<(), StoreError> {
+    if named.is_none_or(|named| named == id) { Ok(()) } else { Err(StoreError::NoSuchVersion) }
+}

@@ -1,0 +1,59 @@
+//! The headers with which this cluster sends a replica write to another Holdfast.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use holdfast_engine::{
+    attributes::{AttributeTimes, encode_tags},
+    meta::ObjectMeta,
+};
+use holdfast_types::{HybridTime, ObjectLock, replica};
+
+use crate::ops::{
+    object_lock,
+    object_metadata::{ACL, TAGGING},
+};
+
+/// Describes a version or delete marker, except for its content headers, user metadata, checksum
+/// and encryption. `read_micros` is a time before `meta` was read.
+#[must_use]
+pub fn of_version(
+    meta: &ObjectMeta,
+    order: HybridTime,
+    read_micros: u64,
+) -> Vec<(&'static str, String)> {
+    let mut headers = of_deletion(order, meta.lock, meta.times, read_micros);
+    headers.push((replica::MODIFIED, rfc_3339(meta.modified_micros)));
+    headers.extend((!meta.etag.is_empty()).then(|| (replica::ETAG, meta.etag.clone())));
+    headers.extend((!meta.tags.is_empty()).then(|| (TAGGING, encode_tags(&meta.tags))));
+    headers.extend(meta.acl.is_public().then(|| (ACL, meta.acl.name().to_owned())));
+    headers.extend(meta.owner.as_ref().map(|owner| (replica::OWNER, STANDARD.encode(owner))));
+    headers
+}
+
+/// Describes a deleted version by its order and its last lock.
+#[must_use]
+pub fn of_deletion(
+    order: HybridTime,
+    lock: ObjectLock,
+    times: AttributeTimes,
+    read_micros: u64,
+) -> Vec<(&'static str, String)> {
+    let mut headers = object_lock::headers::describe(lock);
+    headers.push((replica::REQUEST, "true".to_owned()));
+    headers.push((replica::READ_TIME, rfc_3339(read_micros)));
+    headers.push((replica::EXACT_ORDER, order.0.to_string()));
+    for (name, micros) in [
+        (replica::TAGS_TIME, times.tags),
+        (replica::ACL_TIME, times.acl),
+        (replica::RETENTION_TIME, times.retention),
+        (replica::LEGAL_HOLD_TIME, times.legal_hold),
+    ] {
+        headers.extend((micros > 0).then(|| (name, rfc_3339(micros))));
+    }
+    headers
+}
+
+fn rfc_3339(micros: u64) -> String {
+    humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(micros)).to_string()
+}

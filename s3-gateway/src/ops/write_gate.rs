@@ -1,0 +1,77 @@
+//! Which writers a bucket accepts (INV-REPLICA-2). Policies cannot decide this, because `s3:*`
+//! includes the replication actions, and a replica write can forge history.
+//!
+//! | Bucket | Clients' writes | Replica writes |
+//! |---|---|---|
+//! | At a standby, or during a switch | Refused | Only from the other site |
+//! | Being imported | Refused | Only from the importer |
+//! | Any other | Accepted | Only with the access keys that an operator has named |
+
+use holdfast_engine::{StoreError, api::ReplicaSender, settings::BucketSettings};
+
+use crate::{
+    headers::replica,
+    identity::{Authority, Caller, asks::AskedAction},
+};
+
+const IMPORTING: &str = "is being imported, and is read-only until `adminctl import finish`";
+
+/// Fails if the request writes objects, and the bucket does not accept that from its sender.
+/// `decided` are the actions that were authorized one by one.
+pub(super) fn check(
+    authority: &Authority,
+    decided: &[AskedAction],
+    bucket: &str,
+    settings: &BucketSettings,
+) -> Result<(), StoreError> {
+    // A replica write names one bucket, and asks for its own action first.
+    let replicates = authority.asked.first().is_some_and(AskedAction::replicates);
+    let mut asked = authority.asked.iter().chain(decided);
+    let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
+    // The other site is authorized only for its standby's buckets.
+    if !(replicates || changes) || (replicates && authority.caller.is_site()) {
+        return Ok(());
+    }
+    let facts = &authority.facts;
+    let is_import = replicates
+        && matches!(
+            replica::sender(&facts.uri, &facts.headers, facts.now_micros()),
+            Ok(ReplicaSender::Importer)
+        );
+    if settings.is_importing() {
+        return if is_import && !changes { Ok(()) } else { Err(refusal(bucket, IMPORTING)) };
+    }
+    // The parts of all senders look the same.
+    if is_import && facts.routed_operation() != "UploadPart" {
+        return Err(refusal(bucket, "accepts an import's writes only while it is being imported"));
+    }
+    if replicates { check_replica_writer(authority, bucket, settings) } else { Ok(()) }
+}
+
+/// Fails unless the request is signed by the other site, or with a key that an operator has named.
+pub(super) fn check_replica_writer(
+    authority: &Authority,
+    bucket: &str,
+    settings: &BucketSettings,
+) -> Result<(), StoreError> {
+    let key = match &authority.caller {
+        Caller::Site { .. } => return Ok(()),
+        Caller::Root => authority.authorizer.users.root(),
+        Caller::Key(key) => key,
+        Caller::Anonymous | Caller::Session(_) => {
+            return Err(refusal(bucket, "accepts replicas only from permanent access keys"));
+        }
+    };
+    if settings.replica_writers().any(|named| named == key) {
+        return Ok(());
+    }
+    let problem = format!(
+        "does not accept replicas from this access key; at the destination, run `adminctl \
+         replicate allow {bucket} {key}`"
+    );
+    Err(refusal(bucket, &problem))
+}
+
+fn refusal(bucket: &str, problem: &str) -> StoreError {
+    StoreError::InvalidBucketState { message: format!("bucket {bucket} {problem}") }
+}
