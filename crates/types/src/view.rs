@@ -20,6 +20,7 @@ mod process;
 mod question;
 mod reencoding;
 mod requests;
+mod site;
 mod sizes;
 mod speed;
 mod times;
@@ -46,6 +47,7 @@ pub use self::{
     question::NodeQuestion,
     reencoding::ReencodingView,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
+    site::{ClusterRole, NewStandby, SiteView},
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
     times::RequestTimes,

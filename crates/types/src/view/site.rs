@@ -1,0 +1,97 @@
+//! A cluster's part in a pair of sites (`docs/standby.md`).
+
+use serde::{Deserialize, Serialize};
+
+/// What a cluster is in its pair of sites.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterRole {
+    /// It is not paired.
+    #[default]
+    None,
+    /// It accepts changes, and sends them to the standby.
+    Primary,
+    /// A read-only primary that sends its last changes before a switch.
+    Draining,
+    /// It has sent them, and waits until the other site has become the primary.
+    HandingOver,
+    /// It is read-only, and receives the primary's changes.
+    Standby,
+    /// It was the primary until the other site was promoted, and may have unsent changes.
+    Demoted,
+    /// It saves those changes before it becomes the standby.
+    Rejoining,
+    /// It is no longer paired, but its buckets may still have a role.
+    Leaving,
+}
+
+impl ClusterRole {
+    /// Whether clients can change objects, buckets and users.
+    #[must_use]
+    pub const fn accepts_changes(self) -> bool {
+        matches!(self, Self::None | Self::Primary | Self::Leaving)
+    }
+
+    /// Whether the cluster sends changes to the other site.
+    #[must_use]
+    pub const fn sends(self) -> bool {
+        matches!(self, Self::Primary | Self::Draining)
+    }
+
+    /// The words that follow "this cluster is".
+    #[must_use]
+    pub const fn description(self) -> &'static str {
+        match self {
+            Self::None => "not paired with another site",
+            Self::Primary => "the primary",
+            Self::Draining => "sending its last changes for a switch",
+            Self::HandingOver => "handing the primary role over",
+            Self::Standby => "the standby",
+            Self::Demoted => "a former primary",
+            Self::Rejoining => "saving its unsent writes to become the standby",
+            Self::Leaving => "leaving its pair of sites",
+        }
+    }
+}
+
+/// The state of a site.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteView {
+    /// This cluster's role.
+    pub role: ClusterRole,
+    /// Rises whenever the primary changes.
+    pub term: u64,
+    /// The endpoints of the other site.
+    pub peer: Vec<String>,
+    /// The standby has every change that was acknowledged before this time.
+    pub recovery_point_micros: Option<u64>,
+    /// The age of the recovery point.
+    pub lag_seconds: Option<u64>,
+    /// The recovery point at the promotion that began this term.
+    pub promoted_from_micros: Option<u64>,
+    /// Why the site makes no progress; empty if it does.
+    pub problem: String,
+    /// What a rejoin has saved, discarded or left in place.
+    pub notes: Vec<String>,
+    /// The bucket with the writes that a rejoin has saved; empty if there were none.
+    pub rescue_bucket: String,
+}
+
+/// The body of `adminctl site add`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewStandby {
+    /// The URLs of the standby.
+    pub endpoints: Vec<String>,
+    /// The URLs at which the standby reaches this cluster.
+    pub own_endpoints: Vec<String>,
+    /// The access key of an administrator of the standby, which is not stored.
+    pub access_key: String,
+    /// Its secret key.
+    pub secret_key: String,
+    /// The limit in bytes per second; 0 for none.
+    pub bandwidth: u64,
+    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    pub exclude_sse_c: bool,
+}
