@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 92] = [
+const OPERATIONS: [&str; 93] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -89,6 +89,7 @@ const OPERATIONS: [&str; 92] = [
     "PutBucketNotificationConfiguration",
     "PutBucketOwnershipControls",
     "PutBucketPolicy",
+    "PutBucketReplication",
     "PutBucketRequestPayment",
     "PutBucketTagging",
     "PutBucketVersioning",

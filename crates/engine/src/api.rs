@@ -6,7 +6,9 @@ use std::{ops::Range, pin::Pin};
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_crypt::{Envelope, Key};
-use holdfast_types::{BucketUsage, HybridTime, ObjectLock, OperationId, Retention, VersionId};
+use holdfast_types::{
+    BucketId, BucketUsage, HybridTime, ObjectLock, OperationId, Retention, VersionId,
+};
 
 use crate::{
     attributes::{Acl, AttributeTimes, Tags},
@@ -85,6 +87,8 @@ pub struct ObjectInfo {
 /// A bucket as ListBuckets shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketInfo {
+    /// Its ID, which a recreated bucket does not share.
+    pub id: BucketId,
     /// Its name.
     pub name: String,
     /// When it was created.

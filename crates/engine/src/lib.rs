@@ -10,6 +10,7 @@
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`events`] | the notes of writes, their events, and the way to their targets |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`replication`] | which destinations get a write, and the status of a version |
 //! | [`settings_check`] | the rules for changes of those settings |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
@@ -60,6 +61,7 @@ mod object_store;
 mod overview;
 mod repair;
 mod replica;
+pub mod replication;
 mod seams;
 mod set;
 pub mod settings;
@@ -82,7 +84,7 @@ pub use body::cache::ReadCacheStats;
 pub use drives::members::Places;
 pub use engine::{Engine, EngineConfig};
 pub use error::StoreError;
-pub use feed::Feed;
+pub use feed::{ChangeFeed, Feed};
 pub use knobs::Knobs;
 pub use meta::ObjectMeta;
 pub use moves::{Moves, lost_sets::LostSets};

@@ -16,6 +16,7 @@ use prost::Message;
 use crate::{
     attributes::{Acl, AttributeTimes, ObjectAttributes, Tags, stored_headers},
     error::StoreError,
+    replication::ReplicationState,
 };
 
 /// A checksum of S3's additional kinds, as stored and echoed.
@@ -130,6 +131,8 @@ pub struct ObjectMeta {
     /// Set if the body is encrypted. Sizes are those of the plaintext then, and checksums have
     /// values only after a request has unwrapped the key.
     pub encryption: Option<Box<Encryption>>,
+    /// Set if a replication rule has selected it.
+    pub replication: Option<Box<ReplicationState>>,
     /// Set if a replica write stored it.
     pub origin: Option<Box<ReplicaOrigin>>,
 }
@@ -154,6 +157,8 @@ struct StoredMeta {
     parts: Vec<PartMeta>,
     #[prost(message, optional, boxed, tag = "20")]
     encryption: Option<Box<Encryption>>,
+    #[prost(message, optional, boxed, tag = "29")]
+    replication: Option<Box<ReplicationState>>,
     #[prost(message, optional, boxed, tag = "30")]
     origin: Option<Box<ReplicaOrigin>>,
     #[prost(message, optional, tag = "32")]
@@ -307,6 +312,7 @@ impl ObjectMeta {
             checksum: self.checksum.clone(),
             parts: self.parts.to_vec(),
             encryption: self.encryption.clone(),
+            replication: self.replication.clone(),
             origin: self.origin.clone(),
         };
         let bytes = stored.into_bytes();
@@ -328,6 +334,7 @@ impl ObjectMeta {
             checksum: stored.checksum,
             parts: stored.parts.into(),
             encryption: stored.encryption,
+            replication: stored.replication,
             origin: stored.origin,
             ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
         })

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, OperationId, VersionId};
+use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
@@ -18,6 +18,8 @@ use crate::{
         PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
+    meta::ObjectMeta,
+    replication::{Change, ReplicationStatus, VersionState},
     settings::{BucketSettings, Edit, Terms},
 };
 
@@ -183,6 +185,24 @@ pub trait ObjectStore: Send + Sync + 'static {
         key: &Bytes,
         version: Option<VersionId>,
     ) -> Result<bool, StoreError>;
+
+    /// The bucket's ID, and a version or delete marker if it exists; by default the latest.
+    async fn version_state(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<(BucketId, Option<VersionState>), StoreError>;
+
+    /// Stores the outcome of sending a version in the state `sent`, unless the version has changed
+    /// or is gone. This causes no event and no further change.
+    async fn set_replication_status(
+        &self,
+        change: &Change,
+        destination: &str,
+        sent: &ObjectMeta,
+        status: ReplicationStatus,
+    ) -> Result<(), StoreError>;
 
     /// S3: ListObjects, ListObjectsV2. A key whose latest version is a delete marker is left out.
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError>;

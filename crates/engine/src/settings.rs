@@ -9,6 +9,7 @@ use crate::{
     error::StoreError,
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
+    replication::SiteSetting,
 };
 
 /// Bytes of all settings of one bucket. They are read with the bucket's record, and remembered by every node.
@@ -35,8 +36,15 @@ pub const REPLICA_WRITERS: &str = "replica-writers";
 /// have no events.
 pub const NOTIFICATION: &str = "notification";
 
+/// The name of the setting that holds a bucket's
+/// [`ReplicationConfig`](crate::replication::ReplicationConfig).
+pub const REPLICATION: &str = "replication";
+
+/// The name of the setting that holds a bucket's [`SiteSetting`].
+pub const SITE: &str = "site";
+
 /// The settings that determine whether a write is stored, how, and where.
-const WRITE_SETTINGS: [&str; 4] = [VERSIONING, OBJECT_LOCK, QUOTA, NOTIFICATION];
+const WRITE_SETTINGS: [&str; 6] = [VERSIONING, OBJECT_LOCK, QUOTA, NOTIFICATION, REPLICATION, SITE];
 
 /// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -116,6 +124,13 @@ impl BucketSettings {
         self.texts.contains_key(IMPORTING)
     }
 
+    /// Whether lifecycle rules and notifications pause, because clients cannot write: the bucket is
+    /// being imported, or its site is read-only.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.is_importing() || SiteSetting::of(&self.texts).is_some_and(|it| !it.accepts_writes())
+    }
+
     /// The bytes that they take.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -150,8 +165,13 @@ pub trait Terms: Send + Sync + 'static {
         found: &ObjectMeta,
     ) -> Result<(), StoreError>;
 
+    /// Whether the request deletes a whole prefix or bucket, which only a standby site follows.
+    fn is_forced_delete(&self) -> bool {
+        false
+    }
+
     /// The event that the request causes if it makes this change to a key. It is asked only in a
-    /// bucket that has the setting [`NOTIFICATION`] and is not being imported.
+    /// bucket that has the setting [`NOTIFICATION`] and is not paused.
     fn event_note(
         &self,
         _bucket: &str,

@@ -7,7 +7,10 @@ use holdfast_types::ClusterLevel;
 use crate::{
     bucket_lock,
     error::StoreError,
-    settings::{BucketSettings, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
+    replication::ReplicationConfig,
+    settings::{
+        BucketSettings, OBJECT_LOCK, REPLICATION, SETTINGS_BYTES_MAX, SITE, VERSIONING, Versioning,
+    },
 };
 
 /// Checks that a bucket's settings may change from `before`, which is empty for a new bucket.
@@ -21,6 +24,12 @@ pub fn check_change(
 ) -> Result<(), StoreError> {
     bucket_lock::check_settings(before.contains_key(OBJECT_LOCK), after)?;
     check_transition(Versioning::of(before), after, level)?;
+    let needed = ClusterLevel::RECOVERY;
+    let is_new = |name: &str| after.contains_key(name) && !before.contains_key(name);
+    if level < needed && (is_new(REPLICATION) || is_new(SITE)) {
+        return Err(StoreError::LevelTooLow { feature: REPLICATION, needed, current: level });
+    }
+    ReplicationConfig::check(Versioning::of(before), after)?;
     check_size(after)
 }
 

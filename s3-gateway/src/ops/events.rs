@@ -67,7 +67,7 @@ impl RequestEvents {
         let readers =
             is_read.then(|| self.notifier.recipients(&settings, name, asked.key.as_bytes()));
         let readers = readers.unwrap_or_default();
-        if settings.is_importing() || (readers.is_empty() && !has_listeners) {
+        if settings.is_paused() || (readers.is_empty() && !has_listeners) {
             return None;
         }
         let range = authority.facts.headers.get(header::RANGE);

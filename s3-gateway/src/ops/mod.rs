@@ -24,6 +24,7 @@ mod put;
 mod read;
 mod replica;
 pub mod replica_headers;
+mod replication;
 mod setting_version;
 mod settings;
 mod tagging;
@@ -330,7 +331,10 @@ operations! {
     get_bucket_request_payment: GetBucketRequestPaymentInput => GetBucketRequestPaymentOutput = unconfigured::request_payment, "s3:GetBucketRequestPayment";
     get_bucket_accelerate_configuration: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput = unconfigured::accelerate, "s3:GetAccelerateConfiguration";
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
-    get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput = unconfigured::replication, "s3:GetReplicationConfiguration";
+    get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput
+        = replication::get, "s3:GetReplicationConfiguration";
+    put_bucket_replication: PutBucketReplicationInput => PutBucketReplicationOutput
+        = replication::put, "s3:PutReplicationConfiguration";
 
     get_object_lock_configuration
         : GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput
@@ -356,7 +360,8 @@ operations! {
         = unconfigured::owner_pays, "s3:PutBucketRequestPayment";
 
     delete_bucket_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput = unconfigured::no_website, "s3:DeleteBucketWebsite";
-    delete_bucket_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput = unconfigured::no_replication, "s3:PutReplicationConfiguration";
+    delete_bucket_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput
+        = replication::delete, "s3:PutReplicationConfiguration";
 
     get_bucket_analytics_configuration: GetBucketAnalyticsConfigurationInput => GetBucketAnalyticsConfigurationOutput = unconfigured::analytics, "s3:GetAnalyticsConfiguration";
     list_bucket_analytics_configurations: ListBucketAnalyticsConfigurationsInput => ListBucketAnalyticsConfigurationsOutput = unconfigured::all_analytics, "s3:GetAnalyticsConfiguration";

@@ -211,6 +211,9 @@ async fn headers(
     if !meta.lock.is_empty() {
         Box::pin(object_lock::headers::show(gateway, meta.lock, &mut headers)).await?;
     }
+    if let Some(status) = meta.replication_status() {
+        headers.insert("x-amz-replication-status", HeaderValue::from_static(status));
+    }
     let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object

@@ -35,6 +35,15 @@ impl Gateway {
         Ok(self.authority.authorizer.rules.of(&settings))
     }
 
+    /// No policy lets an anonymous client change a bucket's settings.
+    pub(super) fn refuse_anonymous(&self) -> S3Result<()> {
+        if self.authority.caller.is_anonymous() {
+            let detail = "anonymous requests cannot change bucket settings";
+            return Err(denied("AccessDenied", None, &[("Detail", detail)]));
+        }
+        Ok(())
+    }
+
     /// Changes one setting, or takes it away, if what else the bucket has allows it.
     pub(crate) async fn set(
         &self,
@@ -43,10 +52,7 @@ impl Gateway {
         text: Option<String>,
         check: &(dyn Fn(&BucketRules) -> Result<(), StoreError> + Send + Sync),
     ) -> S3Result<()> {
-        if self.authority.caller.is_anonymous() {
-            let detail = "anonymous requests cannot change bucket settings";
-            return Err(denied("AccessDenied", None, &[("Detail", detail)]));
-        }
+        self.refuse_anonymous()?;
         let edit = |texts: &mut BTreeMap<String, String>| {
             check(&BucketRules::of(texts))?;
             let stored = texts.get(name).map(String::as_str);

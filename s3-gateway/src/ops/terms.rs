@@ -7,12 +7,14 @@ use holdfast_engine::{
     StoreError,
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
+    replication::check_sse_c,
     settings::{BucketSettings, Terms},
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::OperationId;
 
 use crate::{
+    headers::minio_extensions,
     identity::{Authority, asks::AskedAction},
     ops::{events::RequestEvents, grants::NamedAcl, write_gate},
     sse,
@@ -63,6 +65,7 @@ impl Terms for RequestTerms {
             return Err(StoreError::AccessDenied { message });
         }
         self.check_default_encryption(bucket, settings)?;
+        self.check_customer_key(bucket, settings)?;
         self.check_list(bucket, settings)
     }
 
@@ -73,6 +76,12 @@ impl Terms for RequestTerms {
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
         self.authority.check_source(bucket, key, found).await
+    }
+
+    fn is_forced_delete(&self) -> bool {
+        let facts = &self.authority.facts;
+        minio_extensions::is_forced(&facts.headers)
+            && matches!(facts.routed_operation(), "DeleteObject" | "DeleteBucket")
     }
 
     fn event_note(
@@ -87,6 +96,20 @@ impl Terms for RequestTerms {
 }
 
 impl RequestTerms {
+    /// Fails when an object with SSE-C would have to be replicated.
+    fn check_customer_key(
+        &self,
+        bucket: &str,
+        settings: &BucketSettings,
+    ) -> Result<(), StoreError> {
+        let Authority { asked, facts, .. } = &*self.authority;
+        let written = asked.first().filter(|it| it.action == "s3:PutObject" && it.bucket == bucket);
+        match written.filter(|_| facts.headers.contains_key(sse::OF_OBJECT.key)) {
+            Some(written) => check_sse_c(settings, written.key.as_bytes()),
+            None => Ok(()),
+        }
+    }
+
     /// Fails when the body was encrypted, or left unencrypted, by a default that has changed since.
     fn check_default_encryption(
         &self,

@@ -34,7 +34,6 @@ empty! {
     // `crate::xml::schema` refuses this unless it is empty.
     no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
-    no_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput;
     no_analytics: DeleteBucketAnalyticsConfigurationInput => DeleteBucketAnalyticsConfigurationOutput;
     no_tiering: DeleteBucketIntelligentTieringConfigurationInput => DeleteBucketIntelligentTieringConfigurationOutput;
     no_inventory: DeleteBucketInventoryConfigurationInput => DeleteBucketInventoryConfigurationOutput;
@@ -58,7 +57,6 @@ macro_rules! missing {
 
 missing! {
     website: GetBucketWebsiteInput => GetBucketWebsiteOutput, "NoSuchWebsiteConfiguration";
-    replication: GetBucketReplicationInput => GetBucketReplicationOutput, "ReplicationConfigurationNotFoundError";
     analytics: GetBucketAnalyticsConfigurationInput => GetBucketAnalyticsConfigurationOutput, "NoSuchConfiguration";
     tiering: GetBucketIntelligentTieringConfigurationInput => GetBucketIntelligentTieringConfigurationOutput, "NoSuchConfiguration";
     inventory: GetBucketInventoryConfigurationInput => GetBucketInventoryConfigurationOutput, "NoSuchConfiguration";

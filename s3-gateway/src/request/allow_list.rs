@@ -315,6 +315,11 @@ const OPERATIONS: &[AllowedNames] = &[
         headers: &[CHECKSUM, &["x-amz-skip-destination-validation"]],
     },
     AllowedNames {
+        operation: "PutBucketReplication",
+        query: &["replication"],
+        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
+    },
+    AllowedNames {
         operation: "PutBucketRequestPayment",
         query: &["requestPayment"],
         headers: &[CHECKSUM],

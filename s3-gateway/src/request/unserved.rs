@@ -6,7 +6,6 @@ use crate::error::{coded, not_implemented};
 
 /// Parts of operations' names, each with a clause about it.
 const INSTEAD: &[(&str, &str)] = &[
-    ("Replication", "use a client such as mc mirror to copy new objects"),
     ("SelectObjectContent", "download the object and query it on the client"),
     ("RestoreObject", "objects are never archived and can always be read"),
 ];

@@ -135,6 +135,10 @@ pub(crate) fn finish(
         answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     extra_checksums::restore_headers(answer.headers_mut());
+    // s3s ignores the status that most operations return.
+    if let Some(status) = answer.extensions_mut().remove::<StatusCode>() {
+        *answer.status_mut() = status;
+    }
     let status = answer.status();
     if request_info.method == Method::HEAD {
         return finish_head(answer);

@@ -17,7 +17,7 @@ use crate::{
     identity::Caller,
     query,
     request::validation::may_create_bucket,
-    xml::{bucket_tags::NewBucketTags, document::RawXml, request_xml},
+    xml::{bucket_tags::NewBucketTags, document::RawXml, replication, request_xml},
 };
 
 impl GatewayParts {
@@ -61,6 +61,9 @@ impl GatewayParts {
         let query = query::pairs(parts.uri.query().unwrap_or_default());
         if resource.key().is_none() && query::value(&query, "lifecycle").is_some() {
             parts.extensions.insert(RawXml(std::mem::take(&mut xml)));
+        } else if resource.key().is_none() && query::value(&query, "replication").is_some() {
+            let sent = std::mem::replace(&mut xml, replication::PLACEHOLDER.into());
+            parts.extensions.insert(RawXml(sent));
         }
         parts.headers.insert(header::CONTENT_LENGTH, xml.len().into());
         Ok((xml.into(), held))

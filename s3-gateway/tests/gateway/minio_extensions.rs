@@ -61,16 +61,9 @@ async fn what_is_not_configured_can_be_removed() {
     }
     Call::new("DELETE", "/none?policy").send(&harness).await.refused(404, "NoSuchBucket");
     Call::new("DELETE", "/bkt/none?tagging").send(&harness).await.refused(404, "NoSuchKey");
-    for name in others {
-        let call = Call::new("PUT", &format!("/bkt?{name}")).body("<X/>");
-        call.send(&harness).await.refused(501, "NotImplemented");
-    }
-    let refused = Call::new("PUT", "/bkt?replication").body("<X/>").send(&harness).await;
-    assert_eq!(
-        refused.tag("Message"),
-        "PutBucketReplication is not implemented: use a client such as mc mirror to copy new \
-         objects"
-    );
+    let refused = Call::new("PUT", "/bkt?website").body("<X/>").send(&harness).await;
+    refused.refused(501, "NotImplemented");
+    assert_eq!(refused.tag("Message"), "PutBucketWebsite is not implemented");
     assert_eq!(get(&harness, "/bkt/a").await.text(), "1234");
 }
 

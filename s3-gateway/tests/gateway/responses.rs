@@ -324,7 +324,7 @@ async fn the_state_of_an_unconfigured_bucket_is_told() {
 }
 
 /// Goal: programs that look for what is configured, and take it away, find nothing and go on; nobody takes a configuration for set.
-/// Method: each kind of which a bucket may have several, and replication.
+/// Method: each kind of which a bucket may have several.
 #[tokio::test]
 async fn configurations_that_cannot_be_are_absent() {
     let harness = Harness::with_bucket().await;
@@ -337,8 +337,6 @@ async fn configurations_that_cannot_be_are_absent() {
         assert_eq!(send("DELETE", format!("/bkt?{kind}&id=a")).await.status, 204, "{kind}");
         send("PUT", format!("/bkt?{kind}&id=a")).await.refused(501, "NotImplemented");
     }
-    assert_eq!(send("DELETE", "/bkt?replication".to_owned()).await.status, 204);
-    send("PUT", "/bkt?replication".to_owned()).await.refused(501, "NotImplemented");
     get(&harness, "/bkt").await.ok();
 }
 

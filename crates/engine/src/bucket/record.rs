@@ -202,6 +202,7 @@ impl BucketRecord {
     /// What a client sees of it.
     pub(crate) fn info(&self, name: &str) -> BucketInfo {
         BucketInfo {
+            id: self.stamp().id,
             name: name.to_owned(),
             created_micros: self.created_micros,
             location: self.location.clone(),

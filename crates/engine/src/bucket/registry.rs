@@ -21,6 +21,7 @@ use crate::{
     error::{self, StoreError},
     events::{EventNote, ObjectChange, StoredNote},
     meta::ObjectMeta,
+    replication::{ReplicatedWrite, ReplicationPolicy, WriteCause},
     set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
     settings::{BucketSettings, NOTIFICATION, Terms, Versioning},
 };
@@ -107,7 +108,7 @@ impl Buckets {
     /// As [`Self::client_of`], for a write whose register or content depends on the settings of
     /// `decided`. It does not go on under settings that would have it written differently.
     pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn Reconsider> {
-        let decided = Some(decided.settings.clone());
+        let decided = Some(decided.clone());
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
     }
 
@@ -244,7 +245,9 @@ impl Buckets {
             Arc::new(Routing { name: name.to_owned(), ownership, after_freeze: Default::default() })
         });
         let settings = Arc::new(record.settings());
-        let bucket = LiveBucket { stamp, settings, routing, generation: layout.generation };
+        let replication = ReplicationPolicy::of(&settings).map(Arc::new);
+        let generation = layout.generation;
+        let bucket = LiveBucket { stamp, settings, replication, routing, generation };
         self.remembered.put(name, bucket.clone());
         Some(bucket)
     }
@@ -330,8 +333,8 @@ pub(crate) async fn install(
 struct BucketClient {
     buckets: Buckets,
     bucket: String,
-    /// The settings that determined what is written, if any did.
-    decided: Option<Arc<BucketSettings>>,
+    /// The bucket whose settings determined what is written, if any did.
+    decided: Option<LiveBucket>,
 }
 
 impl fmt::Debug for BucketClient {
@@ -376,7 +379,7 @@ impl Reconsider for BucketClient {
             error => error,
         })?;
         // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
-        if self.decided.as_ref().is_some_and(|decided| !decided.writes_like(&settings)) {
+        if self.decided.as_ref().is_some_and(|decided| !decided.settings.writes_like(&settings)) {
             let message = "the bucket's settings changed during the write".to_owned();
             return Err(StoreError::Unknown { message });
         }
@@ -384,8 +387,8 @@ impl Reconsider for BucketClient {
     }
 
     fn event_note(&self, key: &[u8], change: ObjectChange) -> Option<StoredNote> {
-        let settings = self.decided.as_ref()?;
-        if settings.get(NOTIFICATION).is_none() || settings.is_importing() {
+        let settings = &self.decided.as_ref()?.settings;
+        if settings.get(NOTIFICATION).is_none() || settings.is_paused() {
             return None;
         }
         let note = self.buckets.terms.as_ref()?.event_note(&self.bucket, settings, key, change)?;
@@ -397,7 +400,20 @@ impl Reconsider for BucketClient {
             bucket: self.bucket.clone(),
             time_micros: self.buckets.sets.now_micros(),
             has_versions: settings.versioning() != Versioning::Unversioned,
-            deleted_version: Vec::new(),
+            ..StoredNote::default()
+        })
+    }
+
+    fn replicated_write(&self, cause: WriteCause) -> Option<ReplicatedWrite<'_>> {
+        let live = self.decided.as_ref()?;
+        let policy = live.replication.as_deref()?;
+        let is_forced = self.buckets.terms.as_ref().is_some_and(|terms| terms.is_forced_delete());
+        Some(ReplicatedWrite {
+            policy,
+            bucket: &self.bucket,
+            bucket_id: live.stamp.id,
+            time_micros: self.buckets.sets.now_micros(),
+            cause: if is_forced { WriteCause::ForcedDelete } else { cause },
         })
     }
 }

@@ -9,6 +9,8 @@ use tokio::sync::OnceCell;
 
 use crate::{
     error::StoreError,
+    meta::ObjectMeta,
+    replication::ReplicationPolicy,
     settings::{BucketSettings, Versioning},
 };
 
@@ -23,6 +25,8 @@ const SETTINGS_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct LiveBucket {
     pub(crate) stamp: BucketStamp,
     pub(crate) settings: Arc<BucketSettings>,
+    /// What those settings replicate, if anything.
+    pub(crate) replication: Option<Arc<ReplicationPolicy>>,
     /// `None` if the first map places all keys.
     pub(super) routing: Option<Arc<Routing>>,
     /// The layout's generation when the record was read. After a later one the record is read
@@ -54,6 +58,11 @@ impl LiveBucket {
             }
     }
 
+    /// Whether lifecycle rules must leave a version, because it is not replicated yet.
+    pub(crate) fn is_pending(&self, key: &[u8], meta: &ObjectMeta) -> bool {
+        self.replication.as_ref().is_some_and(|policy| policy.awaits(key, meta))
+    }
+
     /// Where a PUT, or a DELETE without a version ID, is written.
     pub(crate) fn destination(&self) -> Destination {
         match self.settings.versioning() {
@@ -68,7 +77,7 @@ impl LiveBucket {
 #[cfg(test)]
 impl From<BucketStamp> for LiveBucket {
     fn from(stamp: BucketStamp) -> Self {
-        Self { stamp, settings: Arc::default(), routing: None, generation: 1 }
+        Self { stamp, settings: Arc::default(), replication: None, routing: None, generation: 1 }
     }
 }
 

@@ -25,12 +25,12 @@ use super::{
 };
 
 /// A delivery that ends sooner costs no claim.
-const CLAIM_AFTER: Duration = Duration::from_secs(1);
+pub(super) const CLAIM_AFTER: Duration = Duration::from_secs(1);
 
-/// A delivery has its claim by this time: `CLAIM_AFTER` + one write + clock skew.
+/// A delivery has its claim by this time: 2 * `CLAIM_AFTER` + one write + clock skew.
 pub(super) const CLAIMED_MICROS: u64 = 4_000_000;
 
-const RENEW_EVERY: Duration = Duration::from_secs(5);
+pub(super) const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// After ten minutes a delivery is taken to hang, and other nodes may try.
 const RENEWALS_MAX: u32 = 120;
@@ -52,17 +52,16 @@ pub(super) async fn while_claimed<T>(
     if let Ok(outcome) = timeout(CLAIM_AFTER, &mut delivery).await {
         return outcome;
     }
-    let mut nonces = BTreeMap::<SetIndex, Vec<u8>>::new();
+    let mut nonces = BTreeMap::<SetIndex, Vec<u64>>::new();
     for record in records {
-        nonces.entry(record.set).or_default().extend(record.name.nonce.to_be_bytes());
+        nonces.entry(record.set).or_default().push(record.name.nonce);
     }
     let mut running = Vec::new();
     let mut claims = Vec::new();
     for (set, nonces) in nonces {
         let (sender, ended) = oneshot::channel();
-        let name = RecordName { target: target.to_owned(), stored_micros: 0, events: 0, nonce: 0 };
         running.push(sender);
-        claims.push(hold(sets, FeedRecord { set, name, metadata: nonces.into() }, ended));
+        claims.push(hold(sets, claim_on(set, target, nonces), ended));
     }
     let delivery = async move {
         let outcome = delivery.await;
@@ -73,14 +72,10 @@ pub(super) async fn while_claimed<T>(
 }
 
 /// Stores a claim, renews it until `ended` is closed, and then deletes it.
-async fn hold(sets: &Sets, mut claim: FeedRecord, mut ended: oneshot::Receiver<()>) {
+async fn hold(sets: &Sets, claim: FeedRecord, mut ended: oneshot::Receiver<()>) {
     let mut held = None;
     for _ in 0..RENEWALS_MAX {
-        claim.name.stored_micros = CLAIM_TIME_BASE + sets.now_micros();
-        match store(sets, claim.clone()).await {
-            Ok(renewed) => release(sets, held.replace(renewed)).await,
-            Err(error) => tracing::debug!(%error, "cannot claim events, which may be sent twice"),
-        }
+        renew(sets, claim.clone(), &mut held).await;
         if timeout(RENEW_EVERY, &mut ended).await.is_ok() {
             break;
         }
@@ -88,7 +83,26 @@ async fn hold(sets: &Sets, mut claim: FeedRecord, mut ended: oneshot::Receiver<(
     release(sets, held).await;
 }
 
-async fn release(sets: &Sets, claim: Option<FeedRecord>) {
+/// A claim that is not stored yet.
+pub(super) fn claim_on(
+    set: SetIndex,
+    target: &str,
+    nonces: impl IntoIterator<Item = u64>,
+) -> FeedRecord {
+    let name = RecordName { target: target.to_owned(), stored_micros: 0, events: 0, nonce: 0 };
+    FeedRecord { set, name, metadata: nonces.into_iter().flat_map(u64::to_be_bytes).collect() }
+}
+
+/// Stores a claim in place of the one that is `held`.
+pub(super) async fn renew(sets: &Sets, mut claim: FeedRecord, held: &mut Option<FeedRecord>) {
+    claim.name.stored_micros = CLAIM_TIME_BASE + sets.now_micros();
+    match store(sets, claim).await {
+        Ok(renewed) => release(sets, held.replace(renewed)).await,
+        Err(error) => tracing::debug!(%error, "cannot claim events, which may be sent twice"),
+    }
+}
+
+pub(super) async fn release(sets: &Sets, claim: Option<FeedRecord>) {
     if let Some(claim) = claim
         && let Ok(set) = sets.at(claim.set)
         && let Err(error) = remove(set, &claim.name).await

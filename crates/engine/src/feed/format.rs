@@ -15,6 +15,8 @@ use crate::{
     meta::ObjectMeta,
 };
 
+use super::changes::format::changes_of;
+
 /// Is added to the time in the name of a claim, which therefore sorts behind its target's records
 /// and is never due, not even for a release that does not know claims.
 pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
@@ -152,13 +154,18 @@ pub(super) fn decode_events(metadata: Bytes) -> Result<Vec<Event>, CodecError> {
     Ok(stored.events.into_iter().map(Event::from).collect())
 }
 
-/// The events that an entry's note asks for, each with its target.
+/// The encoded events and changes that an entry's note asks for, each with its target.
 pub(super) fn events_of(
     (key, register): (&RegisterKey, VersionId),
     entry: &Entry,
-) -> Result<Vec<(String, Event)>, CodecError> {
+) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
     let note = StoredNote::decode(note_in(&entry.metadata).unwrap_or_default());
     let note = note.map_err(|_| CodecError::Unknown("event note"))?;
+    let changes = note.replication.map(|note| changes_of((key, register), entry, note));
+    let mut encoded = changes.transpose()?.unwrap_or_default();
+    if note.recipients.is_empty() {
+        return Ok(encoded);
+    }
     let mut meta = ObjectMeta::from_bytes(&entry.metadata)?;
     let version = version_in(&note.deleted_version).unwrap_or_else(|| meta.version_id(register));
     let event = Event {
@@ -176,8 +183,10 @@ pub(super) fn events_of(
         content_type: meta.headers.remove("content-type").unwrap_or_default(),
         user_metadata: meta.user.into_iter().collect(),
     };
-    let of_recipient = |EventRecipient { target, rule }| (target, Event { rule, ..event.clone() });
-    Ok(note.recipients.into_iter().map(of_recipient).collect())
+    for EventRecipient { target, rule } in note.recipients {
+        encoded.push((target, encode_events([Event { rule, ..event.clone() }])));
+    }
+    Ok(encoded)
 }
 
 /// Sorts as orders do (INV-FEED-3). Two writers can draw the same time, so it has the writer too.

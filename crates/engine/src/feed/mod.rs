@@ -11,11 +11,13 @@
 //! | `outbox` | the events of concurrent writes, stored as one record |
 //! | `courier` | delivery from the writer's memory |
 //! | `sweeper` | delivery of what is left in a set |
+//! | `changes` | delivery to the destinations of replication |
 //! | `claims` | the marks on records whose delivery takes long |
 //! | `records` | the records on the drives |
 //! | `format` | the stored form of events and of the names of records |
 //! | `lanes` | queues that each have one task while they are not empty |
 
+mod changes;
 mod claims;
 mod courier;
 mod format;
@@ -35,14 +37,15 @@ use crate::{
     set::{Set, sets::Sets},
 };
 
+pub use self::changes::ChangeFeed;
 pub(crate) use self::records::evacuate;
 
 use self::{
     courier::Courier,
     format::{CLAIM_TIME_BASE, RecordName},
     outbox::Outbox,
-    records::{RecordRange, oldest_of_each_target, remove_all},
-    sweeper::Sweeper,
+    records::{RecordRange, remove_all},
+    sweeper::{Sweeper, oldest_events},
 };
 
 /// Records of one target that a status counts in one set.
@@ -52,15 +55,23 @@ const COUNTED_RECORDS_MAX: usize = 20_000;
 pub struct Feed {
     sets: Arc<Sets>,
     courier: Arc<Courier>,
+    changes: Arc<ChangeFeed>,
 }
 
 impl Feed {
     /// From now on, the events of writes to `sets` are stored.
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
         let courier = Arc::new(Courier::new(&sets));
-        let outbox = Outbox::new(&sets, courier.clone());
+        let changes = Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default() });
+        let outbox = Outbox::new(&sets, courier.clone(), changes.lanes.clone());
         assert!(sets.recorder.set(Arc::new(outbox)).is_ok(), "sets have one feed");
-        Self { sets, courier }
+        Self { sets, courier, changes }
+    }
+
+    /// The changes for replication, which the other methods leave out.
+    #[must_use]
+    pub const fn changes(&self) -> &Arc<ChangeFeed> {
+        &self.changes
     }
 
     /// Starts to deliver events. Must be called within a tokio runtime.
@@ -115,7 +126,7 @@ impl Feed {
 
 async fn backlog_in(set: &Set) -> Result<Vec<TargetBacklog>, StoreError> {
     let mut backlogs = Vec::new();
-    for RecordName { target, stored_micros, .. } in oldest_of_each_target(set).await? {
+    for RecordName { target, stored_micros, .. } in oldest_events(set).await? {
         let mut next = Some(RecordRange::of(&target, CLAIM_TIME_BASE));
         let mut records = 0;
         let mut events = 0;

@@ -15,13 +15,15 @@ use tokio::sync::oneshot;
 
 use crate::{
     error::{StoreError, damaged},
+    replication::ChangeQueue,
     set::{owed::EventRecorder, sets::Sets},
     task,
 };
 
 use super::{
+    changes::LanesSlot,
     courier::Courier,
-    format::{RecordName, encode_events, events_of},
+    format::{RecordName, events_of},
     lanes::BatchLanes,
     records::{FeedRecord, store},
 };
@@ -42,19 +44,30 @@ struct UnstoredEvent {
 pub(super) struct Outbox {
     sets: Weak<Sets>,
     courier: Arc<Courier>,
+    changes: LanesSlot,
     lanes: Arc<BatchLanes<OutboxLane, UnstoredEvent>>,
 }
 
 impl Outbox {
-    pub(super) fn new(sets: &Arc<Sets>, courier: Arc<Courier>) -> Self {
-        Self { sets: Arc::downgrade(sets), courier, lanes: Arc::new(BatchLanes::new()) }
+    pub(super) fn new(sets: &Arc<Sets>, courier: Arc<Courier>, changes: LanesSlot) -> Self {
+        Self { sets: Arc::downgrade(sets), courier, changes, lanes: Arc::new(BatchLanes::new()) }
     }
 
     async fn work_off(self, lane: OutboxLane) {
         while let Some(waiting) = self.lanes.take(&lane) {
             let Some(sets) = self.sets.upgrade() else { continue };
-            let batches = batches_of(waiting).into_iter();
+            let queue = ChangeQueue::of_target(&lane.1).map(|(queue, _)| queue);
+            let events_max = queue.map_or(usize::MAX, ChangeQueue::record_changes_max);
+            let batches = batches_of(waiting, events_max).into_iter();
             join_all(batches.map(|batch| self.store_batch(&sets, &lane, batch))).await;
+        }
+    }
+
+    fn hand_over(&self, record: FeedRecord) {
+        if ChangeQueue::of_target(&record.name.target).is_none() {
+            self.courier.hand_over(record);
+        } else if let Some(lanes) = self.changes.get() {
+            lanes.hand_over(record);
         }
     }
 
@@ -71,7 +84,7 @@ impl Outbox {
             true => Ok(record),
             false => store(sets, record).await,
         };
-        let outcome = stored.map(|record| self.courier.hand_over(record));
+        let outcome = stored.map(|record| self.hand_over(record));
         for event in batch {
             // A client that hung up does not want to know.
             let _ = event.stored.send(outcome.clone());
@@ -89,10 +102,10 @@ impl EventRecorder for Outbox {
     ) -> Result<(), StoreError> {
         let events = events_of(register, entry).map_err(|error| damaged(register.0, &error))?;
         let mut outcomes = Vec::with_capacity(events.len());
-        for (target, event) in events {
+        for (target, encoded) in events {
             let (stored, outcome) = oneshot::channel();
             let lane = (set, target);
-            if self.lanes.push(&lane, UnstoredEvent { encoded: encode_events([event]), stored }) {
+            if self.lanes.push(&lane, UnstoredEvent { encoded, stored }) {
                 task::detach(self.clone().work_off(lane));
             }
             outcomes.push(outcome);
@@ -106,13 +119,15 @@ impl EventRecorder for Outbox {
 }
 
 /// Splits events into as few records as hold them.
-fn batches_of(events: Vec<UnstoredEvent>) -> Vec<Vec<UnstoredEvent>> {
+fn batches_of(events: Vec<UnstoredEvent>, events_max: usize) -> Vec<Vec<UnstoredEvent>> {
     let mut batches: Vec<Vec<UnstoredEvent>> = Vec::new();
     let mut bytes = 0;
     for event in events {
         bytes += event.encoded.len();
         match batches.last_mut() {
-            Some(batch) if bytes <= RECORD_BYTES_MAX => batch.push(event),
+            Some(batch) if bytes <= RECORD_BYTES_MAX && batch.len() < events_max => {
+                batch.push(event)
+            }
             _ => {
                 bytes = event.encoded.len();
                 batches.push(vec![event]);

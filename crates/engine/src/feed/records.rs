@@ -1,9 +1,10 @@
 //! The feed's records on the drives: registers without a body, so that heal, rebuild and purge
-//! treat them like any other. A record is written once, and deleted when its events are delivered
-//! or are in another record (INV-FEED-2).
+//! treat them like any other. A record is deleted when its events are delivered or are in another
+//! record (INV-FEED-2).
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_register::Candidate;
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, SetIndex, VersionId, limits::PAGE_KEYS_MAX,
 };
@@ -11,7 +12,12 @@ use holdfast_types::{
 use crate::{
     drives::cork,
     error::{StoreError, damaged},
-    set::{Set, draft::Draft, scan::OpenOnes, sets::Sets},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        scan::OpenOnes,
+        sets::Sets,
+    },
 };
 
 use super::format::{CLAIM_TIME_BASE, RecordName};
@@ -51,6 +57,28 @@ impl RecordRange {
     /// The claims on the records of `target`.
     pub(super) fn claims_of(target: &str) -> Self {
         Self { start: RecordName::bound(target, CLAIM_TIME_BASE), ..Self::of(target, u64::MAX) }
+    }
+
+    /// The parts before `name` and from it on.
+    pub(super) fn split_at(self, name: Bytes) -> (Self, Self) {
+        let middle = name.max(self.start.clone());
+        (
+            Self { start: self.start, end: Some(middle.clone()) },
+            Self { start: middle, end: self.end },
+        )
+    }
+
+    /// The name of the oldest record, which may be one that is being written.
+    pub(super) async fn first(self, set: &Set) -> Result<Option<RecordName>, StoreError> {
+        let mut next = Some(self);
+        while let Some(range) = next {
+            let (records, rest) = range.page(set, RECORDS_AT_ONCE, OpenOnes::Leave).await?;
+            if let Some(first) = records.into_iter().next() {
+                return Ok(Some(first.name));
+            }
+            next = rest;
+        }
+        Ok(None)
     }
 
     /// The first records, oldest first, and the rest of the range. A page may be empty although
@@ -97,15 +125,10 @@ impl RecordRange {
 /// The name of the oldest record of each target in a set.
 pub(super) async fn oldest_of_each_target(set: &Set) -> Result<Vec<RecordName>, StoreError> {
     let mut oldest = Vec::new();
-    let mut next = Some(RecordRange::default());
-    while let Some(range) = next {
-        let (records, rest) = range.page(set, RECORDS_AT_ONCE, OpenOnes::Leave).await?;
-        next = rest;
-        if let Some(FeedRecord { name, .. }) = records.into_iter().next() {
-            let start = RecordName::bound(&name.target, u64::MAX);
-            next = Some(RecordRange { start, end: None });
-            oldest.push(name);
-        }
+    let mut range = RecordRange::default();
+    while let Some(name) = range.first(set).await? {
+        range = RecordRange { start: RecordName::bound(&name.target, u64::MAX), end: None };
+        oldest.push(name);
     }
     Ok(oldest)
 }
@@ -133,6 +156,23 @@ pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord,
 pub(super) async fn remove(set: &Set, name: &RecordName) -> Result<(), StoreError> {
     let tombstone = Draft::tombstone(OperationId::draw(set.drives.random.as_ref()));
     set.write(SCOPE, name.key(), VersionId::NULL, tombstone).await.map(drop)
+}
+
+/// Gives a record other metadata, unless it was deleted.
+pub(super) async fn replace(
+    set: &Set,
+    name: &RecordName,
+    metadata: Bytes,
+) -> Result<(), StoreError> {
+    let draft = Draft::record(OperationId::draw(set.drives.random.as_ref()), metadata);
+    let decide = |current: Option<&Candidate>| {
+        let other = current.map(|it| &it.entry).filter(|it| it.operation != draft.operation);
+        Ok(match other.is_some_and(|entry| entry.kind == EntryKind::Put) {
+            true => DraftDecision::Write(draft.clone(), ()),
+            false => DraftDecision::Keep(()),
+        })
+    };
+    set.update(SCOPE, name.key(), VersionId::NULL, decide).await
 }
 
 pub(super) async fn remove_all(set: &Set, names: &[RecordName]) -> Result<(), StoreError> {

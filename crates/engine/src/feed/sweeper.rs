@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use crate::{
     error::StoreError,
     events::EventSink,
+    replication::ChangeQueue,
     set::{
         Set,
         actor::repairs::{NextPass, RepairJob},
@@ -27,7 +28,7 @@ use crate::{
 use super::{
     claims::{CLAIMED_MICROS, read_claims},
     courier::{DUE_MICROS, deliver},
-    format::CLAIM_TIME_BASE,
+    format::{CLAIM_TIME_BASE, RecordName},
     records::{RecordRange, oldest_of_each_target},
 };
 
@@ -69,7 +70,7 @@ impl Sweeper {
 
     /// Starts a task for each target that has due records and no task yet.
     async fn sweep(&mut self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
-        let mut due = oldest_of_each_target(set).await?;
+        let mut due = oldest_events(set).await?;
         // A target that has only claims gets a task too, which deletes the expired ones.
         due.retain(|oldest| !(due_before(sets)..CLAIM_TIME_BASE).contains(&oldest.stored_micros));
         self.probes.retain(|target, _| due.iter().any(|oldest| oldest.target == *target));
@@ -145,6 +146,23 @@ async fn drain(
     Ok(())
 }
 
+/// The name of the oldest record of each notification target in a set.
+pub(super) async fn oldest_events(set: &Set) -> Result<Vec<RecordName>, StoreError> {
+    let mut oldest = oldest_of_each_target(set).await?;
+    oldest.retain(|name| ChangeQueue::of_target(&name.target).is_none());
+    Ok(oldest)
+}
+
+/// The nodes that have a drive of the set that is up, in order.
+pub(super) fn live_nodes_of(set: &Set) -> Vec<NodeIndex> {
+    let roll = set.drives.members.now();
+    let up = roll.slots.iter().enumerate().filter(|(slot, _)| !set.drives.health.is_down(*slot));
+    let mut nodes: Vec<NodeIndex> = up.map(|(_, slot)| slot.node).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
+}
+
 fn due_before(sets: &Sets) -> u64 {
     sets.now_micros().saturating_sub(DUE_MICROS)
 }
@@ -153,11 +171,7 @@ fn due_before(sets: &Sets) -> u64 {
 /// ends early enough for its last delivery to be claimed before the next node begins.
 fn is_own_turn(set: &Set) -> bool {
     let drives = &set.drives;
-    let roll = drives.members.now();
-    let up = roll.slots.iter().enumerate().filter(|(slot, _)| !drives.health.is_down(*slot));
-    let mut nodes: Vec<NodeIndex> = up.map(|(_, slot)| slot.node).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
+    let nodes = live_nodes_of(set);
     let is_owner_at = |micros: u64| {
         let turn = (micros / TURN_MICROS) as usize + set.index().get();
         turn.checked_rem(nodes.len()).is_some_and(|at| Some(nodes[at]) == drives.local)

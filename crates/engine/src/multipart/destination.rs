@@ -14,6 +14,7 @@ use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId}
 use crate::{
     error::{StoreError, damaged},
     events::{ObjectChange, StoredNote},
+    replication::{ReplicatedWrite, WriteCause},
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
@@ -53,6 +54,10 @@ impl Reconsider for RecordingClient {
 
     fn event_note(&self, key: &[u8], change: ObjectChange) -> Option<StoredNote> {
         self.client.event_note(key, change)
+    }
+
+    fn replicated_write(&self, cause: WriteCause) -> Option<ReplicatedWrite<'_>> {
+        self.client.replicated_write(cause)
     }
 
     fn records_destination(&self) -> bool {

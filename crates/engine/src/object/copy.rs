@@ -19,6 +19,7 @@ use crate::{
     events::ObjectChange,
     meta::{ObjectMeta, REDIRECT},
     multipart::{Uploads, check_number},
+    replication::WriteCause,
 };
 
 use super::{
@@ -104,7 +105,7 @@ impl Copies {
             object,
             version: None,
             bypass_governance: false,
-            change: Some(ObjectChange::Created),
+            change: Some((ObjectChange::Created, WriteCause::Client)),
             revise: &revise,
         };
         let work = |live: LiveBucket| async move {

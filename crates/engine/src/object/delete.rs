@@ -23,9 +23,11 @@ use crate::{
     events::ObjectChange,
     meta::ObjectMeta,
     replica::register_of,
+    replication::WriteCause,
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
+        owed::ensure_event,
     },
 };
 
@@ -64,9 +66,11 @@ impl Objects {
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
             let client = self.buckets.writer_of(bucket, &live);
-            let draft = self.deletion(&live, &key.name, operation, client);
+            let draft = self.deletion(&live, &key.name, operation, client, WriteCause::Lifecycle);
+            let name = key.name.clone();
+            let is_due = |meta: ObjectMeta| is_due(&meta) && !live.is_pending(&name, &meta);
             let decide = |latest: Option<&Candidate>| {
-                Ok(match ObjectMeta::of(latest)?.is_some_and(|meta| is_due(&meta)) {
+                Ok(match ObjectMeta::of(latest)?.is_some_and(is_due) {
                     true => DraftDecision::Write(draft.clone(), true),
                     false => DraftDecision::Keep(false),
                 })
@@ -89,15 +93,16 @@ impl Objects {
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
         let operation = self.sets.draw_operation();
-        let decide = |live: &[Candidate], draft: &Draft| {
+        let decide = |bucket: &LiveBucket, live: &[Candidate], draft: &Draft| {
             let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
             let Some(index) = versions.iter().position(|found| found.version == version) else {
                 return Ok(DraftDecision::Keep(None));
             };
-            Ok(match is_due(&versions, index) {
-                true => DraftDecision::Write(draft.clone(), Some(removed(&versions[index]))),
-                false => DraftDecision::Keep(None),
-            })
+            if !is_due(&versions, index) || bucket.is_pending(key, &versions[index].meta) {
+                return Ok(DraftDecision::Keep(None));
+            }
+            let draft = draft.clone().noting_removal(key, &live[index], WriteCause::Lifecycle);
+            Ok(DraftDecision::Write(draft, Some(removed(&versions[index]))))
         };
         let work = |live: LiveBucket| async move {
             let stamp = live.stamp;
@@ -114,8 +119,7 @@ impl Objects {
             }
             let draft =
                 Draft::tombstone(operation).of_client(self.buckets.writer_of(bucket, &live));
-            let draft = draft.noting_removal(&key.name, version);
-            let decide = |versions: &[Candidate]| decide(versions, &draft);
+            let decide = |versions: &[Candidate]| decide(&live, versions, &draft);
             set.update_among_versions(stamp, key, register, anchor, decide).await
         };
         self.buckets.with_live(bucket, work).await
@@ -200,12 +204,11 @@ impl Objects {
         let to = live.destination();
         if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
             let draft = Draft::tombstone(operation).of_client(client.clone());
-            let draft = draft.noting_removal(&key.name, version);
             let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
             return Box::pin(Self::delete_version(set, live.stamp, key, version, delete, draft))
                 .await;
         }
-        let draft = self.deletion(live, &key.name, operation, client.clone());
+        let draft = self.deletion(live, &key.name, operation, client.clone(), WriteCause::Client);
         let version = if delete.conditions.is_empty() {
             set.write(live.stamp, key, to, draft).await?
         } else {
@@ -236,16 +239,22 @@ impl Objects {
     ) -> Result<Deleted, StoreError> {
         let decide = |current: Option<&Candidate>| {
             let live = current.filter(|found| found.entry.kind != EntryKind::Tombstone);
-            let live = live.map(key_version).transpose()?;
-            let Some(found) = live.filter(|found| found.version == version) else {
+            let named = live.map(key_version).transpose()?.filter(|it| it.version == version);
+            let Some((live, found)) = live.zip(named) else {
                 let absent = Deleted { version: Some(version), delete_marker: false };
-                return Ok(DraftDecision::Keep(absent));
+                return Ok(DraftDecision::Keep((absent, current.cloned())));
             };
             check_write(&delete.conditions, Some(&found.meta))?;
-            Ok(DraftDecision::Write(tombstone.clone(), removed(&found)))
+            let draft = tombstone.clone().noting_removal(&delete.key, live, WriteCause::Client);
+            Ok(DraftDecision::Write(draft, (removed(&found), None)))
         };
         let register = register_of(set, stamp, &key, version).await?;
-        set.update(stamp, key, register, decide).await
+        let (deleted, earlier) = set.update(stamp, key.clone(), register, decide).await?;
+        if let Some(earlier) = earlier {
+            // The response acknowledges a delete whose writer may have died (INV-FEED-1).
+            ensure_event(set, stamp, &key, &earlier).await?;
+        }
+        Ok(deleted)
     }
 
     /// What a delete without a version ID writes.
@@ -255,15 +264,16 @@ impl Objects {
         key: &[u8],
         operation: OperationId,
         client: Arc<dyn Reconsider>,
+        cause: WriteCause,
     ) -> Draft {
         if !live.destination().is_ranked() {
-            return Draft::tombstone(operation)
-                .of_client(client)
-                .noting(key, ObjectChange::Removed);
+            let tombstone = Draft::tombstone(operation).of_client(client);
+            return tombstone.noting_as(key, ObjectChange::Removed, cause);
         }
         let meta = ObjectMeta { modified_micros: self.sets.now_micros(), ..ObjectMeta::default() };
         let record = Draft::record(operation, meta.to_bytes()).of_client(client);
-        Draft { kind: EntryKind::DeleteMarker, ..record }.noting(key, ObjectChange::MarkerCreated)
+        let marker = Draft { kind: EntryKind::DeleteMarker, ..record };
+        marker.noting_as(key, ObjectChange::MarkerCreated, cause)
     }
 }
 

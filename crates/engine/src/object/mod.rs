@@ -11,6 +11,7 @@
 //! | `copy` | copies of objects, and into parts |
 //! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
 //! | `rewrap` | new envelopes for encrypted objects |
+//! | `source` | versions as the sender of replication reads and marks them |
 //! | `digested` | bodies that digest what passes |
 //! | `list`, `list_merge` | LIST over all sets; the pure merge behind it |
 //! | `range` | which bytes a request wants |
@@ -30,6 +31,7 @@ mod replica;
 mod replica_delete;
 mod rewrap;
 mod rewrite;
+mod source;
 pub mod store;
 
 use std::sync::Arc;

@@ -13,6 +13,7 @@ use crate::{
     error::StoreError,
     meta::ObjectMeta,
     replica::{merge::merge_lock, stale},
+    replication::WriteCause,
     set::{
         draft::{Draft, DraftDecision},
         owed::ensure_event,
@@ -139,6 +140,7 @@ impl ReplicaRemoval<'_> {
             }
             _ => {
                 let done = RemovalStep::Done { was_marker: is_delete_marker };
+                let tombstone = tombstone.noting_removal(self.key, found, WriteCause::Replica);
                 Ok(DraftDecision::Write(tombstone, done))
             }
         }

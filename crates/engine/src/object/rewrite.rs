@@ -39,6 +39,7 @@ use crate::{
         merge::{merged, raise_times},
         register_of,
     },
+    replication::WriteCause,
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -90,11 +91,14 @@ pub(super) async fn revise(
             | Revision::Merge { .. }
     );
     let change = match revision {
-        Revision::Tags(_) => Some(ObjectChange::Tags),
-        Revision::Acl(_) => Some(ObjectChange::Acl),
-        Revision::Retention { .. } => Some(ObjectChange::Retention),
-        Revision::LegalHold(_) => Some(ObjectChange::LegalHold),
-        Revision::Replica(_) | Revision::Merge { .. } | Revision::Envelope { .. } => None,
+        Revision::Tags(_) => Some((ObjectChange::Tags, WriteCause::Client)),
+        Revision::Acl(_) => Some((ObjectChange::Acl, WriteCause::Client)),
+        Revision::Retention { .. } => Some((ObjectChange::Retention, WriteCause::Client)),
+        Revision::LegalHold(_) => Some((ObjectChange::LegalHold, WriteCause::Client)),
+        Revision::Replica(_) | Revision::Merge { .. } => {
+            Some((ObjectChange::Tags, WriteCause::Replica))
+        }
+        Revision::Envelope { .. } => None,
     };
     let rewriting =
         &Rewriting { objects, object, version, bypass_governance, change, revise: &revise };
@@ -118,8 +122,8 @@ pub(super) struct Rewriting<'a> {
     pub(super) version: Option<VersionId>,
     /// See [`Draft::bypass_governance`].
     pub(super) bypass_governance: bool,
-    /// What it is to notification rules, if anything.
-    pub(super) change: Option<ObjectChange>,
+    /// What it is to notifications and replication, if anything.
+    pub(super) change: Option<(ObjectChange, WriteCause)>,
     /// Makes its record of the one that is there. May be called several times.
     pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
 }
@@ -181,7 +185,7 @@ impl Rewriting<'_> {
             let bypass_governance = self.bypass_governance;
             let draft = Draft { is_revision, bypass_governance, ..draft }.of_client(client.clone());
             let draft = match self.change {
-                Some(change) => draft.noting(&key.name, change),
+                Some((change, cause)) => draft.noting_as(&key.name, change, cause),
                 None => draft,
             };
             if replace(set, stamp, (&key, version), read, &draft).await? {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, OperationId, VersionId};
+use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
@@ -17,8 +17,10 @@ use crate::{
     body::admission::Admission,
     bucket::{Buckets, usage_of_all},
     error::StoreError,
+    meta::ObjectMeta,
     multipart::Uploads,
     object_store::ObjectStore,
+    replication::{Change, ReplicationStatus, VersionState},
     settings::{BucketSettings, Edit, Terms},
 };
 
@@ -31,6 +33,7 @@ use super::{
     replica_delete::ReplicaRemoval,
     rewrap::rewrap,
     rewrite::revise,
+    source,
 };
 
 /// Buckets, objects and uploads, as clients ask for them.
@@ -266,6 +269,26 @@ impl ObjectStore for Store {
     ) -> Result<bool, StoreError> {
         let _under_way = self.admission.operation();
         rewrap(&self.objects, (bucket, key), version).await
+    }
+
+    async fn version_state(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<(BucketId, Option<VersionState>), StoreError> {
+        let _under_way = self.admission.operation();
+        source::version_state(&self.objects, (bucket, key), version).await
+    }
+
+    async fn set_replication_status(
+        &self,
+        change: &Change,
+        destination: &str,
+        sent: &ObjectMeta,
+        status: ReplicationStatus,
+    ) -> Result<(), StoreError> {
+        source::set_status(&self.objects, change, destination, sent, status).await
     }
 
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {

@@ -25,7 +25,9 @@ use crate::{
     bucket::{Buckets, LiveBucket},
     bucket_lock::BucketLock,
     error::{StoreError, damaged},
+    events::ObjectChange,
     meta::{ListedMeta, ObjectMeta, ReplicaOrigin},
+    replication::WriteCause,
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -201,6 +203,11 @@ impl Replica {
         let replica_order = register.is_null().then(|| Box::new(self.ballot()));
         let is_import = self.sender == ReplicaSender::Importer;
         let draft = Draft { replica_order, bypass_governance: is_import, ..draft };
+        let change = match draft.kind {
+            EntryKind::DeleteMarker => ObjectChange::MarkerCreated,
+            _ => ObjectChange::Created,
+        };
+        let draft = draft.noting_as(&key.name, change, WriteCause::Replica);
         let decide = |current: Option<&Candidate>| {
             if current.is_some_and(|own| own.entry.operation == draft.operation) {
                 return Ok(DraftDecision::Keep(()));

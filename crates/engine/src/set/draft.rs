@@ -11,14 +11,14 @@ use holdfast_register::{
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, HybridTime, OperationId, PartList, PartRef, RegisterKey,
-    SetIndex, VersionId, note::with_note,
+    SetIndex, VersionId,
 };
-use prost::Message;
 
 use crate::{
     body::data::Data,
     error::StoreError,
     events::{ObjectChange, StoredNote},
+    replication::{ReplicatedWrite, WriteCause},
 };
 
 /// An entry to be: everything but its ballots.
@@ -62,6 +62,11 @@ pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
 
     /// The note of the event that the write causes by this change to an object key, if any.
     fn event_note(&self, _key: &[u8], _: ObjectChange) -> Option<StoredNote> {
+        None
+    }
+
+    /// `None` unless the bucket has destinations for replication.
+    fn replicated_write(&self, _: WriteCause) -> Option<ReplicatedWrite<'_>> {
         None
     }
 
@@ -142,26 +147,6 @@ impl Draft {
     /// The same for a client.
     pub(crate) fn of_client(self, client: Arc<dyn Reconsider>) -> Self {
         Self { client: Some(client), ..self }
-    }
-
-    /// The same with the note of the event that its client causes by this change to `key`, if any.
-    pub(crate) fn noting(self, key: &[u8], change: ObjectChange) -> Self {
-        let note = self.client.as_ref().and_then(|client| client.event_note(key, change));
-        self.with_event_note(note)
-    }
-
-    /// As [`Self::noting`], for the tombstone of the version that clients know as `version`.
-    pub(crate) fn noting_removal(self, key: &[u8], version: VersionId) -> Self {
-        let note = self.client.as_ref().and_then(|it| it.event_note(key, ObjectChange::Removed));
-        let id = version.0.to_be_bytes();
-        self.with_event_note(note.map(|note| StoredNote { deleted_version: id.to_vec(), ..note }))
-    }
-
-    fn with_event_note(mut self, note: Option<StoredNote>) -> Self {
-        if let Some(note) = note {
-            self.metadata = with_note(&self.metadata, &note.encode_to_vec());
-        }
-        self
     }
 
     /// Checks that the object lock of `current` lets this draft replace it, and adds the mark that

@@ -12,6 +12,7 @@
 //! | `settler` | telling drives what was chosen |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
 //! | `thin` | encoding a version again that a client is about to see without a spare shard |
+//! | `notes` | the notes that drafts get for notifications and replication |
 //! | `owed` | storing the event of an entry before it is settled |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
@@ -30,6 +31,7 @@ mod explain;
 pub(crate) mod key_locks;
 mod lacking;
 pub mod membership;
+mod notes;
 pub(crate) mod owed;
 pub(crate) mod read;
 pub(crate) mod registry;

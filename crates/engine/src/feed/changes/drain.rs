@@ -1,0 +1,164 @@
+//! [`ChangeSweeper`]: sends this node's share of the records that their writers did not send.
+//!
+//! A record's ID picks its owner among the set's live nodes. The owner changes now and then, so a
+//! node that cannot reach a destination holds nothing up for long. A claim keeps the next owner
+//! away for as long as a transfer takes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_macros::dyn_async;
+use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
+
+use crate::{
+    error::StoreError,
+    feed::{
+        claims::{CLAIMED_MICROS, read_claims},
+        courier::DUE_MICROS,
+        records::{RecordRange, oldest_of_each_target},
+        sweeper::live_nodes_of,
+    },
+    replication::{ChangeKind, ChangeQueue},
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
+    task,
+};
+
+use super::{
+    held::RecordHold,
+    lane::{ChangeLane, ChangeLanes, ChangeRecord},
+};
+
+/// How long a record has one owner.
+const TURN_MICROS: u64 = 60_000_000;
+
+/// A younger record may still be being written, and is not read.
+const WRITTEN_MICROS: u64 = 1_000_000;
+
+/// Without destinations, only one of so many sweeps looks for the records of removed ones.
+const IDLE_SWEEPS: u64 = 64;
+
+pub(super) struct ChangeSweeper {
+    lanes: Arc<ChangeLanes>,
+    set: SetIndex,
+    sweeps: u64,
+}
+
+impl ChangeSweeper {
+    pub(super) const fn new(lanes: Arc<ChangeLanes>, set: SetIndex) -> Self {
+        Self { lanes, set, sweeps: 0 }
+    }
+
+    /// Starts a task for each target that has records or claims, and no task yet.
+    async fn sweep(&self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
+        for oldest in oldest_of_each_target(set).await? {
+            let Some(lane) = self.lanes.of(&oldest.target, sets.now_micros()) else { continue };
+            let Ok(mut position) = lane.share(self.set).position.try_lock_owned() else { continue };
+            let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane };
+            task::detach(async move {
+                if let Err(error) = pass.run(&mut position).await {
+                    tracing::debug!(%error, "the sending of a backlog is deferred");
+                }
+            });
+        }
+        Ok(())
+    }
+}
+
+#[dyn_async]
+impl RepairJob for ChangeSweeper {
+    async fn pass(&mut self, is_sweep: bool) -> NextPass {
+        let Some(sets) = self.lanes.sets.upgrade() else { return NextPass::Never };
+        let set = &sets.every()[self.set.get()];
+        self.sweeps += u64::from(is_sweep);
+        if is_sweep
+            && (self.lanes.sink.has_destinations() || self.sweeps.is_multiple_of(IDLE_SWEEPS))
+            && sets.level() >= ClusterLevel::RECOVERY
+            && set.drives.is_active()
+            && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
+            && let Err(error) = self.sweep(&sets, set).await
+        {
+            tracing::debug!(set = %self.set, %error, "the sweep of changes is deferred");
+        }
+        NextPass::Usual
+    }
+}
+
+/// One pass over the records of a set and target, oldest first.
+struct BacklogPass {
+    sets: Arc<Sets>,
+    set: Set,
+    lane: Arc<ChangeLane>,
+}
+
+impl BacklogPass {
+    /// During an outage, a pass sends one record as a probe. The next pass continues behind it,
+    /// because the fault may be in that record.
+    async fn run(&self, position: &mut Bytes) -> Result<(), StoreError> {
+        let Self { sets, lane, .. } = self;
+        let now = sets.now_micros();
+        lane.retries.lock().retain(|_, at| (now..now + TURN_MICROS).contains(at));
+        let all = RecordRange::of(&lane.target(), now.saturating_sub(WRITTEN_MICROS));
+        let (front, back) = all.split_at(std::mem::take(position));
+        let mut ranges = vec![front, back];
+        while let Some(range) = ranges.pop() {
+            let (records, rest) = self.hold_page(range).await?;
+            ranges.extend(rest);
+            for (record, hold) in records {
+                let permits = record.permits(&lane.backlog_window).await;
+                let name = record.stored.name.key().name;
+                let delivery = lane.clone().deliver(sets.clone(), record, hold, permits);
+                if !lane.has_outage() {
+                    task::detach(delivery);
+                    continue;
+                }
+                delivery.await;
+                if lane.has_outage() {
+                    *position = [&name[..], &[0]].concat().into();
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes this node's due records from the first page of a range.
+    async fn hold_page(
+        &self,
+        range: RecordRange,
+    ) -> Result<(Vec<(ChangeRecord, RecordHold)>, Option<RecordRange>), StoreError> {
+        let Self { sets, set, lane } = self;
+        // Holds and claims end after their records, so they are read before them.
+        let held = lane.share(set.index()).held;
+        let start = sets.now_micros();
+        let mut busy = held.ids();
+        busy.extend(read_claims(sets, set, &lane.target()).await?);
+        let is_short = lane.queue == ChangeQueue::Large || lane.has_outage();
+        let (records, rest) = range.records(set, if is_short { 16 } else { 256 }).await?;
+        let nodes = live_nodes_of(set);
+        // A turn ends early enough for a claim to be stored before the next owner looks.
+        let turn = [start, sets.now_micros() + CLAIMED_MICROS];
+        let mut taken = Vec::new();
+        for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
+            let has_writer = record.stored.name.stored_micros + DUE_MICROS > start
+                && record.changes.iter().all(|change| change.kind != ChangeKind::Repair);
+            if !has_writer
+                && turn.iter().all(|at| owner(&nodes, record.id, *at) == set.drives.local)
+                && !busy.contains(&record.id)
+                && !lane.retries.lock().contains_key(&record.id)
+            {
+                taken.extend(held.hold(sets, record.id).map(|hold| (record, hold)));
+            }
+        }
+        Ok((taken, rest))
+    }
+}
+
+/// Records change their owners at different times, so that a backlog never pauses as a whole.
+fn owner(nodes: &[NodeIndex], id: u64, micros: u64) -> Option<NodeIndex> {
+    let turn = micros.wrapping_add(id) / TURN_MICROS;
+    Some(nodes[turn.checked_rem(nodes.len() as u64)? as usize])
+}

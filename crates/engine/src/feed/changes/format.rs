@@ -1,0 +1,101 @@
+//! The targets and the records of replication (`docs/format/feed.md`). Pure.
+
+use bytes::Bytes;
+use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
+use prost::Message;
+
+use crate::{
+    meta::ListedMeta,
+    replication::{Change, ChangeQueue, ReplicationNote, StoredChange, order_of},
+};
+
+/// In the order in which a change can pass through them.
+pub(super) const QUEUES: [ChangeQueue; 2] = [ChangeQueue::Small, ChangeQueue::Large];
+
+impl ChangeQueue {
+    /// The name of a notification target has no slash.
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Small => "small/",
+            Self::Large => "large/",
+        }
+    }
+
+    pub(super) fn target(self, destination: &str) -> String {
+        [self.prefix(), destination].concat()
+    }
+
+    /// The queue and the destination of a target, unless it is one for notifications.
+    pub(in crate::feed) fn of_target(target: &str) -> Option<(Self, &str)> {
+        QUEUES.into_iter().find_map(|queue| Some((queue, target.strip_prefix(queue.prefix())?)))
+    }
+
+    /// The changes of one record, which are sent together. With the longest keys they take 40 KiB.
+    pub(in crate::feed) const fn record_changes_max(self) -> usize {
+        match self {
+            Self::Small => 32,
+            Self::Large => 1,
+        }
+    }
+}
+
+/// The metadata of a record. Two of them concatenated are a record with the changes of both.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct StoredChanges {
+    #[prost(message, repeated, tag = "1")]
+    changes: Vec<StoredChange>,
+}
+
+pub(super) fn encode_changes(changes: &[Change]) -> Vec<u8> {
+    StoredChanges { changes: changes.iter().cloned().map(Into::into).collect() }.encode_to_vec()
+}
+
+pub(super) fn decode_changes(metadata: Bytes) -> Result<Vec<Change>, CodecError> {
+    let stored = StoredChanges::decode(metadata).map_err(|_| CodecError::Unknown("feed record"))?;
+    stored.changes.into_iter().map(Change::try_from).collect()
+}
+
+/// The encoded change of an entry, with each of its targets.
+pub(in crate::feed) fn changes_of(
+    (key, register): (&RegisterKey, VersionId),
+    entry: &Entry,
+    note: ReplicationNote,
+) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
+    let mut change = Change { key: key.name.clone(), ..Change::try_from(note.change)? };
+    if change.removed.is_none() {
+        let meta = ListedMeta::from_bytes(&entry.metadata)?;
+        change.version = meta.version_id(register);
+        change.size = meta.size;
+        change.order = order_of(register, entry);
+        change.is_delete_marker = entry.kind == EntryKind::DeleteMarker;
+    }
+    let queue = change.queue();
+    let encoded = encode_changes(&[change]);
+    Ok(note.destinations.iter().map(|id| (queue.target(id), encoded.clone())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{prelude::*, sample::Index, test_runner::TestRunner};
+
+    use super::*;
+    use crate::replication::ChangeKind;
+
+    #[test]
+    fn records_round_trip_and_damaged_ones_are_read_or_refused() {
+        let removed = Some(Box::default());
+        let removal = Change { kind: ChangeKind::Removed, removed, ..Change::default() };
+        let changes = [Change { key: "k".into(), size: 7, ..Change::default() }, removal];
+        let stored = [encode_changes(&changes[..1]), encode_changes(&changes[1..])].concat();
+        assert_eq!(decode_changes(stored.clone().into()).unwrap(), changes);
+        let check = |(at, byte): (Index, u8)| {
+            let mut damaged = stored.clone();
+            *at.get_mut(&mut damaged) = byte;
+            if let Ok(read) = decode_changes(damaged.into()) {
+                prop_assert_eq!(decode_changes(encode_changes(&read).into()), Ok(read));
+            }
+            Ok(())
+        };
+        TestRunner::deterministic().run(&any::<(Index, u8)>(), check).unwrap();
+    }
+}

@@ -1,0 +1,77 @@
+//! The records of one set and target that this node is delivering, and its one claim on them.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use holdfast_types::SetIndex;
+use parking_lot::Mutex;
+
+use crate::{
+    feed::claims::{CLAIM_AFTER, RENEW_EVERY, claim_on, release, renew},
+    set::sets::Sets,
+    task,
+};
+
+pub(super) struct HeldRecords {
+    set: SetIndex,
+    target: String,
+    /// `Some`, though perhaps empty, exactly while the task runs that keeps the claim.
+    ids: Mutex<Option<BTreeSet<u64>>>,
+}
+
+/// Keeps all other tasks and nodes away from a record until it is dropped.
+pub(super) struct RecordHold {
+    records: Arc<HeldRecords>,
+    pub(super) id: u64,
+}
+
+impl Drop for RecordHold {
+    fn drop(&mut self) {
+        if let Some(ids) = &mut *self.records.ids.lock() {
+            ids.remove(&self.id);
+        }
+    }
+}
+
+impl HeldRecords {
+    pub(super) fn new(set: SetIndex, target: String) -> Self {
+        Self { set, target, ids: Mutex::default() }
+    }
+
+    pub(super) fn ids(&self) -> BTreeSet<u64> {
+        self.ids.lock().clone().unwrap_or_default()
+    }
+
+    /// `None` if the record is held already.
+    pub(super) fn hold(self: &Arc<Self>, sets: &Arc<Sets>, id: u64) -> Option<RecordHold> {
+        let mut ids = self.ids.lock();
+        if ids.is_none() {
+            task::detach(self.clone().keep_claimed(sets.clone()));
+        }
+        ids.get_or_insert_default().insert(id).then(|| RecordHold { records: self.clone(), id })
+    }
+
+    /// Claims the records that are held at two checks in a row, until none is held.
+    async fn keep_claimed(self: Arc<Self>, sets: Arc<Sets>) {
+        let mut claim = None;
+        let mut claimed = BTreeSet::new();
+        let mut age = Duration::ZERO;
+        let mut earlier = self.ids();
+        loop {
+            tokio::time::sleep(CLAIM_AFTER).await;
+            age += CLAIM_AFTER;
+            if self.ids.lock().take_if(|ids| ids.is_empty()).is_some() {
+                break;
+            }
+            let ids = self.ids();
+            let is_due = |id: &u64| age >= RENEW_EVERY || !claimed.contains(id);
+            if sets.layout().nodes.len() > 1 && ids.intersection(&earlier).any(is_due) {
+                let record = claim_on(self.set, &self.target, ids.iter().copied());
+                Box::pin(renew(&sets, record, &mut claim)).await;
+                claimed.clone_from(&ids);
+                age = Duration::ZERO;
+            }
+            earlier = ids;
+        }
+        Box::pin(release(&sets, claim)).await;
+    }
+}

@@ -1,0 +1,272 @@
+//! [`ChangeLane`]: this node's deliveries to one queue of one destination.
+//!
+//! New records and the backlog each have a window of changes in flight, so that neither delays
+//! the other. Each record has a task of its own, so that a slow or failing one blocks nothing.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_types::SetIndex;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::{
+    error::StoreError,
+    feed::{
+        format::RecordName,
+        records::{FeedRecord, all_of, remove, replace, store},
+    },
+    replication::{Change, ChangeQueue, ChangeSink, SendOutcome},
+    set::sets::Sets,
+    task,
+};
+
+use super::{
+    changes_in,
+    format::encode_changes,
+    held::{HeldRecords, RecordHold},
+};
+
+/// So many windows of new changes wait in memory. Further ones are left to the backlog.
+const WAITING_WINDOWS: usize = 16;
+
+/// New records are left to the backlog for this long after the destination was unavailable.
+const OUTAGE_PAUSE_MICROS: u64 = 1_000_000;
+
+/// A failed record waits for a quarter of its age, but at most for this long.
+const RETRY_MICROS_MAX: u64 = 30_000_000;
+
+/// Failed records whose wait is tracked. Further ones are retried in every pass.
+const RETRIES_MAX: usize = 65_536;
+
+/// A lane is forgotten after this long without work, because its destination may be gone.
+const IDLE_MICROS_MAX: u64 = 600_000_000;
+
+/// The lanes of all targets.
+pub(in crate::feed) struct ChangeLanes {
+    pub(super) sets: Weak<Sets>,
+    pub(super) sink: Arc<dyn ChangeSink>,
+    /// By target, each with the time of its last use.
+    lanes: Mutex<BTreeMap<String, (Arc<ChangeLane>, u64)>>,
+}
+
+pub(super) struct ChangeLane {
+    sink: Arc<dyn ChangeSink>,
+    destination: String,
+    pub(super) queue: ChangeQueue,
+    waiting: Arc<Semaphore>,
+    new_window: Arc<Semaphore>,
+    pub(super) backlog_window: Arc<Semaphore>,
+    /// When the destination was last unavailable, unless it has responded since.
+    outage_micros: Mutex<Option<u64>>,
+    /// When failed records may be sent again, by ID.
+    pub(super) retries: Mutex<BTreeMap<u64, u64>>,
+    shares: Mutex<BTreeMap<SetIndex, LaneShare>>,
+}
+
+/// A lane's state for the records in one set.
+#[derive(Clone)]
+pub(super) struct LaneShare {
+    pub(super) held: Arc<HeldRecords>,
+    /// Where the next pass over the backlog starts. It is locked during a pass.
+    pub(super) position: Arc<tokio::sync::Mutex<Bytes>>,
+}
+
+/// A record with its changes.
+pub(super) struct ChangeRecord {
+    pub(super) stored: FeedRecord,
+    pub(super) changes: Vec<Change>,
+    /// Determines its owner, and names it in claims.
+    pub(super) id: u64,
+}
+
+impl ChangeLanes {
+    pub(super) fn new(sets: &Arc<Sets>, sink: Arc<dyn ChangeSink>) -> Self {
+        Self { sets: Arc::downgrade(sets), sink, lanes: Mutex::default() }
+    }
+
+    /// `None` for the target of notifications.
+    pub(super) fn of(&self, target: &str, now_micros: u64) -> Option<Arc<ChangeLane>> {
+        let (queue, destination) = ChangeQueue::of_target(target)?;
+        let mut lanes = self.lanes.lock();
+        if let Some((lane, used_micros)) = lanes.get_mut(target) {
+            *used_micros = now_micros;
+            return Some(lane.clone());
+        }
+        lanes.retain(|_, (lane, used_micros)| {
+            Arc::strong_count(lane) > 1 || now_micros < *used_micros + IDLE_MICROS_MAX
+        });
+        let lane = Arc::new(ChangeLane::new(self.sink.clone(), queue, destination));
+        lanes.insert(target.to_owned(), (lane.clone(), now_micros));
+        Some(lane)
+    }
+
+    /// Has a record sent that this node has just stored. It never waits, and returns `None` if it
+    /// leaves the record to the backlog.
+    pub(in crate::feed) fn hand_over(&self, stored: FeedRecord) -> Option<()> {
+        let sets = self.sets.upgrade()?;
+        let lane = self.of(&stored.name.target, sets.now_micros())?;
+        let waiting =
+            lane.waiting.clone().try_acquire_many_owned(stored.name.events.into()).ok()?;
+        let record = lane.read(stored)?;
+        let hold = lane.share(record.stored.set).held.hold(&sets, record.id)?;
+        task::detach(async move {
+            let permits = record.permits(&lane.new_window).await;
+            drop(waiting);
+            let outage = *lane.outage_micros.lock();
+            if outage.is_none_or(|at| sets.now_micros().abs_diff(at) > OUTAGE_PAUSE_MICROS) {
+                Box::pin(lane.deliver(sets, record, hold, permits)).await;
+            }
+        });
+        Some(())
+    }
+}
+
+impl ChangeRecord {
+    /// Waits until the window has a slot for each change.
+    pub(super) async fn permits(&self, window: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+        let permits = window.clone().acquire_many_owned(self.changes.len() as u32).await;
+        permits.expect("a window is never closed")
+    }
+}
+
+impl ChangeLane {
+    fn new(sink: Arc<dyn ChangeSink>, queue: ChangeQueue, destination: &str) -> Self {
+        // A new small change spends most of its time waiting until its status can be stored.
+        let (new, backlog) = match queue {
+            ChangeQueue::Small => (512, 256),
+            ChangeQueue::Large => (4, 4),
+        };
+        Self {
+            sink,
+            destination: destination.to_owned(),
+            queue,
+            waiting: Arc::new(Semaphore::new(WAITING_WINDOWS * new)),
+            new_window: Arc::new(Semaphore::new(new)),
+            backlog_window: Arc::new(Semaphore::new(backlog)),
+            outage_micros: Mutex::default(),
+            retries: Mutex::default(),
+            shares: Mutex::default(),
+        }
+    }
+
+    pub(super) fn target(&self) -> String {
+        self.queue.target(&self.destination)
+    }
+
+    pub(super) fn share(&self, set: SetIndex) -> LaneShare {
+        let new = || LaneShare {
+            held: Arc::new(HeldRecords::new(set, self.target())),
+            position: Arc::default(),
+        };
+        self.shares.lock().entry(set).or_insert_with(new).clone()
+    }
+
+    pub(super) fn has_outage(&self) -> bool {
+        self.outage_micros.lock().is_some()
+    }
+
+    pub(super) fn read(&self, stored: FeedRecord) -> Option<ChangeRecord> {
+        let changes = changes_in(&stored)
+            .inspect_err(|error| tracing::error!(%error, "cannot read a record of the feed"))
+            .ok()?;
+        let id = match (self.queue, changes.first()) {
+            // A repair may queue a body that is being sent. Both records then have one ID.
+            (ChangeQueue::Large, Some(Change { key, version, .. })) => {
+                xxh3_64_with_seed(key, (version.0 ^ (version.0 >> 64)) as u64)
+            }
+            _ => stored.name.nonce,
+        };
+        Some(ChangeRecord { stored, changes, id })
+    }
+
+    /// Sends a record's changes, and removes those from it that are done.
+    pub(super) async fn deliver(
+        self: Arc<Self>,
+        sets: Arc<Sets>,
+        record: ChangeRecord,
+        hold: RecordHold,
+        mut permits: OwnedSemaphorePermit,
+    ) {
+        let mut sends = Vec::with_capacity(record.changes.len());
+        for change in &record.changes {
+            // The last slot is kept until the record is deleted, which limits these tasks.
+            let permit = if permits.num_permits() > 1 { permits.split(1) } else { None };
+            let sending = self.sink.send(&self.destination, change, self.queue);
+            sends.push(async move {
+                let outcome = sending.await;
+                drop(permit);
+                outcome
+            });
+        }
+        let outcomes = join_all(sends).await;
+        let now = sets.now_micros();
+        let is_outage = outcomes.iter().all(|it| *it == SendOutcome::Unavailable);
+        *self.outage_micros.lock() = is_outage.then_some(now);
+        if outcomes.contains(&SendOutcome::Failed) {
+            let age = now.saturating_sub(record.stored.name.stored_micros);
+            let mut retries = self.retries.lock();
+            if retries.len() < RETRIES_MAX {
+                retries.insert(hold.id, now + (age / 4).min(RETRY_MICROS_MAX));
+            }
+        }
+        if let Err(error) = Box::pin(self.reduce(&sets, record, &outcomes)).await {
+            tracing::debug!(%error, "sent changes stay in the feed, and will be sent again");
+        }
+    }
+
+    /// Unsent changes keep their record's name, or at least its time (INV-FEED-4).
+    async fn reduce(
+        &self,
+        sets: &Sets,
+        ChangeRecord { stored, changes, .. }: ChangeRecord,
+        outcomes: &[SendOutcome],
+    ) -> Result<(), StoreError> {
+        let mut large = Vec::new();
+        let mut rest = Vec::new();
+        for (change, outcome) in changes.into_iter().zip(outcomes) {
+            match outcome {
+                SendOutcome::Done => {}
+                SendOutcome::TooLarge if self.queue == ChangeQueue::Small => large.push(change),
+                _ => rest.push(change),
+            }
+        }
+        if !large.is_empty() {
+            let target = (ChangeQueue::Large, self.destination.as_str());
+            Box::pin(store_changes(sets, target, stored.name.stored_micros, &large)).await?;
+        }
+        let set = sets.at(stored.set)?;
+        if rest.is_empty() {
+            remove(set, &stored.name).await?;
+        } else if rest.len() < outcomes.len() {
+            Box::pin(replace(set, &stored.name, encode_changes(&rest).into())).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Stores changes in new records, each in the set that new objects with its first key go to.
+pub(super) async fn store_changes(
+    sets: &Sets,
+    (queue, destination): (ChangeQueue, &str),
+    stored_micros: u64,
+    changes: &[Change],
+) -> Result<(), StoreError> {
+    let mut writes = Vec::new();
+    for chunk in changes.chunks(queue.record_changes_max()) {
+        let events = chunk.len() as u16;
+        let name =
+            RecordName { target: queue.target(destination), stored_micros, events, nonce: 0 };
+        let layout = sets.layout();
+        let set = layout.set_for_name(layout.goal(), chunk[0].bucket_id, &chunk[0].key);
+        let set = set.expect("a layout has its newest map");
+        let record = FeedRecord { set, name, metadata: encode_changes(chunk).into() };
+        writes.push(async move { store(sets, record).await.map(drop) });
+    }
+    all_of(writes).await
+}

@@ -1,0 +1,197 @@
+//! The changes that wait for the destinations of replication (`docs/protocol.md`, "Changes for
+//! replication"). They are stored like events, but all nodes send them at once, record by record.
+//!
+//! | module | holds |
+//! |---|---|
+//! | this one | what senders, repairs and operators ask for |
+//! | `drain` | the search for this node's records in a backlog |
+//! | `lane` | this node's deliveries to one target |
+//! | `held` | the records that this node is delivering, and its claim on them |
+//! | `format` | the names of targets and the stored form of records |
+
+mod drain;
+pub(super) mod format;
+mod held;
+mod lane;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
+
+use futures::future::try_join_all;
+use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
+
+use crate::{
+    error::{StoreError, damaged},
+    replication::{Change, ChangeBacklog, ChangeSink},
+    set::{Set, sets::Sets},
+};
+
+use self::{
+    drain::ChangeSweeper,
+    format::{QUEUES, decode_changes},
+    lane::{ChangeLanes, store_changes},
+};
+use super::{
+    drop_in,
+    format::CLAIM_TIME_BASE,
+    records::{FeedRecord, RecordRange},
+    sweeper::live_nodes_of,
+};
+
+/// Changes of one queue that a status counts in one set.
+const COUNTED_CHANGES_MAX: u64 = 50_000;
+
+/// This node's lanes, once it has a sender.
+pub(super) type LanesSlot = Arc<OnceLock<Arc<ChangeLanes>>>;
+
+/// The unsent changes of the cluster, and this process' part in sending them.
+pub struct ChangeFeed {
+    pub(super) sets: Arc<Sets>,
+    pub(super) lanes: LanesSlot,
+}
+
+impl ChangeFeed {
+    /// Starts to send changes. Must be called within a tokio runtime.
+    ///
+    /// # Panics
+    /// When it is called twice.
+    pub fn start(&self, sink: Arc<dyn ChangeSink>) {
+        let lanes = Arc::new(ChangeLanes::new(&self.sets, sink));
+        assert!(self.lanes.set(lanes.clone()).is_ok(), "the feed is started once");
+        if self.sets.seams.local.is_some() {
+            self.sets.start_in_every_set(move |set| {
+                set.schedule_repair(Box::new(ChangeSweeper::new(lanes.clone(), set.index())));
+            });
+        }
+    }
+
+    /// The number of nodes that share the sending; at least 1.
+    #[must_use]
+    pub fn live_nodes(&self) -> usize {
+        self.sets.all().iter().flat_map(live_nodes_of).collect::<BTreeSet<_>>().len().max(1)
+    }
+
+    /// Stores changes that no write has caused.
+    ///
+    /// # Errors
+    /// When no set accepts them. Some may be stored then.
+    pub async fn enqueue(
+        &self,
+        destination: &str,
+        mut changes: Vec<Change>,
+    ) -> Result<(), StoreError> {
+        let sets = &self.sets;
+        sets.require_level(ClusterLevel::RECOVERY, "replication").await?;
+        for queue in QUEUES {
+            let own: Vec<Change> = changes.extract_if(.., |it| it.queue() == queue).collect();
+            Box::pin(store_changes(sets, (queue, destination), sets.now_micros(), &own)).await?;
+        }
+        Ok(())
+    }
+
+    /// A time before which every stored change has been sent: that of the oldest waiting record,
+    /// or the start of this call (INV-FEED-4).
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    pub async fn delivered_before(&self, destination: &str) -> Result<u64, StoreError> {
+        let mut before = self.sets.now_micros();
+        // A record that moves is stored in its new place before it is deleted from the old one. So
+        // the large queue is scanned last, and a second scan finds what left a pool in the first.
+        let pool_of = |set: Option<&Set>| self.sets.layout().pool_of(set?.index());
+        let sets = self.sets.all();
+        let scans = if pool_of(sets.first()) == pool_of(sets.last()) { 1 } else { 2 };
+        for queue in QUEUES {
+            for _ in 0..scans {
+                let range = RecordRange::of(&queue.target(destination), before);
+                let firsts = self.sets.all().iter().map(|set| range.clone().first(set));
+                let firsts = try_join_all(firsts).await?.into_iter().flatten();
+                before = firsts.map(|name| name.stored_micros).fold(before, u64::min);
+            }
+        }
+        Ok(before)
+    }
+
+    /// Counts the changes that wait for a destination.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    pub async fn backlog(&self, destination: &str) -> Result<ChangeBacklog, StoreError> {
+        let counts = self.ranges(destination).into_iter().map(count_in);
+        let parts = try_join_all(counts).await?;
+        Ok(ChangeBacklog {
+            changes: parts.iter().map(|part| part.changes).sum(),
+            bytes: parts.iter().map(|part| part.bytes).sum(),
+            is_lower_bound: parts.iter().any(|part| part.is_lower_bound),
+            oldest_micros: parts.iter().filter_map(|part| part.oldest_micros).min(),
+        })
+    }
+
+    /// Up to `limit` of the changes that wait for a destination.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    pub async fn waiting(
+        &self,
+        destination: &str,
+        limit: usize,
+    ) -> Result<Vec<Change>, StoreError> {
+        let mut changes = Vec::new();
+        for (set, range) in self.ranges(destination) {
+            let mut next = Some(range);
+            while let Some(range) = next.filter(|_| changes.len() < limit) {
+                let (records, rest) = range.records(set, limit.min(PAGE_KEYS_MAX)).await?;
+                next = rest;
+                for record in &records {
+                    changes.extend(changes_in(record)?);
+                }
+            }
+        }
+        changes.truncate(limit);
+        Ok(changes)
+    }
+
+    /// Discards the changes that wait for a destination, and returns about how many.
+    ///
+    /// # Errors
+    /// When a set has no write quorum. Some changes may be gone then.
+    pub async fn drop_backlog(&self, destination: &str) -> Result<u64, StoreError> {
+        let mut dropped = 0;
+        for (set, range) in self.ranges(destination) {
+            dropped += Box::pin(drop_in(set, range)).await?;
+        }
+        Ok(dropped)
+    }
+
+    /// The records of both queues in each set.
+    fn ranges(&self, destination: &str) -> Vec<(&Set, RecordRange)> {
+        let mut ranges = Vec::new();
+        for queue in QUEUES {
+            let range = RecordRange::of(&queue.target(destination), CLAIM_TIME_BASE);
+            ranges.extend(self.sets.all().iter().map(|set| (set, range.clone())));
+        }
+        ranges
+    }
+}
+
+async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, StoreError> {
+    let mut backlog = ChangeBacklog::default();
+    let mut next = Some(range);
+    while let Some(range) = next.take_if(|_| backlog.changes < COUNTED_CHANGES_MAX) {
+        let (records, rest) = range.records(set, PAGE_KEYS_MAX).await?;
+        next = rest;
+        for record in &records {
+            let changes = changes_in(record)?;
+            backlog.changes += changes.len() as u64;
+            backlog.bytes += changes.iter().map(Change::body_bytes).sum::<u64>();
+            backlog.oldest_micros.get_or_insert(record.name.stored_micros);
+        }
+    }
+    Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })
+}
+
+fn changes_in(record: &FeedRecord) -> Result<Vec<Change>, StoreError> {
+    decode_changes(record.metadata.clone()).map_err(|error| damaged(&record.name.key(), &error))
+}

@@ -1,0 +1,198 @@
+//! The changes that wait for a destination, and the interface of their sender.
+
+use bytes::Bytes;
+use holdfast_macros::dyn_async;
+use holdfast_types::{BucketId, Entry, HybridTime, VersionId, codec::CodecError};
+use prost::{Enumeration, Message};
+
+use crate::meta::ObjectMeta;
+
+/// A larger body waits in [`ChangeQueue::Large`].
+pub const LARGE_BODY_BYTES: u64 = 8 << 20;
+
+/// What happened to a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+pub enum ChangeKind {
+    /// It was created, as an object or as a delete marker.
+    Written = 0,
+    /// Its tags, ACL or lock changed.
+    Revised = 1,
+    /// It was deleted permanently.
+    Removed = 2,
+    /// A comparison found it missing or different at the destination.
+    Repair = 3,
+}
+
+/// A change of one version. Unless it is a removal, the sender sends the version's present state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The bucket's ID, because names are reused.
+    pub bucket_id: BucketId,
+    /// The object's key.
+    pub key: Bytes,
+    /// The ID that clients know the version by.
+    pub version: VersionId,
+    /// What happened.
+    pub kind: ChangeKind,
+    /// The size of the body; 0 for a removal.
+    pub size: u64,
+    /// The version's order. For a delete in a bucket without versioning, that of its tombstone.
+    pub order: HybridTime,
+    /// When it happened, in microseconds since the Unix epoch.
+    pub time_micros: u64,
+    /// Whether the version is a delete marker.
+    pub is_delete_marker: bool,
+    /// The last lock, times and origin of a version that was deleted by its ID.
+    pub removed: Option<Box<ObjectMeta>>,
+}
+
+/// A version or delete marker as a sender reads it.
+#[derive(Clone, Debug)]
+pub struct VersionState {
+    /// The ID that clients know it by.
+    pub version: VersionId,
+    /// Its rank among the versions of its key.
+    pub order: HybridTime,
+    /// Whether it is a delete marker.
+    pub is_delete_marker: bool,
+    /// Its record as it is stored, so without the checksums of an encrypted object.
+    pub meta: ObjectMeta,
+}
+
+/// Each destination has two queues, so that a long transfer delays no small object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeQueue {
+    /// Small bodies, and changes without a body.
+    Small,
+    /// Bodies above [`LARGE_BODY_BYTES`].
+    Large,
+}
+
+/// The result of sending a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendOutcome {
+    /// It has arrived, or is no longer needed.
+    Done,
+    /// It is retried later, and others go on.
+    Failed,
+    /// The destination accepts nothing, so it is only probed until it does.
+    Unavailable,
+    /// It needs a large body, and moves to that queue.
+    TooLarge,
+}
+
+/// The way to the destinations.
+#[dyn_async]
+pub trait ChangeSink: Send + Sync + 'static {
+    /// Whether this node knows of any destination. Without one, the feed is rarely scanned.
+    fn has_destinations(&self) -> bool;
+
+    /// Sends one change. Hundreds of calls overlap, and each may take long but must end.
+    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome;
+}
+
+/// The changes that wait for one destination, in the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangeBacklog {
+    /// How many wait.
+    pub changes: u64,
+    /// The size of their bodies.
+    pub bytes: u64,
+    /// Whether there are more than were counted.
+    pub is_lower_bound: bool,
+    /// When the oldest was stored, in microseconds since the Unix epoch.
+    pub oldest_micros: Option<u64>,
+}
+
+impl Change {
+    /// The bytes that probably have to be sent.
+    pub(crate) fn body_bytes(&self) -> u64 {
+        if self.kind == ChangeKind::Revised { 0 } else { self.size }
+    }
+
+    pub(crate) fn queue(&self) -> ChangeQueue {
+        if self.body_bytes() > LARGE_BODY_BYTES { ChangeQueue::Large } else { ChangeQueue::Small }
+    }
+}
+
+/// The order of a version. The entry of a replica has a local one, unless it is `null`.
+pub(crate) fn order_of(register: VersionId, entry: &Entry) -> HybridTime {
+    register.order().unwrap_or(entry.order).time
+}
+
+/// The part of an entry's note that is for replication.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct ReplicationNote {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) destinations: Vec<String>,
+    /// Without what the entry itself says.
+    #[prost(message, required, tag = "2")]
+    pub(crate) change: StoredChange,
+}
+
+/// The stored form of a [`Change`] (`docs/format/feed.md`). Never reuse a number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct StoredChange {
+    #[prost(string, tag = "1")]
+    bucket: String,
+    #[prost(bytes = "vec", tag = "2")]
+    bucket_id: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(bytes = "vec", tag = "4")]
+    version: Vec<u8>,
+    #[prost(enumeration = "ChangeKind", tag = "5")]
+    kind: i32,
+    #[prost(uint64, tag = "6")]
+    size: u64,
+    #[prost(uint64, tag = "7")]
+    order: u64,
+    #[prost(uint64, tag = "8")]
+    time_micros: u64,
+    #[prost(bool, tag = "9")]
+    is_delete_marker: bool,
+    #[prost(bytes = "bytes", optional, tag = "10")]
+    removed: Option<Bytes>,
+}
+
+impl From<Change> for StoredChange {
+    fn from(change: Change) -> Self {
+        Self {
+            bucket: change.bucket,
+            bucket_id: change.bucket_id.to_bytes().to_vec(),
+            key: change.key,
+            version: change.version.0.to_be_bytes().to_vec(),
+            kind: change.kind.into(),
+            size: change.size,
+            order: change.order.0,
+            time_micros: change.time_micros,
+            is_delete_marker: change.is_delete_marker,
+            removed: change.removed.map(|meta| meta.to_bytes()),
+        }
+    }
+}
+
+impl TryFrom<StoredChange> for Change {
+    type Error = CodecError;
+
+    fn try_from(stored: StoredChange) -> Result<Self, CodecError> {
+        let id = |bytes: &[u8]| {
+            bytes.try_into().map(u128::from_be_bytes).map_err(|_| CodecError::Unknown("ID"))
+        };
+        let removed = stored.removed.as_deref().map(ObjectMeta::from_bytes).transpose()?;
+        Ok(Self {
+            kind: stored.kind(),
+            bucket: stored.bucket,
+            bucket_id: BucketId(id(&stored.bucket_id)?),
+            key: stored.key,
+            version: VersionId(id(&stored.version)?),
+            size: stored.size,
+            order: HybridTime(stored.order),
+            time_micros: stored.time_micros,
+            is_delete_marker: stored.is_delete_marker,
+            removed: removed.map(Box::new),
+        })
+    }
+}

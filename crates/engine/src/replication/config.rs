@@ -1,0 +1,177 @@
+//! The setting [`REPLICATION`]: a bucket's destinations, which operators add, and its rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    attributes::Tags,
+    error::StoreError,
+    settings::{REPLICATION, Versioning},
+};
+
+/// Where a bucket's objects are replicated to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicationConfig {
+    /// The mirrors, and the destinations that rules may name.
+    pub destinations: Vec<BucketDestination>,
+    /// The rules of PutBucketReplication.
+    pub rules: Vec<ReplicationRule>,
+    /// S3's `Role`, which is only returned.
+    pub role: String,
+}
+
+/// What writes need to know of a destination. Its address and keys are stored elsewhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketDestination {
+    /// Its ID.
+    pub id: String,
+    /// The name of the remote bucket.
+    pub bucket: String,
+    /// Whether SSE-C objects are accepted and stay local, instead of being refused.
+    pub skips_sse_c: bool,
+    /// Set for a mirror, which has no rules.
+    pub mirror: Option<MirrorScope>,
+    /// Rises with every change of this destination or its rules.
+    pub scope: u64,
+}
+
+/// What a mirror gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorScope {
+    /// The keys that begin with this.
+    pub prefix: String,
+    /// Whether it gets deletes.
+    pub deletes: bool,
+}
+
+/// Selects objects for one destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicationRule {
+    /// Unique in its bucket.
+    pub id: String,
+    /// The ID of the destination.
+    pub destination: String,
+    /// Whether it applies.
+    pub is_enabled: bool,
+    /// Of the matching rules for one destination, the one with the highest priority applies.
+    pub priority: i32,
+    /// It matches the keys that begin with this.
+    pub prefix: String,
+    /// It matches the versions that have all of these. Delete markers have none.
+    pub tags: Tags,
+    /// Whether new delete markers are sent.
+    pub delete_markers: bool,
+    /// Whether permanent deletes of versions and markers are sent.
+    pub deletes: bool,
+    /// Whether versions from before the rule are sent.
+    pub existing_objects: bool,
+    /// Whether local changes to the tags, ACL and lock of a replica are sent.
+    pub replica_changes: bool,
+    /// The storage class that the client named, or empty.
+    pub storage_class: String,
+    /// The destination as the client named it, or empty.
+    pub arn: String,
+}
+
+impl BucketDestination {
+    /// The name by which rules refer to it.
+    #[must_use]
+    pub fn arn(&self) -> String {
+        format!("arn:minio:replication::{}:{}", self.id, self.bucket)
+    }
+}
+
+impl ReplicationConfig {
+    /// Reads the setting; empty if the bucket has none.
+    #[must_use]
+    pub fn of(texts: &BTreeMap<String, String>) -> Self {
+        texts.get(REPLICATION).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    /// Writes the setting, or removes it if it is empty.
+    pub fn store(&self, texts: &mut BTreeMap<String, String>) {
+        if self.destinations.is_empty() && self.rules.is_empty() {
+            texts.remove(REPLICATION);
+            return;
+        }
+        let before = Self::of(texts);
+        let mut stored = self.clone();
+        for new in &mut stored.destinations {
+            let Some(old) = before.destination(&new.id) else { continue };
+            new.scope = old.scope;
+            if *new != *old || self.rules_of(&old.id).ne(before.rules_of(&old.id)) {
+                new.scope += 1;
+            }
+        }
+        let text = serde_json::to_string(&stored).expect("it has plain values");
+        texts.insert(REPLICATION.to_owned(), text);
+    }
+
+    /// The destination with this ID.
+    #[must_use]
+    pub fn destination(&self, id: &str) -> Option<&BucketDestination> {
+        self.destinations.iter().find(|destination| destination.id == id)
+    }
+
+    /// Removes a destination with its rules.
+    pub fn remove_destination(&mut self, id: &str) {
+        self.destinations.retain(|destination| destination.id != id);
+        self.rules.retain(|rule| rule.destination != id);
+    }
+
+    /// The rule that decides what a destination gets of a version.
+    #[must_use]
+    pub fn rule_for(&self, destination: &str, key: &[u8], tags: &Tags) -> Option<&ReplicationRule> {
+        self.rules_by_prefix(destination, key)
+            .filter(|rule| rule.tags.iter().all(|(name, value)| tags.get(name) == Some(value)))
+            .max_by_key(|rule| rule.priority)
+    }
+
+    /// The enabled rules of a destination that may match a key, whatever its tags are.
+    pub(super) fn rules_by_prefix<'a>(
+        &'a self,
+        destination: &str,
+        key: &[u8],
+    ) -> impl Iterator<Item = &'a ReplicationRule> {
+        self.rules_of(destination)
+            .filter(move |rule| rule.is_enabled && key.starts_with(rule.prefix.as_bytes()))
+    }
+
+    fn rules_of<'a>(&'a self, destination: &str) -> impl Iterator<Item = &'a ReplicationRule> {
+        self.rules.iter().filter(move |rule| rule.destination == destination)
+    }
+
+    /// Checks the settings that a bucket is about to get.
+    pub(crate) fn check(
+        before: Versioning,
+        texts: &BTreeMap<String, String>,
+    ) -> Result<(), StoreError> {
+        let Some(text) = texts.get(REPLICATION) else { return Ok(()) };
+        let invalid = |message| StoreError::InvalidRequest { message };
+        let config: Self = serde_json::from_str(text)
+            .map_err(|error| invalid(format!("cannot read the replication setting: {error}")))?;
+        let mut ids = BTreeSet::new();
+        for ReplicationRule { id, destination, .. } in &config.rules {
+            if !ids.insert(id) {
+                return Err(invalid(format!("two replication rules have the ID {id:?}")));
+            }
+            if config.destination(destination).is_none_or(|it| it.mirror.is_some()) {
+                let problem = "is a mirror, or is not a destination of this bucket";
+                return Err(invalid(format!("rule {id:?} names {destination}, which {problem}")));
+            }
+        }
+        if config.rules.is_empty() || Versioning::of(texts) == Versioning::Enabled {
+            Ok(())
+        } else if before == Versioning::Enabled {
+            let message = "remove the bucket's replication rules before you suspend its versioning";
+            Err(StoreError::InvalidBucketState { message: message.to_owned() })
+        } else {
+            Err(invalid("enable the bucket's versioning before you add replication rules".into()))
+        }
+    }
+}

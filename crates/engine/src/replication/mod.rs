@@ -1,0 +1,31 @@
+//! The source's side of replication: which destinations get a write, and what they are told of it.
+//! Pure. The [`ChangeFeed`](crate::ChangeFeed) keeps the changes until they are sent.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `config` | a bucket's destinations and rules |
+//! | `site` | a bucket's role in a pair of sites |
+//! | `policy` | the destinations of one write |
+//! | `status` | the replication status of a version |
+//! | `change` | the changes that wait for a destination, and the interface of their sender |
+
+mod change;
+mod config;
+mod policy;
+mod site;
+mod status;
+
+pub use self::{
+    change::{
+        Change, ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, LARGE_BODY_BYTES, SendOutcome,
+        VersionState,
+    },
+    config::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
+    policy::check_sse_c,
+    site::{SiteRole, SiteSetting},
+    status::{ReplicationState, ReplicationStatus},
+};
+pub(crate) use self::{
+    change::{ReplicationNote, StoredChange, order_of},
+    policy::{ReplicatedWrite, ReplicationPolicy, WriteCause},
+};

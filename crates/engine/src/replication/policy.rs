@@ -1,0 +1,177 @@
+//! Decides which destinations get a write, from the bucket's settings alone.
+//!
+//! | Cause | Rule | Mirror | Standby site |
+//! |---|---|---|---|
+//! | A client | yes | yes | yes |
+//! | Lifecycle | no | yes | yes |
+//! | A forced delete | no | no | yes |
+//! | A replica | only a delete that removed something | yes | yes |
+
+use holdfast_types::{
+    BucketId,
+    sabotage::{Bug, planted},
+};
+
+use crate::{
+    error::StoreError,
+    events::ObjectChange,
+    meta::{Mode, ObjectMeta},
+    settings::{BucketSettings, Versioning},
+};
+
+use super::{
+    BucketDestination, Change, ChangeKind, MirrorScope, ReplicationConfig, ReplicationNote,
+    ReplicationStatus, SiteRole, SiteSetting,
+};
+
+/// Why an entry is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteCause {
+    Client,
+    Lifecycle,
+    /// MinIO's deletion of a whole prefix or bucket.
+    ForcedDelete,
+    Replica,
+}
+
+/// The parsed settings of a bucket that has destinations.
+#[derive(Debug)]
+pub(crate) struct ReplicationPolicy {
+    config: ReplicationConfig,
+    site: Option<SiteSetting>,
+    has_versions: bool,
+    is_importing: bool,
+}
+
+/// A write to a bucket that has destinations.
+pub(crate) struct ReplicatedWrite<'a> {
+    pub(crate) policy: &'a ReplicationPolicy,
+    pub(crate) bucket: &'a str,
+    pub(crate) bucket_id: BucketId,
+    pub(crate) time_micros: u64,
+    pub(crate) cause: WriteCause,
+}
+
+/// Checks that a key may be written with SSE-C, which no sender can decrypt.
+///
+/// # Errors
+/// [`StoreError::InvalidRequest`] if a destination would miss the object, and its operator has not
+/// accepted that.
+pub fn check_sse_c(settings: &BucketSettings, key: &[u8]) -> Result<(), StoreError> {
+    let Some(policy) = ReplicationPolicy::of(settings) else { return Ok(()) };
+    let mut strict = policy.config.destinations.iter().filter(|it| !it.skips_sse_c);
+    if strict.any(|it| policy.covers(it, key)) || policy.site.is_some_and(|it| !it.skips_sse_c) {
+        let message = "this key is replicated, which is not possible with SSE-C; use SSE-S3 or \
+                       SSE-KMS, or have the operator add the destination with --exclude-sse-c";
+        return Err(StoreError::InvalidRequest { message: message.to_owned() });
+    }
+    Ok(())
+}
+
+impl ReplicationPolicy {
+    /// `None` if the bucket sends nothing.
+    pub(crate) fn of(settings: &BucketSettings) -> Option<Self> {
+        let site = SiteSetting::of(&settings.texts);
+        if site.as_ref().is_some_and(|site| site.role == SiteRole::Standby) {
+            return None;
+        }
+        let site = site.filter(|site| !site.destination.is_empty());
+        let config = ReplicationConfig::of(&settings.texts);
+        (site.is_some() || !config.destinations.is_empty()).then(|| Self {
+            config,
+            site,
+            has_versions: settings.versioning() != Versioning::Unversioned,
+            is_importing: settings.is_importing(),
+        })
+    }
+
+    /// Drops a version's statuses for destinations that the bucket no longer has.
+    pub(crate) fn forget_removed(&self, meta: &mut ObjectMeta) {
+        meta.retain_statuses(|id| self.config.destination(id).is_some());
+    }
+
+    /// Whether the destination of an enabled rule still waits for a version.
+    pub(crate) fn awaits(&self, key: &[u8], meta: &ObjectMeta) -> bool {
+        self.config.destinations.iter().any(|destination| {
+            meta.status_at(&destination.id).is_some_and(|it| it != ReplicationStatus::Completed)
+                && self.covers(destination, key)
+        })
+    }
+
+    /// Whether a destination gets a key, given the right tags.
+    fn covers(&self, destination: &BucketDestination, key: &[u8]) -> bool {
+        match &destination.mirror {
+            Some(mirror) => key.starts_with(mirror.prefix.as_bytes()),
+            None => self.config.rules_by_prefix(&destination.id, key).next().is_some(),
+        }
+    }
+}
+
+impl ReplicatedWrite<'_> {
+    /// The note for this change to a version, which it marks as pending for the rules that get it.
+    /// `removal` has the facts of a deleted version, which its tombstone lacks.
+    pub(crate) fn note(
+        &self,
+        key: &[u8],
+        change: ObjectChange,
+        meta: &mut ObjectMeta,
+        removal: Change,
+    ) -> Option<ReplicationNote> {
+        let ReplicationPolicy { config, site, .. } = self.policy;
+        let is_sse_c = meta.envelope().is_some_and(|it| it.mode() == Mode::Customer);
+        // A mirror or a site may have an object that an excluded one replaces, so both are told.
+        let mut destinations: Vec<String> = site.iter().map(|it| it.destination.clone()).collect();
+        for destination in config.destinations.iter().filter(|it| self.policy.covers(it, key)) {
+            let BucketDestination { id, mirror, skips_sse_c, .. } = destination;
+            if let Some(mirror) = mirror {
+                destinations.extend(self.is_mirrored(mirror, change).then(|| id.clone()));
+            } else if !(is_sse_c && *skips_sse_c) && self.matches_rule(id, key, change, meta) {
+                meta.mark_pending(id);
+                destinations.push(id.clone());
+            }
+        }
+        let kind = match change {
+            ObjectChange::Created | ObjectChange::MarkerCreated => ChangeKind::Written,
+            ObjectChange::Removed => ChangeKind::Removed,
+            _ => ChangeKind::Revised,
+        };
+        let Self { bucket, bucket_id, time_micros, .. } = *self;
+        let change = Change { bucket: bucket.to_owned(), bucket_id, time_micros, kind, ..removal };
+        (!destinations.is_empty()).then(|| ReplicationNote { destinations, change: change.into() })
+    }
+
+    fn is_mirrored(&self, mirror: &MirrorScope, change: ObjectChange) -> bool {
+        match change {
+            _ if self.cause == WriteCause::ForcedDelete => false,
+            ObjectChange::Created | ObjectChange::Tags => true,
+            ObjectChange::MarkerCreated => mirror.deletes,
+            // An older version may become the current one.
+            ObjectChange::Removed => mirror.deletes || self.policy.has_versions,
+            ObjectChange::Acl | ObjectChange::Retention | ObjectChange::LegalHold => false,
+        }
+    }
+
+    fn matches_rule(&self, id: &str, key: &[u8], change: ObjectChange, meta: &ObjectMeta) -> bool {
+        let config = &self.policy.config;
+        // A destination keeps getting the changes of a version whose tags no longer match.
+        let earlier = || {
+            meta.status_at(id)?;
+            config.rules_by_prefix(id, key).max_by_key(|rule| rule.priority)
+        };
+        let Some(rule) = config.rule_for(id, key, &meta.tags).or_else(earlier) else {
+            return false;
+        };
+        match (self.cause, change) {
+            (WriteCause::Client, ObjectChange::Created) => true,
+            (WriteCause::Client, ObjectChange::MarkerCreated) => rule.delete_markers,
+            (WriteCause::Client, ObjectChange::Removed) => rule.deletes,
+            (WriteCause::Client, _) => rule.replica_changes || meta.origin.is_none(),
+            // This side may have sent the version back since the other side deleted it.
+            (WriteCause::Replica, ObjectChange::Removed) if rule.deletes => {
+                tracing::debug!(rare_path = "replica echo", "a replica delete is sent back");
+                !self.policy.is_importing && !planted(Bug::ReplicaDeleteNotEchoed)
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The setting [`SITE`], which every bucket has while its cluster is one of a pair of sites.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::settings::SITE;
+
+/// The role of a bucket's site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SiteRole {
+    /// It accepts writes, and sends every change to the standby.
+    #[default]
+    Primary,
+    /// A read-only primary, which sends its last changes.
+    Draining,
+    /// It accepts only the primary's changes, and sends none.
+    Standby,
+}
+
+/// A bucket's part in a pair of sites.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteSetting {
+    /// The role of this site.
+    pub role: SiteRole,
+    /// It rises whenever the other site becomes the primary.
+    pub term: u64,
+    /// The destination ID of the standby; empty if there is none.
+    pub destination: String,
+    /// Whether SSE-C objects are accepted and stay local, instead of being refused.
+    pub skips_sse_c: bool,
+    /// At the standby, the revision of the primary's settings that the bucket has.
+    pub revision: u64,
+}
+
+impl SiteSetting {
+    /// Reads the setting. One that cannot be read makes the bucket read-only.
+    #[must_use]
+    pub fn of(texts: &BTreeMap<String, String>) -> Option<Self> {
+        let standby = |_| Self { role: SiteRole::Standby, ..Self::default() };
+        Some(serde_json::from_str(texts.get(SITE)?).unwrap_or_else(standby))
+    }
+
+    /// Writes the setting.
+    pub fn store(&self, texts: &mut BTreeMap<String, String>) {
+        texts.insert(SITE.to_owned(), serde_json::to_string(self).expect("it has plain values"));
+    }
+
+    /// Whether clients may change the bucket's objects.
+    #[must_use]
+    pub fn accepts_writes(&self) -> bool {
+        self.role == SiteRole::Primary
+    }
+}

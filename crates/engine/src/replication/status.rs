@@ -1,0 +1,111 @@
+//! The replication status of a version, for each destination of its bucket's rules.
+//!
+//! ```text
+//! write or revision --> Pending --> Completed
+//!                          `--> Failed --^
+//! ```
+
+use std::collections::BTreeMap;
+
+use prost::{Enumeration, Message};
+
+use crate::meta::ObjectMeta;
+
+/// Whether a destination has a version. The worst status has the highest number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
+pub enum ReplicationStatus {
+    /// It has the version's present state.
+    Completed = 0,
+    /// A change waits to be sent.
+    Pending = 1,
+    /// A change could not be sent, and is retried.
+    Failed = 2,
+}
+
+/// The stored status of a version. No copy inherits it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicationState {
+    /// Counts the changes that made it pending, so that a sender completes only what it has read.
+    #[prost(uint64, tag = "1")]
+    generation: u64,
+    /// By destination ID.
+    #[prost(btree_map = "string, enumeration(ReplicationStatus)", tag = "2")]
+    statuses: BTreeMap<String, i32>,
+}
+
+impl ObjectMeta {
+    /// The value of `x-amz-replication-status`.
+    #[must_use]
+    pub fn replication_status(&self) -> Option<&'static str> {
+        let destinations = self.replication.iter().flat_map(|state| state.statuses.keys());
+        match destinations.filter_map(|id| self.status_at(id)).max() {
+            Some(ReplicationStatus::Failed) => Some("FAILED"),
+            Some(ReplicationStatus::Pending) => Some("PENDING"),
+            _ if self.origin.is_some() => Some("REPLICA"),
+            worst => worst.map(|_| "COMPLETED"),
+        }
+    }
+
+    pub(super) fn status_at(&self, destination: &str) -> Option<ReplicationStatus> {
+        self.replication.as_ref()?.get_statuses(destination)
+    }
+
+    pub(super) fn mark_pending(&mut self, destination: &str) {
+        let state = self.replication.get_or_insert_default();
+        state.generation += 1;
+        state.insert_statuses(destination.to_owned(), ReplicationStatus::Pending);
+    }
+
+    /// The record with the outcome of sending it in the state `sent`. `None` if it stays as it is,
+    /// as it does if it has changed since, or if another sender has completed it.
+    pub(crate) fn with_status(
+        &self,
+        destination: &str,
+        sent: &Self,
+        status: ReplicationStatus,
+    ) -> Option<Self> {
+        let state = |meta: &Self| {
+            (meta.modified_micros, meta.replication.as_ref().map_or(0, |it| it.generation))
+        };
+        let is_new = match self.status_at(destination) {
+            Some(old) => old != status && old != ReplicationStatus::Completed,
+            None => self.origin.is_none(),
+        };
+        (is_new && state(self) == state(sent)).then(|| {
+            let mut meta = self.clone();
+            let state = meta.replication.get_or_insert_default();
+            state.insert_statuses(destination.to_owned(), status);
+            meta
+        })
+    }
+
+    /// Drops the statuses of destinations that were removed.
+    pub(super) fn retain_statuses(&mut self, exists: impl Fn(&str) -> bool) {
+        if let Some(state) = &mut self.replication {
+            state.statuses.retain(|id, _| exists(id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ReplicationStatus::*, *};
+
+    #[test]
+    fn a_version_is_completed_when_all_destinations_have_its_last_change() {
+        let mut sent = ObjectMeta::default();
+        assert_eq!(sent.replication_status(), None);
+        sent.mark_pending("a");
+        sent.mark_pending("b");
+        let half = sent.with_status("a", &sent, Completed).unwrap();
+        assert_eq!(half.replication_status(), Some("PENDING"));
+        assert_eq!(half.with_status("a", &sent, Failed), None, "a late duplicate");
+        let failed = half.with_status("b", &sent, Failed).unwrap();
+        assert_eq!(failed.replication_status(), Some("FAILED"));
+        let mut done = failed.with_status("b", &sent, Completed).unwrap();
+        assert_eq!(done.replication_status(), Some("COMPLETED"));
+        assert_eq!(ObjectMeta::from_bytes(&done.to_bytes()).unwrap(), done);
+        done.mark_pending("a");
+        assert_eq!(done.with_status("a", &sent, Completed), None, "it has changed since");
+    }
+}
