@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::{Feed, events::TargetBacklog};
+use holdfast_replication::Replicator;
 use holdfast_s3_gateway::events::Notifier;
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;
@@ -16,21 +17,30 @@ const REFRESHES_PER_COUNT: u64 = 3;
 /// A younger backlog is usual after a restart, and no problem for `adminctl status`.
 const BACKLOG_SECONDS_MAX: u64 = 30;
 
-/// The state of notifications at this node.
+/// The state of notifications and replication at this node.
 pub(crate) struct EventMonitor {
     notifier: Arc<Notifier>,
+    replicator: Arc<Replicator>,
     clock: Arc<dyn Clock>,
     /// The cluster's last counted backlog; `None` unless this node is the one that counts.
     backlog: Mutex<Option<Vec<TargetBacklog>>>,
 }
 
 impl EventMonitor {
-    pub(crate) fn new(notifier: Arc<Notifier>, clock: Arc<dyn Clock>) -> Self {
-        Self { notifier, clock, backlog: Mutex::default() }
+    pub(crate) fn new(
+        notifier: Arc<Notifier>,
+        replicator: Arc<Replicator>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { notifier, replicator, clock, backlog: Mutex::default() }
     }
 
     pub(crate) const fn notifier(&self) -> &Arc<Notifier> {
         &self.notifier
+    }
+
+    pub(crate) const fn replicator(&self) -> &Arc<Replicator> {
+        &self.replicator
     }
 
     /// Starts the delivery and follows changes of the targets. Never returns.

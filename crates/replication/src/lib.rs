@@ -6,3 +6,15 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `send` | the sender |
+//! | `client` | the S3 client of a destination |
+//! | `mirror_state` | the metadata by which a mirror's object names its original |
+
+mod client;
+mod mirror_state;
+mod send;
+
+pub use self::{
+    client::connect,
+    send::{Replicator, SendCounters},
+};

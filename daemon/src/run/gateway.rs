@@ -13,6 +13,7 @@ use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_placement::endpoint::authority_of;
+use holdfast_replication::Replicator;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
@@ -125,6 +126,23 @@ impl Process {
         }
     }
 
+    /// Starts replication, and returns the monitor of all that the feed delivers.
+    fn start_senders(
+        &self,
+        engine: &Engine,
+        gateway: &GatewayService,
+        peers: PeerList,
+    ) -> EventMonitor {
+        let replicator = Replicator::start(
+            engine.store.clone(),
+            engine.feed.changes(),
+            gateway.destinations().clone(),
+            self.clock.clone(),
+            Arc::new(move || 1 + peers.now().iter().filter(|peer| peer.is_up()).count()),
+        );
+        EventMonitor::new(gateway.notifier().clone(), replicator, self.clock.clone())
+    }
+
     /// Adds this node's drives and its peers to the administration's defaults.
     fn admin_config(
         &self,
@@ -183,7 +201,7 @@ impl Process {
             sizes: sizes.clone(),
             certs: self.certs.clone(),
             abandoned: AbandonedCounter::new(store.clone(), clock.clone(), config.lifecycle_day),
-            events: EventMonitor::new(gateway.notifier().clone(), self.clock.clone()),
+            events: self.start_senders(engine, &gateway, others.clone()),
         });
         tokio::spawn(deliver_events(sources.clone()));
         speed::drives::clean(sizes, self.platform.storage());

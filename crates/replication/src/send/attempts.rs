@@ -1,0 +1,88 @@
+//! One delivery of a change: its locks and limits, a few attempts, and the version's status.
+
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationStatus};
+use holdfast_s3_gateway::destinations::DestinationKind;
+
+use super::{
+    error::{SendError, SendResult},
+    holdfast, minio, mirror,
+    transfer::{Arrival, ChangeTransfer},
+    upload,
+};
+
+/// Attempts without a pause, after which the feed retries the change.
+const ATTEMPTS_MAX: usize = 4;
+
+pub(super) async fn deliver(mut transfer: ChangeTransfer<'_>) -> SendResult<Arrival> {
+    let destination = transfer.destination;
+    let is_large = transfer.queue == ChangeQueue::Large;
+    let is_ordered = matches!(destination.kind, DestinationKind::Holdfast | DestinationKind::Site);
+    let _key = match is_large || !is_ordered {
+        true => Some(transfer.link.lock_key(transfer.name()).await?),
+        false => None,
+    };
+    if is_large {
+        upload::load(&transfer).boxed().await?;
+    }
+    let outcome = attempt_repeatedly(&mut transfer).await;
+    if is_large || transfer.progress.get_mut().upload.is_some() {
+        let is_wanted = transfer.context.registry.get(&destination.id).is_some();
+        let will_retry = !matches!(outcome, Ok(_) | Err(SendError::LockConflict(_)));
+        upload::close(&transfer, is_large && is_wanted && will_retry).boxed().await;
+    }
+    let status = match &outcome {
+        Ok(_) => ReplicationStatus::Completed,
+        Err(SendError::CustomerKey) if destination.excludes_sse_c => return Ok(Arrival::Current),
+        Err(SendError::TooLarge) => return outcome,
+        Err(error) if error.is_race() || error.affects_all_keys(destination.kind) => {
+            return outcome;
+        }
+        Err(_) => ReplicationStatus::Failed,
+    };
+    let has_status = matches!(destination.kind, DestinationKind::Holdfast | DestinationKind::Minio);
+    let Some(meta) = transfer.progress.into_inner().meta.filter(|_| has_status) else {
+        return outcome;
+    };
+    let store = &transfer.context.store;
+    let stored =
+        store.set_replication_status(transfer.change, &destination.id, &meta, status).await;
+    let arrival = outcome?;
+    stored?;
+    Ok(arrival)
+}
+
+async fn attempt_repeatedly(transfer: &mut ChangeTransfer<'_>) -> SendResult<Arrival> {
+    let link = transfer.link;
+    let change = transfer.change;
+    let is_small = transfer.queue == ChangeQueue::Small;
+    let has_body = matches!(change.kind, ChangeKind::Written | ChangeKind::Repair);
+    if is_small && has_body && change.size <= link.small_body_bytes_max() {
+        transfer.admitted_bytes = change.size;
+    }
+    // A pooled connection may be closed, and each other endpoint may work.
+    let mut retries = transfer.destination.endpoints.len();
+    let mut attempts = 0;
+    loop {
+        let _permit = if is_small { Some(link.admit(transfer.admitted_bytes).await) } else { None };
+        attempts += 1;
+        match attempt(transfer).await {
+            outcome if attempts == ATTEMPTS_MAX => return outcome,
+            Err(SendError::NotAdmitted(bytes)) => transfer.admitted_bytes = bytes,
+            Err(SendError::Outdated) => {}
+            Err(SendError::Call(error)) if error.is_transient() && retries > 0 => retries -= 1,
+            outcome => return outcome,
+        }
+    }
+}
+
+fn attempt<'a>(transfer: &'a ChangeTransfer<'_>) -> BoxFuture<'a, SendResult<Arrival>> {
+    transfer.progress.lock().meta = None;
+    match transfer.destination.kind {
+        DestinationKind::Holdfast | DestinationKind::Site => {
+            holdfast::send(transfer).map_ok(|()| Arrival::Current).boxed()
+        }
+        DestinationKind::Minio => minio::send(transfer).boxed(),
+        DestinationKind::Mirror => mirror::send(transfer).boxed(),
+    }
+}

@@ -1,0 +1,87 @@
+//! Why a change was not sent.
+
+use holdfast_engine::StoreError;
+use holdfast_remote::s3::{CallError, ServerRole};
+use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_types::replica;
+
+pub(super) type SendResult<T> = Result<T, SendError>;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendError {
+    // The sender tries again at once.
+    #[error("the object changes faster than it can be sent")]
+    Outdated,
+    #[error("a body of {0} bytes waits for memory and bandwidth")]
+    NotAdmitted(u64),
+
+    // The feed brings the change again.
+    #[error("the body belongs in the queue of large ones")]
+    TooLarge,
+    #[error("another change of this key is being sent")]
+    KeyBusy,
+    #[error(
+        "the object is encrypted with SSE-C, so the server cannot read it; delete it, or add the \
+         destination again with --exclude-sse-c"
+    )]
+    CustomerKey,
+    #[error("the source failed: {0}")]
+    Source(#[from] StoreError),
+    #[error(transparent)]
+    Call(CallError),
+
+    // No retry helps, so the change is reported and dropped.
+    #[error("an object lock at the destination forbids this change: {0}")]
+    LockConflict(String),
+}
+
+impl From<CallError> for SendError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused { code, message, .. } if code == replica::LOCK_CONFLICT => {
+                Self::LockConflict(message)
+            }
+            other => Self::Call(other),
+        }
+    }
+}
+
+impl SendError {
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::Call(CallError::Invalid(message.into()))
+    }
+
+    pub(super) fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Call(error) if error.has_code(code))
+    }
+
+    /// The HTTP status, if the destination refused a request.
+    pub(super) fn status(&self) -> Option<u16> {
+        let Self::Call(error) = self else { return None };
+        error.status_from(ServerRole::Destination)
+    }
+
+    /// Whether the change lost a race with another one, which is normal unless it goes on.
+    pub(super) fn is_race(&self) -> bool {
+        matches!(self, Self::Outdated | Self::NotAdmitted(_)) || self.has_code(replica::STALE)
+    }
+
+    /// Whether other changes would fail too. A full destination still takes deletes, and a site has
+    /// other buckets.
+    pub(super) fn affects_all_keys(&self, kind: DestinationKind) -> bool {
+        let has_any = |codes: [&str; 2]| codes.iter().any(|code| self.has_code(code));
+        matches!(self, Self::Call(CallError::Unreachable { role: ServerRole::Destination, .. }))
+            || matches!(self.status(), Some(429 | 502..=504))
+            || has_any(["InvalidAccessKeyId", "RequestTimeTooSkewed"])
+            || (kind != DestinationKind::Site && has_any(["NoSuchBucket", "InvalidBucketState"]))
+    }
+}
+
+/// Whether a replica write stored its version. `false` means that the destination had it already.
+pub(super) fn was_stored<T>(outcome: SendResult<T>) -> SendResult<bool> {
+    match outcome {
+        Ok(_) => Ok(true),
+        Err(error) if error.status() == Some(412) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,153 @@
+//! Sends a change to another Holdfast cluster: a bucket's destination or a standby site.
+//!
+//! The receiver orders duplicates and late requests itself, so a small change is one request.
+
+use holdfast_engine::{
+    ObjectMeta,
+    api::ObjectRead,
+    replication::{ChangeKind, ChangeQueue, VersionState},
+};
+use holdfast_remote::s3::S3Call;
+use holdfast_s3_gateway::{destinations::DestinationKind, identity::site, replica_headers};
+use holdfast_types::{HybridTime, replica};
+use http::Method;
+
+use super::{
+    body,
+    error::{SendResult, was_stored},
+    headers,
+    transfer::{ChangeTransfer, SourceState},
+    upload,
+};
+
+pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    let change = transfer.change;
+    let is_site = transfer.destination.kind == DestinationKind::Site;
+    let is_removal = change.kind == ChangeKind::Removed;
+    let read_micros = transfer.now_micros();
+    if is_removal && !is_site {
+        return remove(transfer, read_micros).await;
+    }
+    if let Some(read) = read_new_version(transfer).await {
+        return Box::pin(put(transfer, read, change.order, read_micros)).await;
+    }
+    match transfer.read_state().await? {
+        SourceState::Present(state) if is_removal && state.order < change.order => {
+            remove(transfer, read_micros).await
+        }
+        SourceState::Present(state) => Box::pin(send_state(transfer, &state, read_micros)).await,
+        // Without a delete, the standby would keep an older `null` beyond the recovery point.
+        SourceState::Absent if is_site && (is_removal || change.version.is_null()) => {
+            remove(transfer, read_micros).await
+        }
+        SourceState::Absent | SourceState::BucketGone => Ok(()),
+    }
+}
+
+/// The usual case in one read. A version that a client wrote is in no other bucket of that name
+/// and keeps its order, so the change says all else. Any failure is left to the general path.
+async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
+    let change = transfer.change;
+    if change.kind != ChangeKind::Written
+        || change.is_delete_marker
+        || change.version.is_null()
+        || change.size > transfer.admitted_bytes
+    {
+        return None;
+    }
+    let get = transfer.source_request(change.version);
+    let read = transfer.context.store.get_object(get).await.ok()?;
+    let meta = &read.info.meta;
+    (meta.origin.is_none() && !body::goes_in_parts(transfer, meta).ok()?).then_some(read)
+}
+
+async fn send_state(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    read_micros: u64,
+) -> SendResult<()> {
+    let describe = |method| replica_call(transfer, method, &state.meta, state.order, read_micros);
+    transfer.note_sending(&state.meta)?;
+    if state.is_delete_marker {
+        let call = describe(Method::DELETE).await?.header(replica::DELETE_MARKER, "true");
+        return was_stored(transfer.request(call).await).map(drop);
+    }
+    if transfer.queue == ChangeQueue::Large || transfer.change.kind == ChangeKind::Revised {
+        let call = describe(Method::PUT).await?.headers(headers::content(&state.meta));
+        match transfer.request(call.header("x-amz-copy-source", transfer.copy_source())).await {
+            Err(error) if error.has_code("NoSuchVersion") || error.has_code("NoSuchKey") => {}
+            outcome => return was_stored(outcome).map(drop),
+        }
+    }
+    if body::goes_in_parts(transfer, &state.meta)? {
+        let create = with_content(describe(Method::POST).await?, &state.meta);
+        return Box::pin(put_in_parts(transfer, state, create)).await;
+    }
+    let read = transfer.read(state, 0..state.meta.size).await?;
+    Box::pin(put(transfer, read, state.order, read_micros)).await
+}
+
+async fn put(
+    transfer: &ChangeTransfer<'_>,
+    read: ObjectRead,
+    order: HybridTime,
+    read_micros: u64,
+) -> SendResult<()> {
+    let meta = &read.info.meta;
+    transfer.note_sending(meta)?;
+    let call = replica_call(transfer, Method::PUT, meta, order, read_micros).await?;
+    let call = with_content(call, meta).headers(headers::checksum(meta.checksum.as_ref()));
+    was_stored(body::put_small(transfer, call, read).await).map(drop)
+}
+
+async fn put_in_parts(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    create: S3Call,
+) -> SendResult<()> {
+    let filled = Box::pin(upload::fill(transfer, state, create)).await?;
+    let read_micros = transfer.now_micros();
+    let meta = transfer.reread(state).await?;
+    transfer.note_sending(&meta)?;
+    let mut call = replica_call(transfer, Method::POST, &meta, state.order, read_micros).await?;
+    if meta.parts.is_empty() {
+        let checksum = meta.checksum.map(|sum| format!("{}:{}", sum.algorithm, sum.value));
+        call = call.header(replica::SINGLE_PART, checksum.as_deref().unwrap_or("none"));
+    }
+    was_stored(filled.complete(transfer, call).await).map(drop)
+}
+
+async fn remove(transfer: &ChangeTransfer<'_>, read_micros: u64) -> SendResult<()> {
+    let change = transfer.change;
+    let (lock, times) = change.removed.as_ref().map(|it| (it.lock, it.times)).unwrap_or_default();
+    let described = replica_headers::of_deletion(change.order, lock, times, read_micros);
+    let call = write_call(transfer, Method::DELETE, described).await?;
+    was_stored(transfer.request(call).await).map(drop)
+}
+
+fn with_content(call: S3Call, meta: &ObjectMeta) -> S3Call {
+    call.headers(headers::content(meta)).headers(headers::encryption(meta))
+}
+
+async fn replica_call(
+    transfer: &ChangeTransfer<'_>,
+    method: Method,
+    meta: &ObjectMeta,
+    order: HybridTime,
+    read_micros: u64,
+) -> SendResult<S3Call> {
+    write_call(transfer, method, replica_headers::of_version(meta, order, read_micros)).await
+}
+
+/// Must follow the read of the version, so that a standby waits for settings that are as new.
+async fn write_call(
+    transfer: &ChangeTransfer<'_>,
+    method: Method,
+    mut described: Vec<(&'static str, String)>,
+) -> SendResult<S3Call> {
+    if transfer.destination.kind == DestinationKind::Site {
+        let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
+        described.push(site::revision_header(&settings));
+    }
+    Ok(transfer.version_call(method).headers(headers::owned(described)))
+}

@@ -1,0 +1,170 @@
+//! Sends a change to MinIO, in the requests of its own replication.
+//!
+//! MinIO does not order duplicates or late requests. The sender therefore looks before it writes,
+//! and compares with the source afterwards.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationConfig, VersionState};
+use holdfast_types::{HybridTime, replica};
+use http::{HeaderMap, Method};
+
+use super::{
+    body,
+    error::{SendError, SendResult, was_stored},
+    headers::{self, text},
+    minio_attributes::{self, as_replica, without_time},
+    transfer::{Arrival, ChangeTransfer, SourceState},
+    upload,
+};
+
+/// A new version up to this size is sent without a HEAD. MinIO refuses a larger duplicate by
+/// closing the connection.
+const UNCHECKED_BYTES_MAX: u64 = 128 << 10;
+
+/// What MinIO has under a version ID.
+enum MinioCopy {
+    Absent,
+    /// A delete marker, or a version whose deletion MinIO is replicating.
+    Marker,
+    Object(HeaderMap),
+}
+
+pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
+    let change = transfer.change;
+    let is_removal = change.kind == ChangeKind::Removed;
+    let sent = match transfer.read_state().await? {
+        SourceState::Present(state) if !is_removal || state.order > change.order => state,
+        _ if is_removal => return Box::pin(remove(transfer)).await.map(|()| Arrival::Current),
+        _ => return Ok(Arrival::Current),
+    };
+    transfer.note_sending(&sent.meta)?;
+    if sent.is_delete_marker {
+        Box::pin(put_marker(transfer, &sent)).await?;
+    } else {
+        Box::pin(put_object(transfer, &sent)).await?;
+    }
+    Ok(match transfer.read_state().await? {
+        SourceState::Present(now) if now.order != sent.order => {
+            transfer.overtaken(ChangeKind::Written, &now)
+        }
+        SourceState::Present(now) if now.meta.times != sent.meta.times => {
+            transfer.overtaken(ChangeKind::Revised, &now)
+        }
+        SourceState::Absent if replicates_deletes(transfer, &sent).await? => {
+            transfer.overtaken(ChangeKind::Removed, &sent)
+        }
+        _ => Arrival::Current,
+    })
+}
+
+async fn replicates_deletes(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+) -> SendResult<bool> {
+    let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
+    let config = ReplicationConfig::of(&settings.texts);
+    let rule = config.rule_for(&transfer.destination.id, &transfer.change.key, &state.meta.tags);
+    Ok(rule.is_some_and(|rule| rule.deletes))
+}
+
+async fn look_up(transfer: &ChangeTransfer<'_>) -> SendResult<MinioCopy> {
+    let call = transfer.version_call(Method::HEAD).header("x-amz-tagging-directive", "ACCESS");
+    match transfer.head(call).await {
+        Ok(found) => Ok(found.map_or(MinioCopy::Absent, MinioCopy::Object)),
+        Err(error) if error.status() == Some(405) => Ok(MinioCopy::Marker),
+        Err(error) => Err(error),
+    }
+}
+
+/// MinIO removes a marker that it receives twice.
+async fn put_marker(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+    match look_up(transfer).await? {
+        MinioCopy::Marker => return Ok(()),
+        MinioCopy::Object(found) if is_later(&found, state.order) => return Ok(()),
+        _ => {}
+    }
+    let call = as_replica(transfer.version_call(Method::DELETE), state.order);
+    transfer.request(call.header(replica::DELETE_MARKER, "true")).await?;
+    match look_up(transfer).await? {
+        MinioCopy::Marker => Ok(()),
+        _ => Err(SendError::invalid("the destination did not store the delete marker")),
+    }
+}
+
+async fn put_object(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+    let is_null = state.version.is_null();
+    let is_small = transfer.queue == ChangeQueue::Small;
+    let is_new = transfer.change.kind == ChangeKind::Written && !is_null;
+    let mut found = match is_new && is_small && state.meta.size <= UNCHECKED_BYTES_MAX {
+        true => MinioCopy::Absent,
+        false => look_up(transfer).await?,
+    };
+    let needs_body = match &found {
+        MinioCopy::Absent => true,
+        MinioCopy::Marker => false,
+        MinioCopy::Object(found) if is_null && is_later(found, state.order) => return Ok(()),
+        MinioCopy::Object(found) => {
+            is_null && text(found, "etag").trim_matches('"') != state.meta.etag
+        }
+    };
+    if needs_body {
+        // A resumed upload has the attributes from its start.
+        if was_stored(Box::pin(put_body(transfer, state)).await)? && is_small {
+            return Ok(());
+        }
+        found = look_up(transfer).await?;
+    }
+    match found {
+        MinioCopy::Object(found) => minio_attributes::update(transfer, state, &found).await,
+        MinioCopy::Marker => Ok(()),
+        MinioCopy::Absent => Err(SendError::invalid("the destination did not store the version")),
+    }
+}
+
+async fn put_body(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+    let meta = &state.meta;
+    let in_parts = body::goes_in_parts(transfer, meta)?;
+    let call = match in_parts {
+        // MinIO would take the version's time for the upload's, and abort an old one.
+        true => without_time(transfer.version_call(Method::POST)),
+        false => as_replica(transfer.version_call(Method::PUT), state.order),
+    };
+    let call = call
+        .headers(minio_attributes::of_new_version(state, transfer.now_micros()))
+        .headers(headers::content(meta))
+        .headers(headers::encryption(meta));
+    if !in_parts {
+        let read = transfer.read(state, 0..state.meta.size).await?;
+        let call = call.headers(headers::checksum(read.info.meta.checksum.as_ref()));
+        return body::put_small(transfer, call, read).await;
+    }
+    let filled = Box::pin(upload::fill(transfer, state, call)).await?;
+    transfer.reread(state).await?;
+    let complete = as_replica(transfer.key_call(Method::POST), state.order)
+        .header("x-minio-replication-actual-object-size", meta.size.to_string());
+    filled.complete(transfer, complete).await
+}
+
+async fn remove(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    let change = transfer.change;
+    match look_up(transfer).await? {
+        MinioCopy::Absent => return transfer.check_bucket().await,
+        MinioCopy::Object(found) if change.version.is_null() && is_later(&found, change.order) => {
+            return Ok(());
+        }
+        MinioCopy::Object(found) => minio_attributes::check_removable(transfer, &found)?,
+        MinioCopy::Marker => {}
+    }
+    transfer.request(as_replica(transfer.version_call(Method::DELETE), change.order)).await?;
+    match look_up(transfer).await? {
+        MinioCopy::Absent => Ok(()),
+        _ => Err(SendError::invalid("the destination did not delete the version")),
+    }
+}
+
+/// Whether MinIO's object was written after `order`, as far as its whole seconds show.
+fn is_later(found: &HeaderMap, order: HybridTime) -> bool {
+    let modified = httpdate::parse_http_date(text(found, "last-modified"));
+    modified.is_ok_and(|time| time > UNIX_EPOCH + Duration::from_micros(order.micros()))
+}

@@ -1,0 +1,129 @@
+//! Makes a key on any S3 server equal to its current state at the source.
+//!
+//! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror.
+
+use holdfast_engine::{
+    attributes::ObjectAttributes,
+    replication::{ChangeKind, VersionState},
+};
+use http::{HeaderMap, Method};
+
+use super::{
+    body,
+    error::SendResult,
+    headers,
+    transfer::{Arrival, ChangeTransfer, SourceState},
+    upload,
+};
+use crate::mirror_state::{SOURCE_HEADER, is_copy_of, recorded_order, source_value};
+
+pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
+    let found = transfer.head(transfer.key_call(Method::HEAD)).await?;
+    let state = transfer.read_state().await?;
+    let is_bucket_gone = matches!(state, SourceState::BucketGone);
+    let sent = current_object(state);
+    let has_written = match &sent {
+        Some(state) => Box::pin(copy(transfer, state, found)).await?,
+        None => Box::pin(delete(transfer, found, is_bucket_gone)).await?,
+    };
+    if !has_written {
+        return Ok(Arrival::Current);
+    }
+    Ok(match (sent, current_object(transfer.read_state().await?)) {
+        (None, Some(now)) => transfer.overtaken(ChangeKind::Written, &now),
+        (Some(sent), None) => transfer.overtaken(ChangeKind::Removed, &sent),
+        (Some(sent), Some(now)) if now.order != sent.order => {
+            transfer.overtaken(ChangeKind::Written, &now)
+        }
+        (Some(sent), Some(now)) if now.meta.tags != sent.meta.tags => {
+            transfer.overtaken(ChangeKind::Revised, &now)
+        }
+        _ => Arrival::Current,
+    })
+}
+
+fn current_object(state: SourceState) -> Option<VersionState> {
+    match state {
+        SourceState::Present(state) if !state.is_delete_marker => Some(state),
+        _ => None,
+    }
+}
+
+/// Returns whether it wrote anything.
+async fn copy(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    found: Option<HeaderMap>,
+) -> SendResult<bool> {
+    let change = transfer.change;
+    let meta = &state.meta;
+    let found = found.unwrap_or_default();
+    // A later write has arrived, and the current one has its own change. This lets the backlog of
+    // a key shrink while the key is overwritten all the time.
+    let is_later = |order| (change.order..state.order).contains(&order);
+    if change.kind == ChangeKind::Written && recorded_order(&found).is_some_and(is_later) {
+        return Ok(false);
+    }
+    transfer.note_sending(meta)?;
+    let attributes = ObjectAttributes::from(meta.clone());
+    let needs_body = change.kind == ChangeKind::Repair
+        || recorded_order(&found) != Some(state.order)
+        || !is_copy_of(&found, meta.size, &meta.etag, &attributes);
+    if needs_body {
+        let source = source_value(state.order, meta.size, &meta.etag, &attributes);
+        Box::pin(put(transfer, state, source)).await?;
+    }
+    // Tags have a request of their own, because some servers refuse a PUT that has any.
+    let call = |method| transfer.key_call(method).query("tagging", "");
+    let tagged = if !meta.tags.is_empty() {
+        transfer.request_with(call(Method::PUT), headers::tagging(&meta.tags)).await
+    } else if !needs_body && meta.times.tags != 0 {
+        transfer.request(call(Method::DELETE)).await
+    } else {
+        return Ok(needs_body);
+    };
+    match tagged {
+        Err(error) if error.status() == Some(501) || error.has_code("NotImplemented") => {
+            Ok(needs_body)
+        }
+        outcome => outcome.map(|_| true),
+    }
+}
+
+async fn put(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    source: String,
+) -> SendResult<()> {
+    let mut described = headers::content(&state.meta);
+    // The source may be a mirror itself.
+    described.retain(|(name, _)| name != SOURCE_HEADER);
+    let call = |method| transfer.key_call(method).headers(described).header(SOURCE_HEADER, source);
+    if !body::goes_in_parts(transfer, &state.meta)? {
+        let read = transfer.read(state, 0..state.meta.size).await?;
+        return body::put_small(transfer, call(Method::PUT), read).await;
+    }
+    let filled = Box::pin(upload::fill(transfer, state, call(Method::POST))).await?;
+    filled.complete(transfer, transfer.key_call(Method::POST)).await
+}
+
+/// Returns whether it deleted anything.
+async fn delete(
+    transfer: &ChangeTransfer<'_>,
+    found: Option<HeaderMap>,
+    is_bucket_gone: bool,
+) -> SendResult<bool> {
+    let change = transfer.change;
+    let was_deleted = change.kind == ChangeKind::Removed || change.is_delete_marker;
+    // The forced deletion of a bucket stays local.
+    if !transfer.destination.deletes || (is_bucket_gone && !was_deleted) {
+        return Ok(false);
+    }
+    let Some(found) = found else { return transfer.check_bucket().await.map(|()| false) };
+    let is_of_new_bucket = is_bucket_gone
+        && recorded_order(&found).is_some_and(|order| order.micros() > change.time_micros);
+    if !is_of_new_bucket {
+        transfer.request(transfer.key_call(Method::DELETE)).await?;
+    }
+    Ok(!is_of_new_bucket)
+}

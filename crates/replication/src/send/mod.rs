@@ -1,0 +1,223 @@
+//! The sender, to which the feed hands each change for each destination.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `attempts` | one delivery: locks, limits, retries and the version's status |
+//! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
+//! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
+//! | `body`, `headers` | bodies with their MD5, and the description of a version |
+//! | `transfer` | the reads and requests that all kinds use |
+//! | `link`, `bandwidth`, `counters` | the limits and statistics of a destination |
+//! | `error` | why a change was not sent |
+
+mod attempts;
+mod bandwidth;
+mod body;
+mod counters;
+mod error;
+mod headers;
+mod holdfast;
+mod link;
+mod minio;
+mod minio_attributes;
+mod mirror;
+mod parts;
+mod saved_uploads;
+mod transfer;
+mod upload;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use futures::FutureExt as _;
+use holdfast_engine::{
+    ChangeFeed, ObjectStore,
+    replication::{Change, ChangeQueue, ChangeSink, SendOutcome},
+};
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::PooledClient;
+use holdfast_s3_gateway::destinations::{Destination, DestinationRegistry};
+use holdfast_types::seam::Clock;
+use parking_lot::Mutex;
+
+pub use self::counters::SendCounters;
+use self::{
+    error::{SendError, SendResult},
+    link::{DestinationLink, ServerBudget},
+    saved_uploads::SavedUploads,
+    transfer::{Arrival, ChangeTransfer, SenderContext},
+};
+use crate::client::connect;
+
+/// A change that still loses races at this age is reported. Wrong clocks can be the cause.
+const RACE_MICROS_MAX: u64 = 60_000_000;
+
+/// A destination's failures are logged at most this often.
+const LOG_EVERY_MICROS: u64 = 60_000_000;
+
+/// Sends this node's share of the changes to their destinations.
+pub struct Replicator {
+    context: SenderContext,
+    feed: Weak<ChangeFeed>,
+    live_nodes: Arc<dyn Fn() -> usize + Send + Sync>,
+    /// By destination ID.
+    links: Mutex<BTreeMap<String, Arc<DestinationLink>>>,
+}
+
+impl Replicator {
+    /// Starts to send the changes in `feed`. The `live_nodes` share each bandwidth limit evenly.
+    pub fn start(
+        store: Arc<dyn ObjectStore>,
+        feed: &Arc<ChangeFeed>,
+        registry: Arc<DestinationRegistry>,
+        clock: Arc<dyn Clock>,
+        live_nodes: Arc<dyn Fn() -> usize + Send + Sync>,
+    ) -> Arc<Self> {
+        let uploads = SavedUploads::new(store.clone(), clock.clone());
+        let replicator = Arc::new(Self {
+            context: SenderContext { store, registry, clock, uploads },
+            feed: Arc::downgrade(feed),
+            live_nodes,
+            links: Mutex::default(),
+        });
+        feed.start(replicator.clone());
+        replicator
+    }
+
+    /// This node's statistics for the destination with this ID.
+    #[must_use]
+    pub fn counters(&self, id: &str) -> SendCounters {
+        let counters = self.links.lock().get(id).map(|link| link.counters.lock().clone());
+        counters.unwrap_or_default().without_old_failures(self.context.clock.wall_micros())
+    }
+
+    /// The client of a stored destination, which keeps its connections.
+    ///
+    /// # Errors
+    /// Why the destination's settings cannot be used.
+    pub fn client(&self, destination: &Arc<Destination>) -> Result<Arc<PooledClient>, String> {
+        let link = self.link(destination);
+        let mut cached = link.client.lock();
+        if let Some((_, client)) = cached.as_ref().filter(|(known, _)| known == destination) {
+            return Ok(client.clone());
+        }
+        let client = Arc::new(connect(&self.context.registry, destination, &self.context.clock)?);
+        *cached = Some((destination.clone(), client.clone()));
+        Ok(client)
+    }
+
+    fn link(&self, destination: &Destination) -> Arc<DestinationLink> {
+        let mut links = self.links.lock();
+        if let Some(link) = links.get(&destination.id) {
+            return link.clone();
+        }
+        let registry = self.context.registry.clone();
+        links.retain(|id, _| registry.get(id).is_some());
+        let shared = links.values().find(|link| link.server.endpoints == destination.endpoints);
+        let server = match shared {
+            Some(link) => link.server.clone(),
+            None => Arc::new(ServerBudget::new(destination.endpoints.clone())),
+        };
+        let id = destination.id.clone();
+        let live_nodes = self.live_nodes.clone();
+        let rate = Box::new(move || {
+            let limit = registry.get(&id)?.bandwidth;
+            (limit > 0).then(|| limit.div_ceil(live_nodes().max(1) as u64))
+        });
+        let link = Arc::new(DestinationLink::new(server, rate, self.context.clock.clone()));
+        links.insert(destination.id.clone(), link.clone());
+        link
+    }
+
+    /// Delivers a change, and a correction if another change of the key overtook it.
+    async fn deliver(
+        &self,
+        destination: &Arc<Destination>,
+        link: &Arc<DestinationLink>,
+        change: &Change,
+        queue: ChangeQueue,
+    ) -> SendResult<()> {
+        let client = self.client(destination).map_err(SendError::invalid)?;
+        let transfer = |change| ChangeTransfer {
+            context: &self.context,
+            destination,
+            link,
+            client: client.clone(),
+            change,
+            queue,
+            admitted_bytes: 0,
+            progress: Mutex::default(),
+        };
+        let Arrival::Overtaken(correction) = attempts::deliver(transfer(change)).boxed().await?
+        else {
+            return Ok(());
+        };
+        let outcome = attempts::deliver(transfer(&correction)).boxed().await;
+        let left = match outcome {
+            Ok(Arrival::Current) => return Ok(()),
+            Ok(Arrival::Overtaken(next)) => next,
+            Err(_) => correction.clone(),
+        };
+        let feed = self.feed.upgrade().ok_or(SendError::Outdated)?;
+        Ok(feed.enqueue(&destination.id, vec![*left]).boxed().await?)
+    }
+
+    /// Counts and logs a failure, and tells the feed what to do with the change.
+    fn report(&self, destination: &Destination, change: &Change, error: &SendError) -> SendOutcome {
+        let now = self.context.clock.wall_micros();
+        let is_recent = now < change.time_micros + RACE_MICROS_MAX;
+        let outcome = match error {
+            SendError::TooLarge => return SendOutcome::TooLarge,
+            SendError::KeyBusy => return SendOutcome::Failed,
+            _ if error.is_race() && is_recent => return SendOutcome::Failed,
+            SendError::LockConflict(_) => SendOutcome::Done,
+            _ if error.affects_all_keys(destination.kind) => SendOutcome::Unavailable,
+            _ => SendOutcome::Failed,
+        };
+        let link = self.link(destination);
+        let mut counters = link.counters.lock();
+        let is_dropped = outcome == SendOutcome::Done;
+        if is_dropped || now / LOG_EVERY_MICROS != counters.error_micros / LOG_EVERY_MICROS {
+            tracing::warn!(
+                destination = destination.url(),
+                bucket = change.bucket,
+                key = ?change.key,
+                version = %change.version,
+                will_retry = !is_dropped,
+                %error,
+                "cannot replicate a change"
+            );
+        }
+        let failing = Some(change).filter(|_| outcome != SendOutcome::Unavailable);
+        counters.count_failure(failing, error.to_string(), now);
+        outcome
+    }
+}
+
+#[dyn_async]
+impl ChangeSink for Replicator {
+    fn has_destinations(&self) -> bool {
+        !self.context.registry.all().is_empty()
+    }
+
+    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome {
+        let destination = match self.context.registry.find(destination).await {
+            Ok(Some(destination)) => destination,
+            Ok(None) => return SendOutcome::Done,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the replication destinations");
+                return SendOutcome::Unavailable;
+            }
+        };
+        let link = self.link(&destination);
+        match self.deliver(&destination, &link, change, queue).await {
+            Ok(()) => {
+                link.counters.lock().count_success(change);
+                SendOutcome::Done
+            }
+            Err(error) => self.report(&destination, change, &error),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The cluster document that lets any node resume a multipart upload to a destination.
+//!
+//! ListMultipartUploads would not do: it shows neither who began an upload nor for which version.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
+use holdfast_types::seam::Clock;
+use serde::{Deserialize, Serialize};
+
+const DOCUMENT: &str = "replication-uploads";
+
+/// Keeps the document small while a destination refuses a large backlog.
+const PER_DESTINATION_MAX: usize = 128;
+
+/// An entry this old has lost its change or its destination.
+const KEPT_MICROS: u64 = 30 * 86_400 * 1_000_000;
+
+/// An open multipart upload at a destination.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RemoteUpload {
+    pub(super) destination: String,
+    pub(super) id: String,
+    /// The order of the version that it is for.
+    pub(super) order: u64,
+    pub(super) created_micros: u64,
+}
+
+/// By a digest of the destination, bucket, key and version.
+type UploadsByName = BTreeMap<String, RemoteUpload>;
+
+pub(super) struct SavedUploads {
+    store: Arc<dyn ObjectStore>,
+    document: CachedDocument<Arc<UploadsByName>>,
+    /// Keeps this node's transfers from making each other retry.
+    writing: tokio::sync::Mutex<()>,
+}
+
+impl SavedUploads {
+    pub(super) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
+        Self { store, document: CachedDocument::new(DOCUMENT, clock), writing: ().into() }
+    }
+
+    pub(super) async fn get(&self, name: &str) -> Result<Option<RemoteUpload>, StoreError> {
+        Ok(self.document.read(self).await?.content.get(name).cloned())
+    }
+
+    /// Stores an entry, or removes it.
+    pub(super) async fn set(
+        &self,
+        name: &str,
+        upload: Option<&RemoteUpload>,
+    ) -> Result<(), StoreError> {
+        let edit = |all: &mut Arc<UploadsByName>| {
+            let all = Arc::make_mut(all);
+            all.remove(name);
+            let Some(upload) = upload else { return Ok(()) };
+            all.retain(|_, other| other.created_micros + KEPT_MICROS > upload.created_micros);
+            let others = all.values().filter(|other| other.destination == upload.destination);
+            if others.count() >= PER_DESTINATION_MAX {
+                let message = "the destination has too many unfinished uploads".to_owned();
+                return Err(StoreError::Overloaded { message });
+            }
+            all.insert(name.to_owned(), upload.clone());
+            Ok(())
+        };
+        let _writing = self.writing.lock().await;
+        self.document.change(self, edit).await
+    }
+}
+
+impl DocumentOwner<Arc<UploadsByName>> for SavedUploads {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    /// An unreadable document only makes transfers start over.
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<UploadsByName>, StoreError> {
+        Ok(Arc::new(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()))
+    }
+
+    async fn encode(&self, content: &Arc<UploadsByName>) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::to_vec(&**content).expect("the keys are strings"))
+    }
+}

@@ -1,0 +1,228 @@
+//! One change on its way: the reads at the source and the requests that all protocols use.
+
+use std::{ops::Range, sync::Arc};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{GetObject, KeyAccess, ObjectRead, Wanted},
+    meta::Mode,
+    replication::{Change, ChangeKind, ChangeQueue, VersionState},
+};
+use holdfast_hashes::Md5;
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
+use holdfast_s3_gateway::destinations::{Destination, DestinationKind, DestinationRegistry};
+use holdfast_sigv4::sign::{escape_path, sha256_hex};
+use holdfast_types::{VersionId, seam::Clock};
+use http::{HeaderMap, Method};
+use parking_lot::Mutex;
+
+use super::{
+    error::{SendError, SendResult},
+    link::DestinationLink,
+    saved_uploads::{RemoteUpload, SavedUploads},
+};
+use crate::client::{object_call, object_path};
+
+/// What all transfers of a node use.
+pub(super) struct SenderContext {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) registry: Arc<DestinationRegistry>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) uploads: SavedUploads,
+}
+
+/// What the source has now in the place of a change.
+pub(super) enum SourceState {
+    Present(VersionState),
+    Absent,
+    /// The bucket was deleted, and another one may have its name.
+    BucketGone,
+}
+
+/// What a protocol has left at the destination.
+pub(super) enum Arrival {
+    /// The change or a later state.
+    Current,
+    /// A state that the source has replaced meanwhile, and that may have overwritten a newer one.
+    /// This change corrects it.
+    Overtaken(Box<Change>),
+}
+
+/// What one attempt leaves for the next, and for the end of the transfer.
+#[derive(Default)]
+pub(super) struct TransferProgress {
+    /// The record that is being sent, for the version's replication status.
+    pub(super) meta: Option<ObjectMeta>,
+    pub(super) upload: Option<RemoteUpload>,
+    /// The entry in [`SavedUploads`].
+    pub(super) saved: Option<RemoteUpload>,
+}
+
+pub(super) struct ChangeTransfer<'a> {
+    pub(super) context: &'a SenderContext,
+    pub(super) destination: &'a Destination,
+    pub(super) link: &'a Arc<DestinationLink>,
+    pub(super) client: Arc<PooledClient>,
+    pub(super) change: &'a Change,
+    pub(super) queue: ChangeQueue,
+    /// The size of the body that a small change has bandwidth and memory for.
+    pub(super) admitted_bytes: u64,
+    pub(super) progress: Mutex<TransferProgress>,
+}
+
+impl ChangeTransfer<'_> {
+    /// Names what the change writes at the destination.
+    pub(super) fn name(&self) -> String {
+        let version = self.version().unwrap_or(VersionId::NULL);
+        sha256_hex(format!("{} {version} {}", self.destination.id, self.path()).as_bytes())
+    }
+
+    /// `None` for a mirror, which follows the latest version.
+    fn version(&self) -> Option<VersionId> {
+        (self.destination.kind != DestinationKind::Mirror).then_some(self.change.version)
+    }
+
+    pub(super) fn now_micros(&self) -> u64 {
+        self.context.clock.wall_micros()
+    }
+
+    pub(super) async fn read_state(&self) -> SendResult<SourceState> {
+        let Change { bucket, key, bucket_id, .. } = self.change;
+        match self.context.store.version_state(bucket, key, self.version()).await {
+            Ok((id, state)) if id == *bucket_id => {
+                Ok(state.map_or(SourceState::Absent, SourceState::Present))
+            }
+            Ok(_) | Err(StoreError::NoSuchBucket { .. }) => Ok(SourceState::BucketGone),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Notes the record that is about to be sent.
+    pub(super) fn note_sending(&self, meta: &ObjectMeta) -> SendResult<()> {
+        self.progress.lock().meta = Some(meta.clone());
+        match meta.envelope() {
+            Some(envelope) if envelope.mode() == Mode::Customer => Err(SendError::CustomerKey),
+            _ => Ok(()),
+        }
+    }
+
+    /// A request for a whole version, with its checksums decrypted.
+    pub(super) fn source_request(&self, version: VersionId) -> GetObject {
+        GetObject {
+            bucket: self.change.bucket.clone(),
+            key: self.change.key.clone(),
+            version: Some(version),
+            key_access: Some(KeyAccess { customer_key: None, wants_checksums: true }),
+            ..GetObject::default()
+        }
+    }
+
+    /// The present record of a version and a range of its bytes, unless it has been replaced.
+    pub(super) async fn read(
+        &self,
+        state: &VersionState,
+        range: Range<u64>,
+    ) -> SendResult<ObjectRead> {
+        let mut get = self.source_request(state.version);
+        let read = if range.is_empty() {
+            self.context.store.head_object(get).await
+        } else {
+            get.wanted = Wanted::Range { first: range.start, last: Some(range.end - 1) };
+            self.context.store.get_object(get).await
+        };
+        let is_same = |meta: &ObjectMeta| {
+            meta.modified_micros == state.meta.modified_micros && meta.etag == state.meta.etag
+        };
+        match read {
+            Ok(read) if is_same(&read.info.meta) => Ok(read),
+            Ok(_)
+            | Err(
+                StoreError::NoSuchBucket { .. }
+                | StoreError::NoSuchKey { .. }
+                | StoreError::NoSuchVersion
+                | StoreError::IsDeleteMarker(_)
+                | StoreError::InvalidRange { .. },
+            ) => Err(SendError::Outdated),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The present record of a version, unless it has been replaced.
+    pub(super) async fn reread(&self, state: &VersionState) -> SendResult<ObjectMeta> {
+        Ok(self.read(state, 0..0).await?.info.meta)
+    }
+
+    /// Asks for one more change of the same key.
+    pub(super) fn overtaken(&self, kind: ChangeKind, state: &VersionState) -> Arrival {
+        let is_removed = kind == ChangeKind::Removed;
+        Arrival::Overtaken(Box::new(Change {
+            kind,
+            version: state.version,
+            order: state.order,
+            size: if is_removed { 0 } else { state.meta.size },
+            is_delete_marker: state.is_delete_marker,
+            removed: is_removed.then(|| Box::new(state.meta.clone())),
+            time_micros: self.now_micros(),
+            ..self.change.clone()
+        }))
+    }
+
+    fn path(&self) -> String {
+        let key = String::from_utf8_lossy(&self.change.key);
+        object_path(self.destination, &self.change.bucket, &key)
+    }
+
+    /// A request about the key at the destination.
+    pub(super) fn key_call(&self, method: Method) -> S3Call {
+        let key = String::from_utf8_lossy(&self.change.key);
+        object_call(self.destination, method, &self.change.bucket, &key)
+    }
+
+    /// A request about the version at the destination.
+    pub(super) fn version_call(&self, method: Method) -> S3Call {
+        self.key_call(method).query("versionId", self.change.version.to_string())
+    }
+
+    /// The `x-amz-copy-source` of a copy of the version onto itself.
+    pub(super) fn copy_source(&self) -> String {
+        format!("{}?versionId={}", escape_path(&self.path()), self.change.version)
+    }
+
+    /// Sends a request without a body, and returns that of the response.
+    pub(super) async fn request(&self, call: S3Call) -> SendResult<Bytes> {
+        self.request_with(call, Bytes::new()).await
+    }
+
+    /// As [`Self::request`], with an XML document.
+    pub(super) async fn request_with(&self, mut call: S3Call, body: Bytes) -> SendResult<Bytes> {
+        if !body.is_empty() {
+            call = call.header("content-md5", STANDARD.encode(Md5::digest(&body)));
+        }
+        Ok(Box::pin(self.client.fetch_once(&call, body)).await?)
+    }
+
+    /// The headers of an object at the destination; `None` if it is not there.
+    pub(super) async fn head(&self, call: S3Call) -> SendResult<Option<HeaderMap>> {
+        match Box::pin(self.client.send(&call, CallBody::Whole(Bytes::new()))).await {
+            Ok(response) => Ok(Some(response.into_parts().0.headers)),
+            Err(CallError::Refused { status, .. }) if status == 404 => Ok(None),
+            Err(error @ CallError::Refused { status, .. }) if status == 403 => {
+                // The response to a HEAD has no body that could name the cause.
+                Box::pin(self.check_bucket()).await?;
+                Err(error.into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Fails unless the destination's bucket responds. A 404 for an object does not prove that,
+    /// because some proxies send it while their server is down.
+    pub(super) async fn check_bucket(&self) -> SendResult<()> {
+        let call = object_call(self.destination, Method::GET, &self.change.bucket, "");
+        let prefix = String::from_utf8_lossy(&self.change.key);
+        let call = call.query("list-type", "2").query("max-keys", "1").query("prefix", prefix);
+        self.request(call).await.map(drop)
+    }
+}

@@ -1,0 +1,240 @@
+//! Multipart uploads to a destination, which any node can resume.
+//!
+//! An upload's ID is saved once the transfer has taken a while, or when it fails. A quick transfer
+//! therefore writes nothing at the source.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine::replication::{ChangeQueue, VersionState};
+use holdfast_remote::s3::{S3Call, XmlElement, expect_root};
+use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_types::{limits::PARTS_MAX, replica};
+use http::Method;
+
+use super::{
+    body,
+    error::{SendError, SendResult},
+    headers::{self, element, leaf},
+    parts::{PlannedPart, plan, upload_checksum},
+    saved_uploads::RemoteUpload,
+    transfer::ChangeTransfer,
+};
+
+/// Parts of one object that are in flight, unless the link is narrow.
+const PARTS_AT_ONCE: usize = 4;
+
+const SAVED_AFTER: Duration = Duration::from_secs(1);
+
+/// The size and ETag of each part that the destination has, by number.
+type ReceivedParts = BTreeMap<u32, (u64, String)>;
+
+/// An upload that has all its parts.
+pub(super) struct FilledUpload {
+    id: String,
+    /// The body of the request that completes it.
+    parts: Bytes,
+}
+
+/// Finds the upload that an earlier transfer has left.
+pub(super) async fn load(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    let saved = transfer.context.uploads.get(&transfer.name()).await?;
+    let mut progress = transfer.progress.lock();
+    progress.upload.clone_from(&saved);
+    progress.saved = saved;
+    Ok(())
+}
+
+/// Ends a transfer. An upload that is still open is saved if `will_resume`, and else aborted.
+pub(super) async fn close(transfer: &ChangeTransfer<'_>, will_resume: bool) {
+    if !(will_resume && save(transfer).await) {
+        abort(transfer).await;
+        save(transfer).await;
+    }
+}
+
+/// Sends the parts that the destination lacks. `create` starts the upload if there is none.
+pub(super) async fn fill(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    mut create: S3Call,
+) -> SendResult<FilledUpload> {
+    let meta = transfer.reread(state).await?;
+    let kind = transfer.destination.kind;
+    let resumed = Box::pin(resume(transfer, state)).await?;
+    let is_narrow = transfer.link.is_narrow();
+    let mut parts = plan(&meta, kind, is_narrow || resumed.is_some());
+    let (id, received) = match (resumed, upload_checksum(&meta, kind)) {
+        (Some(resumed), _) => resumed,
+        (None, checksum) => {
+            if let Some(checksum) = checksum {
+                let scope = if checksum.composite { "COMPOSITE" } else { "FULL_OBJECT" };
+                create = create
+                    .header("x-amz-checksum-algorithm", &checksum.algorithm)
+                    .header("x-amz-checksum-type", scope);
+            }
+            (begin(transfer, state, create).await?, ReceivedParts::new())
+        }
+    };
+    if received.get(&1).is_some_and(|(size, _)| *size == meta.size) {
+        parts = plan(&meta, kind, false);
+    }
+    let (finished, has_finished) = tokio::sync::oneshot::channel::<()>();
+    let sending = async {
+        let _finished = finished;
+        let send = |part| send_part(transfer, state, &id, part, &received).boxed();
+        let at_once = if is_narrow { 1 } else { PARTS_AT_ONCE };
+        stream::iter(parts).map(send).buffered(at_once).boxed().try_collect::<Vec<_>>().await
+    };
+    let saving = async {
+        if transfer.queue == ChangeQueue::Large
+            && tokio::time::timeout(SAVED_AFTER, has_finished).await.is_err()
+        {
+            save(transfer).await;
+        }
+    };
+    let (sent, ()) = futures::join!(sending, saving);
+    Ok(FilledUpload { parts: headers::document("CompleteMultipartUpload", &sent?), id })
+}
+
+impl FilledUpload {
+    pub(super) async fn complete(
+        self,
+        transfer: &ChangeTransfer<'_>,
+        call: S3Call,
+    ) -> SendResult<()> {
+        match transfer.request_with(call.query("uploadId", self.id), self.parts).await {
+            Ok(response) => {
+                expect_root(&response, "CompleteMultipartUploadResult")?;
+                transfer.progress.lock().upload = None;
+                Ok(())
+            }
+            Err(error) => {
+                if ["InvalidPart", "BadDigest"].iter().any(|code| error.has_code(code)) {
+                    abort(transfer).await;
+                }
+                Err(error)
+            }
+        }
+    }
+}
+
+async fn begin(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    create: S3Call,
+) -> SendResult<String> {
+    let response = transfer.request(create.query("uploads", "")).await?;
+    let id = XmlElement::parse(&response)?.text_of("UploadId").to_owned();
+    if id.is_empty() {
+        return Err(SendError::invalid("the destination returned no upload ID; check the URL"));
+    }
+    tracing::debug!(rare_path = "large transfer", "a version is sent in parts");
+    transfer.progress.lock().upload = Some(RemoteUpload {
+        destination: transfer.destination.id.clone(),
+        id: id.clone(),
+        order: state.order.0,
+        created_micros: transfer.now_micros(),
+    });
+    Ok(id)
+}
+
+/// The open upload for this version, and its parts.
+async fn resume(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+) -> SendResult<Option<(String, ReceivedParts)>> {
+    let open = transfer.progress.lock().upload.clone();
+    if let Some(upload) = open.filter(|upload| upload.order == state.order.0) {
+        match list_parts(transfer, &upload.id).await {
+            Ok(parts) => {
+                tracing::debug!(rare_path = "resumed transfer", "an upload is resumed");
+                return Ok(Some((upload.id, parts)));
+            }
+            // Without ListParts, starting over is better than never finishing.
+            Err(error)
+                if ["NoSuchUpload", "NoSuchKey", "AccessDenied", "NotImplemented"]
+                    .iter()
+                    .any(|code| error.has_code(code)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    abort(transfer).await;
+    Ok(None)
+}
+
+async fn list_parts(transfer: &ChangeTransfer<'_>, id: &str) -> SendResult<ReceivedParts> {
+    let mut parts = ReceivedParts::new();
+    loop {
+        let known = parts.len();
+        let after = parts.keys().next_back().map(u32::to_string).unwrap_or_default();
+        let call = transfer.key_call(Method::GET).query("uploadId", id);
+        let response = transfer.request(call.optional("part-number-marker", &after)).await?;
+        let page = expect_root(&response, "ListPartsResult")?;
+        parts.extend(page.children.iter().filter_map(|part| {
+            let number = part.text_of("PartNumber").parse().ok()?;
+            Some((number, (part.text_of("Size").parse().ok()?, part.text_of("ETag").to_owned())))
+        }));
+        if page.text_of("IsTruncated") != "true" || !(known + 1..PARTS_MAX).contains(&parts.len()) {
+            return Ok(parts);
+        }
+    }
+}
+
+/// Sends a part unless it is there, and returns its element for the completion.
+async fn send_part(
+    transfer: &ChangeTransfer<'_>,
+    state: &VersionState,
+    id: &str,
+    part: PlannedPart,
+    received: &ReceivedParts,
+) -> SendResult<XmlElement> {
+    let PlannedPart { number, range, md5, checksum } = part;
+    let etag = match received.get(&number) {
+        Some((size, etag)) if *size == range.end - range.start => etag.clone(),
+        _ => {
+            let _permit = match transfer.queue {
+                ChangeQueue::Large => transfer.link.server.parts.acquire().await.ok(),
+                ChangeQueue::Small => None,
+            };
+            if transfer.context.registry.get(&transfer.destination.id).is_none() {
+                return Err(SendError::invalid("the destination was removed"));
+            }
+            let mut call = transfer
+                .key_call(Method::PUT)
+                .query("uploadId", id)
+                .query("partNumber", number.to_string())
+                .headers(headers::checksum(checksum.as_ref()));
+            if transfer.destination.kind != DestinationKind::Mirror {
+                call = call.header(replica::REQUEST, "true");
+            }
+            body::put_range(transfer, call, state, range, md5).await?
+        }
+    };
+    let mut fields = vec![leaf("PartNumber", &number.to_string()), leaf("ETag", &etag)];
+    fields.extend(checksum.map(|sum| leaf(&format!("Checksum{}", sum.algorithm), &sum.value)));
+    Ok(element("Part", fields))
+}
+
+/// Makes the saved entry equal to the open upload, and returns whether it is.
+async fn save(transfer: &ChangeTransfer<'_>) -> bool {
+    let open = transfer.progress.lock().upload.clone();
+    if transfer.progress.lock().saved == open {
+        return true;
+    }
+    let outcome = Box::pin(transfer.context.uploads.set(&transfer.name(), open.as_ref())).await;
+    match &outcome {
+        Ok(()) => transfer.progress.lock().saved = open,
+        Err(error) => tracing::debug!(%error, "cannot save the ID of an upload"),
+    }
+    outcome.is_ok()
+}
+
+async fn abort(transfer: &ChangeTransfer<'_>) {
+    let Some(upload) = transfer.progress.lock().upload.take() else { return };
+    let call = transfer.key_call(Method::DELETE).query("uploadId", upload.id);
+    if let Err(error) = transfer.request(call).await {
+        tracing::debug!(%error, "cannot abort an upload at the destination");
+    }
+}
