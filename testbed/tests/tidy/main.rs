@@ -61,6 +61,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "drive-api",
         ],
     ),
+    ("crates/hub-format", &["sigv4", "remote"]),
+    ("crates/hub", &["types", "sigv4", "remote", "hub-format", "s3-gateway"]),
     ("crates/jobs", &["types", "engine"]),
     (
         "s3-gateway",
@@ -85,7 +87,20 @@ const EDGES: &[(&str, &[&str])] = &[
             "s3-gateway",
         ],
     ),
-    ("crates/console", &["types", "sigv4", "iam", "diagnosis", "engine", "s3-gateway", "admin"]),
+    (
+        "crates/console",
+        &[
+            "types",
+            "sigv4",
+            "iam",
+            "diagnosis",
+            "engine",
+            "s3-gateway",
+            "admin",
+            "remote",
+            "hub-format",
+        ],
+    ),
     (
         "daemon",
         &[
@@ -93,6 +108,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "provision",
             "admin",
             "console",
+            "hub",
             "iam",
             "notify",
             "remote",
@@ -117,6 +133,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "archive",
             "minio-drives",
+            "hub-format",
             "provision",
             "types",
             "placement",

@@ -1,0 +1,142 @@
+//! Repositories, revisions and paths, and the keys that they are stored under.
+
+use std::fmt;
+
+/// Hugging Face's limit for the name of an organization or a repository.
+const NAME_BYTES_MAX: usize = 96;
+
+/// With the longest names before it, such a path fits the 1,024 bytes of a key.
+const PATH_BYTES_MAX: usize = 720;
+
+/// Stands for the organization in the keys of repositories that have none, such as `gpt2`.
+const NO_ORGANIZATION: &str = "_";
+
+pub(crate) const COMMITS: &str = ".commits";
+pub(crate) const TAGS: &str = ".refs";
+
+/// What a repository holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepoKind {
+    /// A model.
+    Model,
+    /// A dataset.
+    Dataset,
+}
+
+impl RepoKind {
+    /// Its name in keys and in the API's paths.
+    #[must_use]
+    pub const fn plural(self) -> &'static str {
+        match self {
+            Self::Model => "models",
+            Self::Dataset => "datasets",
+        }
+    }
+
+    /// The inverse of [`Self::plural`].
+    #[must_use]
+    pub fn from_plural(text: &str) -> Option<Self> {
+        [Self::Model, Self::Dataset].into_iter().find(|kind| kind.plural() == text)
+    }
+}
+
+/// A repository with a valid name. It is displayed as `ORG/NAME`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repository {
+    /// What it holds.
+    pub kind: RepoKind,
+    organization: String,
+    name: String,
+}
+
+impl Repository {
+    /// `None` unless `id` is a valid `ORG/NAME` or `NAME`.
+    #[must_use]
+    pub fn new(kind: RepoKind, id: &str) -> Option<Self> {
+        let (organization, name) = id.split_once('/').unwrap_or((NO_ORGANIZATION, id));
+        let is_valid = is_name(organization) && is_name(name);
+        is_valid.then(|| Self { kind, organization: organization.into(), name: name.into() })
+    }
+
+    /// The start of all its keys.
+    #[must_use]
+    pub fn prefix(&self) -> String {
+        format!("{}/{}/{}/", self.kind.plural(), self.organization, self.name)
+    }
+
+    /// The start of the keys of a commit's or a plain directory's files.
+    #[must_use]
+    pub fn files_prefix(&self, directory: &str) -> String {
+        format!("{}{directory}/", self.prefix())
+    }
+
+    /// The key of a commit's list.
+    #[must_use]
+    pub fn commit_key(&self, commit: &str) -> String {
+        self.files_prefix(COMMITS) + commit
+    }
+
+    /// The key of a tag.
+    #[must_use]
+    pub fn tag_key(&self, tag: &str) -> String {
+        self.files_prefix(TAGS) + tag
+    }
+
+    /// The key of the fingerprint that a removed commit leaves.
+    #[must_use]
+    pub fn removed_key(&self, commit: &str) -> String {
+        self.files_prefix(".removed") + commit
+    }
+
+    /// Its path below a hub's URL in requests for files.
+    #[must_use]
+    pub fn url_path(&self) -> String {
+        match self.kind {
+            RepoKind::Model => self.to_string(),
+            RepoKind::Dataset => format!("datasets/{self}"),
+        }
+    }
+}
+
+impl fmt::Display for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.organization.as_str() {
+            NO_ORGANIZATION => f.write_str(&self.name),
+            organization => write!(f, "{organization}/{}", self.name),
+        }
+    }
+}
+
+/// Whether `text` is a commit ID.
+#[must_use]
+pub fn is_commit(text: &str) -> bool {
+    is_hex(text, 40)
+}
+
+/// Whether `text` consists of this many hexadecimal digits in lower case.
+#[must_use]
+pub fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Whether `text` can name a commit, a tag or a directory.
+#[must_use]
+pub fn is_revision(text: &str) -> bool {
+    text.len() <= NAME_BYTES_MAX && text.split('/').all(is_name)
+}
+
+/// Whether `path` stays inside its repository, both as a key and on a client's disk.
+#[must_use]
+pub fn is_file_path(path: &str) -> bool {
+    let has_drive_letter = matches!(path.as_bytes(), [b'a'..=b'z' | b'A'..=b'Z', b':', ..]);
+    path.len() <= PATH_BYTES_MAX
+        && !has_drive_letter
+        && !path.contains(|character: char| character == '\\' || character.is_control())
+        && path.split('/').all(|part| !matches!(part, "" | "." | ".."))
+}
+
+fn is_name(text: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&text.len())
+        && !text.starts_with('.')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}

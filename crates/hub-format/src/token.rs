@@ -1,0 +1,72 @@
+//! The values of `HF_TOKEN`. A token is signed with a secret key and is stored nowhere, so it works
+//! on every node, and only while that secret key does.
+
+use ring::hmac::{self, HMAC_SHA256, Key};
+
+/// A token whose signature has not been checked yet.
+pub struct HubToken {
+    /// The key that it claims to belong to.
+    pub access_key: String,
+    /// In seconds since 1970.
+    pub expires_at: u64,
+    signature: [u8; 32],
+}
+
+impl HubToken {
+    /// Tells our tokens from those of huggingface.co. Some clients require the `hf_`.
+    pub const PREFIX: &str = "hf_holdfast";
+
+    /// The text of a new token.
+    #[must_use]
+    pub fn issue(access_key: &str, secret_key: &str, expires_at: u64) -> String {
+        let key = Key::new(HMAC_SHA256, secret_key.as_bytes());
+        let signature = hmac::sign(&key, &signed_text(access_key, expires_at));
+        let parts: [&[u8]; 3] =
+            [signature.as_ref(), &expires_at.to_be_bytes(), access_key.as_bytes()];
+        format!("{}{}", Self::PREFIX, hex::encode(parts.concat()))
+    }
+
+    /// `None` if the text is malformed.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let bytes = hex::decode(text.strip_prefix(Self::PREFIX)?).ok()?;
+        let (signature, rest) = bytes.split_first_chunk()?;
+        let (expires_at, access_key) = rest.split_first_chunk()?;
+        Some(Self {
+            access_key: str::from_utf8(access_key).ok()?.to_owned(),
+            expires_at: u64::from_be_bytes(*expires_at),
+            signature: *signature,
+        })
+    }
+
+    /// Checks the signature in constant time.
+    #[must_use]
+    pub fn is_signed_with(&self, secret_key: &str) -> bool {
+        let key = Key::new(HMAC_SHA256, secret_key.as_bytes());
+        hmac::verify(&key, &signed_text(&self.access_key, self.expires_at), &self.signature).is_ok()
+    }
+}
+
+fn signed_text(access_key: &str, expires_at: u64) -> Vec<u8> {
+    format!("holdfast hub token 1\n{expires_at}\n{access_key}").into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_changed_or_truncated_token_is_rejected() {
+        let is_valid = |text: &str| HubToken::parse(text).is_some_and(|it| it.is_signed_with("s"));
+        let token = HubToken::issue("reader", "s", 1_800_000_000);
+        assert!(is_valid(&token));
+        assert!(!is_valid(&HubToken::issue("reader", "other", 1_800_000_000)));
+        for at in 0..token.len() {
+            assert!(!is_valid(&token[..at]));
+            for digit in "0123456789abcdefé".chars() {
+                let changed = format!("{}{digit}{}", &token[..at], &token[at + 1..]);
+                assert_eq!(is_valid(&changed), changed == token);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The hub's routes. docs/hub.md lists them.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use holdfast_s3_gateway::GatewayService;
+use holdfast_sigv4::text::decode_query;
+use holdfast_types::seam::Clock;
+use http::{Method, Request, Response, StatusCode, request::Parts};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use serde_json::{Value, json};
+
+use crate::{
+    client::HubClient,
+    download,
+    response::{HubBody, HubError, HubResult, json_response, set_header},
+    revisions::{RepoAccess, SnapshotCache},
+    route::{ROOT, RepoOperation, RepoRoute},
+    tree,
+};
+
+/// The body of `paths-info` has room for some thousand paths, and must arrive within this time.
+const BODY_BYTES_MAX: usize = 256 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The model hub of one node.
+pub struct Hub {
+    gateway: GatewayService,
+    bucket: Option<String>,
+    clock: Arc<dyn Clock>,
+    cache: SnapshotCache,
+}
+
+impl Hub {
+    /// Without a `bucket`, every response says how to turn the hub on.
+    #[must_use]
+    pub fn new(gateway: GatewayService, bucket: Option<String>, clock: Arc<dyn Clock>) -> Self {
+        Self { gateway, bucket, clock, cache: SnapshotCache::default() }
+    }
+
+    /// Serves one request. Its extensions must have the gateway's `ClientAddress`.
+    pub fn handle(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<HubBody>> {
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            let response = self.route(&parts, body).await;
+            let mut response = response.unwrap_or_else(HubError::into_response);
+            set_header(&mut response, "x-content-type-options", "nosniff");
+            // A proxy that compresses a file hides its length from the client.
+            set_header(&mut response, "cache-control", "no-store, no-transform");
+            response
+        })
+    }
+
+    async fn route(&self, parts: &Parts, body: Incoming) -> HubResult {
+        let Some(bucket) = &self.bucket else {
+            // Clients show the message of this code, and hide that of others.
+            let message = "the model hub is off; set HOLDFAST_HUB_BUCKET on every node";
+            return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message));
+        };
+        let path = parts.uri.path().strip_prefix(ROOT).unwrap_or_default().trim_start_matches('/');
+        let route = RepoRoute::parse(path);
+        let is_query = route.as_ref().is_some_and(|it| it.operation == RepoOperation::PathsInfo);
+        match parts.method {
+            Method::GET | Method::HEAD => {}
+            Method::POST if is_query => {}
+            _ => {
+                // Closing the connection with an unread body could cost the client the message.
+                let _ = read_body(body).await;
+                let message = "this hub is read-only for Hugging Face clients; publish with \
+                               `adminctl hub push DIRECTORY ORG/NAME`";
+                return Err(HubError::new(StatusCode::METHOD_NOT_ALLOWED, "ReadOnly", message));
+            }
+        }
+        let client = HubClient::authenticate(&self.gateway, bucket, parts, &self.clock).await?;
+        match (route, path) {
+            (Some(route), _) => self.serve_repository(&client, &route, body).await,
+            (None, "api/holdfast") => Ok(json_response(json!({ "bucket": bucket }).to_string())),
+            (None, "api/whoami-v2") => describe_caller(&client),
+            (None, _) => {
+                let message = "Holdfast does not serve this part of the hub API; see docs/hub.md";
+                Err(HubError::new(StatusCode::NOT_FOUND, "NotFound", message))
+            }
+        }
+    }
+
+    async fn serve_repository(
+        &self,
+        client: &HubClient<'_>,
+        route: &RepoRoute,
+        body: Incoming,
+    ) -> HubResult {
+        let RepoRoute { operation, repository, revision, path } = route;
+        let access = RepoAccess { client, repository, cache: &self.cache, clock: &*self.clock };
+        let query = client.request.uri.query().unwrap_or_default();
+        let json = match operation {
+            RepoOperation::File => return download::serve(&access, revision, path).await,
+            RepoOperation::Info => {
+                let snapshot = access.resolve(revision, None).await?;
+                tree::info(repository, &snapshot, is_set(query, "blobs"))
+            }
+            RepoOperation::Tree => {
+                let snapshot = access.resolve(revision, None).await?;
+                tree::list(&snapshot, path, is_set(query, "recursive"))?
+            }
+            RepoOperation::PathsInfo => {
+                let snapshot = access.resolve(revision, None).await?;
+                let paths = requested_paths(&read_body(body).await?)?;
+                tree::describe(&snapshot, &paths.iter().map(|it| it.trim_matches('/')).collect())
+            }
+            RepoOperation::Refs => describe_refs(&access).await?,
+            RepoOperation::AuthCheck => access.directories().await.map(|_| "{}".to_owned())?,
+        };
+        Ok(json_response(json))
+    }
+}
+
+fn describe_caller(client: &HubClient<'_>) -> HubResult {
+    let name = client.access_key();
+    let name = name.ok_or_else(|| HubError::bad_token("the request has no Holdfast token"))?;
+    let token = json!({ "displayName": format!("holdfast-{name}"), "role": "read" });
+    let auth = json!({ "type": "access_token", "accessToken": token });
+    Ok(json_response(json!({ "type": "user", "name": name, "orgs": [], "auth": auth }).to_string()))
+}
+
+/// Every name can move, so all of them are branches in Git's terms.
+async fn describe_refs(access: &RepoAccess<'_>) -> HubResult<String> {
+    let mut branches = Vec::new();
+    for (name, commit) in access.named_commits().await? {
+        let full_name = format!("refs/heads/{name}");
+        branches.push(json!({ "name": name, "ref": full_name, "targetCommit": commit }));
+    }
+    Ok(json!({ "branches": branches, "tags": [], "converts": [], "pullRequests": [] }).to_string())
+}
+
+async fn read_body(body: Incoming) -> HubResult<String> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+        Ok(Ok(whole)) => Ok(String::from_utf8_lossy(&whole.to_bytes()).into_owned()),
+        _ => Err(HubError::bad_request(format!(
+            "the request body is incomplete or larger than {BODY_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+/// The Python client sends a form, and the JavaScript client sends JSON.
+fn requested_paths(body: &str) -> HubResult<Vec<String>> {
+    if !body.starts_with('{') {
+        return Ok(form_values(body, "paths"));
+    }
+    serde_json::from_str::<Value>(body)
+        .and_then(|mut json| serde_json::from_value(json["paths"].take()))
+        .map_err(|_| HubError::bad_request("`paths` must be a list of strings"))
+}
+
+fn is_set(query: &str, name: &str) -> bool {
+    form_values(query, name).iter().any(|value| matches!(value.as_str(), "true" | "True" | "1"))
+}
+
+fn form_values(form: &str, name: &str) -> Vec<String> {
+    let values = form.split('&').filter_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+    values.map(|value| String::from_utf8_lossy(&decode_query(value)).into_owned()).collect()
+}
