@@ -7,7 +7,7 @@ use holdfast_engine::{
 };
 use holdfast_types::{
     HybridTime, VersionId,
-    replica::{CHECK_PASSED, CLUSTER_ID, DELETE_MARKER},
+    replica::{BUCKET_ID, CHECK_PASSED, CLUSTER_ID, DELETE_MARKER},
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
@@ -94,10 +94,16 @@ pub(super) async fn trial(gateway: &Gateway, bucket: &str) -> S3Error {
         Err(closed @ StoreError::InvalidBucketState { .. }) => s3_error(closed),
         Err(error) => return s3_error(error),
     };
+    let any_key = Bytes::from_static(b"trial");
+    let id = match gateway.authority.authorizer.store.version_state(bucket, &any_key, None).await {
+        Ok((id, _)) => id.to_string(),
+        Err(error) => return s3_error(error),
+    };
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
-    let id = &gateway.names.deployment_id;
-    headers.insert(CLUSTER_ID, id.try_into().expect("IDs are ASCII"));
+    for (name, id) in [(CLUSTER_ID, &gateway.names.deployment_id), (BUCKET_ID, &id)] {
+        headers.insert(name, id.try_into().expect("IDs are ASCII"));
+    }
     response.set_headers(headers);
     response
 }

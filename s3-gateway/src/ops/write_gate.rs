@@ -7,7 +7,9 @@
 //! | Being imported | Refused | Only from the importer |
 //! | Any other | Accepted | Only with the access keys that an operator has named |
 
-use holdfast_engine::{StoreError, api::ReplicaSender, settings::BucketSettings};
+use holdfast_engine::{
+    StoreError, api::ReplicaSender, replication::SiteSetting, settings::BucketSettings,
+};
 
 use crate::{
     headers::replica,
@@ -31,6 +33,10 @@ pub(super) fn check(
     // The other site is authorized only for its standby's buckets.
     if !(replicates || changes) || (replicates && authority.caller.is_site()) {
         return Ok(());
+    }
+    if SiteSetting::of(&settings.texts).is_some_and(|site| !site.accepts_writes()) {
+        let problem = "is read-only at this site; write to the primary (`adminctl site status`)";
+        return Err(refusal(bucket, problem));
     }
     let facts = &authority.facts;
     let is_import = replicates
