@@ -11,7 +11,7 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{HybridTime, VersionId};
 use prost::Message;
 
-use crate::{meta::ObjectMeta, replication::ReplicationNote};
+use crate::meta::ObjectMeta;
 
 /// The standard headers that MinIO's events have beside Content-Type.
 const EVENT_HEADERS: [&str; 4] =
@@ -163,6 +163,7 @@ pub(crate) struct StoredNote {
     /// The ID by which clients know the version that a tombstone deletes, big-endian.
     #[prost(bytes = "vec", tag = "7")]
     pub(crate) deleted_version: Vec<u8>,
-    #[prost(message, optional, tag = "8")]
-    pub(crate) replication: Option<ReplicationNote>,
+    /// An encoded `ReplicationNote`.
+    #[prost(bytes = "vec", optional, tag = "8")]
+    pub(crate) replication: Option<Vec<u8>>,
 }

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`events`] | the notes of writes, their events, and the way to their targets |
+//! | `site_setting` | a bucket's role in a pair of sites |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`replication`] | which destinations get a write, and the status of a version |
 //! | [`settings_check`] | the rules for changes of those settings |
@@ -66,6 +67,7 @@ mod seams;
 mod set;
 pub mod settings;
 pub mod settings_check;
+mod site_setting;
 mod task;
 pub mod wait_queue;
 pub mod waits;

@@ -1,7 +1,7 @@
 //! The engine's record of an object: what HEAD answers. Stored as an entry's metadata, a protobuf
 //! message whose unknown fields are kept out of harm's way by their numbers; never reuse a number.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -11,12 +11,11 @@ use holdfast_types::{
     EntryKind, ObjectLock, PartList, VersionId, codec::CodecError,
     limits::PLAIN_METADATA_BYTES_MAX, lock, part_list::SizedPart,
 };
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::{
     attributes::{Acl, AttributeTimes, ObjectAttributes, Tags, stored_headers},
     error::StoreError,
-    replication::ReplicationState,
 };
 
 /// A checksum of S3's additional kinds, as stored and echoed.
@@ -88,6 +87,28 @@ pub struct ReplicaOrigin {
     /// Whether it was split into parts only for its transfer.
     #[prost(bool, tag = "3")]
     pub(crate) hides_parts: bool,
+}
+
+/// Whether a destination has a version. The worst status has the highest number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
+pub enum ReplicationStatus {
+    /// It has the version's present state.
+    Completed = 0,
+    /// A change waits to be sent.
+    Pending = 1,
+    /// A change could not be sent, and is retried.
+    Failed = 2,
+}
+
+/// The replication status of a version. No copy inherits it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicationState {
+    /// Counts the changes that made it pending, so that a sender completes only what it has read.
+    #[prost(uint64, tag = "1")]
+    pub(crate) generation: u64,
+    /// By destination ID.
+    #[prost(btree_map = "string, enumeration(ReplicationStatus)", tag = "2")]
+    pub(crate) statuses: BTreeMap<String, i32>,
 }
 
 fn shown_id(origin: Option<&ReplicaOrigin>, register: VersionId) -> VersionId {

@@ -9,8 +9,10 @@ use crate::{
     error::StoreError,
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
-    replication::SiteSetting,
+    site_setting::SiteSetting,
 };
+
+pub use crate::site_setting::SITE;
 
 /// Bytes of all settings of one bucket. They are read with the bucket's record, and remembered by every node.
 pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
@@ -39,9 +41,6 @@ pub const NOTIFICATION: &str = "notification";
 /// The name of the setting that holds a bucket's
 /// [`ReplicationConfig`](crate::replication::ReplicationConfig).
 pub const REPLICATION: &str = "replication";
-
-/// The name of the setting that holds a bucket's [`SiteSetting`].
-pub const SITE: &str = "site";
 
 /// The settings that determine whether a write is stored, how, and where.
 const WRITE_SETTINGS: [&str; 6] = [VERSIONING, OBJECT_LOCK, QUOTA, NOTIFICATION, REPLICATION, SITE];

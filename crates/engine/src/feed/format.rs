@@ -161,7 +161,7 @@ pub(super) fn events_of(
 ) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
     let note = StoredNote::decode(note_in(&entry.metadata).unwrap_or_default());
     let note = note.map_err(|_| CodecError::Unknown("event note"))?;
-    let changes = note.replication.map(|note| changes_of((key, register), entry, note));
+    let changes = note.replication.map(|note| changes_of((key, register), entry, &note));
     let mut encoded = changes.transpose()?.unwrap_or_default();
     if note.recipients.is_empty() {
         return Ok(encoded);

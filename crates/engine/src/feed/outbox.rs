@@ -126,7 +126,7 @@ fn batches_of(events: Vec<UnstoredEvent>, events_max: usize) -> Vec<Vec<Unstored
         bytes += event.encoded.len();
         match batches.last_mut() {
             Some(batch) if bytes <= RECORD_BYTES_MAX && batch.len() < events_max => {
-                batch.push(event)
+                batch.push(event);
             }
             _ => {
                 bytes = event.encoded.len();

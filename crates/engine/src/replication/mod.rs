@@ -4,7 +4,6 @@
 //! | module | holds |
 //! |---|---|
 //! | `config` | a bucket's destinations and rules |
-//! | `site` | a bucket's role in a pair of sites |
 //! | `policy` | the destinations of one write |
 //! | `status` | the replication status of a version |
 //! | `change` | the changes that wait for a destination, and the interface of their sender |
@@ -12,8 +11,12 @@
 mod change;
 mod config;
 mod policy;
-mod site;
 mod status;
+
+pub use crate::{
+    meta::ReplicationStatus,
+    site_setting::{SiteRole, SiteSetting},
+};
 
 pub use self::{
     change::{
@@ -22,8 +25,6 @@ pub use self::{
     },
     config::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     policy::check_sse_c,
-    site::{SiteRole, SiteSetting},
-    status::{ReplicationState, ReplicationStatus},
 };
 pub(crate) use self::{
     change::{ReplicationNote, StoredChange, order_of},

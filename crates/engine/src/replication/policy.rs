@@ -15,13 +15,14 @@ use holdfast_types::{
 use crate::{
     error::StoreError,
     events::ObjectChange,
-    meta::{Mode, ObjectMeta},
+    meta::{Mode, ObjectMeta, ReplicationStatus},
     settings::{BucketSettings, Versioning},
+    site_setting::{SiteRole, SiteSetting},
 };
 
 use super::{
-    BucketDestination, Change, ChangeKind, MirrorScope, ReplicationConfig, ReplicationNote,
-    ReplicationStatus, SiteRole, SiteSetting,
+    change::{Change, ChangeKind, ReplicationNote},
+    config::{BucketDestination, MirrorScope, ReplicationConfig},
 };
 
 /// Why an entry is written.

@@ -5,33 +5,7 @@
 //!                          `--> Failed --^
 //! ```
 
-use std::collections::BTreeMap;
-
-use prost::{Enumeration, Message};
-
-use crate::meta::ObjectMeta;
-
-/// Whether a destination has a version. The worst status has the highest number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
-pub enum ReplicationStatus {
-    /// It has the version's present state.
-    Completed = 0,
-    /// A change waits to be sent.
-    Pending = 1,
-    /// A change could not be sent, and is retried.
-    Failed = 2,
-}
-
-/// The stored status of a version. No copy inherits it.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct ReplicationState {
-    /// Counts the changes that made it pending, so that a sender completes only what it has read.
-    #[prost(uint64, tag = "1")]
-    generation: u64,
-    /// By destination ID.
-    #[prost(btree_map = "string, enumeration(ReplicationStatus)", tag = "2")]
-    statuses: BTreeMap<String, i32>,
-}
+use crate::meta::{ObjectMeta, ReplicationStatus};
 
 impl ObjectMeta {
     /// The value of `x-amz-replication-status`.

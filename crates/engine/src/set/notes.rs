@@ -75,6 +75,7 @@ impl Draft {
         replication: Option<ReplicationNote>,
     ) -> Self {
         if event.is_some() || replication.is_some() {
+            let replication = replication.as_ref().map(Message::encode_to_vec);
             let note = StoredNote { replication, ..event.unwrap_or_default() };
             self.metadata = with_note(&self.metadata, &note.encode_to_vec());
         }

@@ -158,7 +158,7 @@ impl MemoryNode {
     }
 
     /// The node's drives serve as long as `fuse` lasts; without one, for good.
-    pub(crate) fn set_fuse(&self, fuse: Option<Arc<Fuse>>) {
+    pub fn set_fuse(&self, fuse: Option<Arc<Fuse>>) {
         *self.fuse.write() = fuse;
     }
 

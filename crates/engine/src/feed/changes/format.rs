@@ -59,8 +59,9 @@ pub(super) fn decode_changes(metadata: Bytes) -> Result<Vec<Change>, CodecError>
 pub(in crate::feed) fn changes_of(
     (key, register): (&RegisterKey, VersionId),
     entry: &Entry,
-    note: ReplicationNote,
+    note: &[u8],
 ) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
+    let note = ReplicationNote::decode(note).map_err(|_| CodecError::Unknown("event note"))?;
     let mut change = Change { key: key.name.clone(), ..Change::try_from(note.change)? };
     if change.removed.is_none() {
         let meta = ListedMeta::from_bytes(&entry.metadata)?;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::settings::SITE;
+/// The name of the setting that holds a bucket's [`SiteSetting`].
+pub const SITE: &str = "site";
 
 /// The role of a bucket's site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

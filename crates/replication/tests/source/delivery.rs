@@ -1,0 +1,82 @@
+//! Backlogs, failures and long transfers.
+
+use holdfast_engine::ChangeFeed;
+
+use super::*;
+
+impl SourceCluster {
+    fn feed(&self) -> &ChangeFeed {
+        self.engines[2].feed.changes()
+    }
+
+    async fn repair(&self, keys: impl Iterator<Item = String>) {
+        let kind = ChangeKind::Repair;
+        let changes = keys.map(|key| Change { key: key.into(), kind, ..Change::default() });
+        self.feed().enqueue("rule", changes.collect()).await.expect("the cluster is healthy");
+    }
+
+    fn set_down(&self, is_down: bool) {
+        self.sinks.iter().for_each(|sink| sink.is_down.store(is_down, Ordering::SeqCst));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_is_only_probed_and_all_nodes_then_send_each_change_once() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    source.set_down(true);
+    source.repair((0..16_000).map(|number| number.to_string())).await;
+    assert_eq!(source.sent(10).await, []);
+    let calls = || source.sinks.iter().map(|sink| sink.calls.lock().len());
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    assert!(calls().all(|count| count <= 11 * 32), "one record in each pass");
+    assert_eq!(source.feed().backlog("rule").await.unwrap().changes, 16_000);
+    assert_eq!(source.engines[0].feed.backlog().await.unwrap(), [], "these are not events");
+    source.set_down(false);
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(calls().all(|count| count > 2_500));
+    assert_eq!(source.feed().backlog("rule").await.unwrap().changes, 0);
+    assert_eq!(source.sent(70).await.len(), 16_000);
+}
+
+/// INV-FEED-4: each record has a failing change, so each is rewritten.
+#[tokio::test(start_paused = true)]
+async fn failing_keys_block_no_others_but_hold_the_recovery_point() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    for _ in 0..8 {
+        source.repair(std::iter::once("503".to_owned())).await;
+    }
+    let oldest = source.feed().delivered_before("rule").await.unwrap();
+    source.sent(10).await;
+    source.repair((0..1_000).flat_map(|n| [format!("bad{n}"), format!("good{n}")])).await;
+    assert_eq!(source.sent(40).await.len(), 1_000);
+    assert_eq!(source.feed().waiting("rule", 5_000).await.unwrap().len(), 1_008);
+    assert_eq!(source.feed().delivered_before("rule").await.unwrap(), oldest);
+    source.feed().drop_backlog("rule").await.unwrap();
+    let now = source.cluster.clock.wall_micros();
+    assert!(source.feed().delivered_before("rule").await.unwrap() >= now);
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_nodes_take_over_from_one_that_cannot_reach_the_destination() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    source.sinks[0].is_down.store(true, Ordering::SeqCst);
+    for number in 0..40 {
+        source.put(&number.to_string()).await;
+    }
+    assert_eq!(source.sent(90).await.len(), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_transfer_is_sent_once_and_delays_no_small_object() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    source.put("large").await;
+    let acknowledged = source.cluster.clock.wall_micros();
+    let [(_, change)] = source.sent(30).await.try_into().unwrap();
+    source.feed().enqueue("rule", vec![Change { size: 1 << 30, ..change }]).await.unwrap();
+    source.put("small").await;
+    assert_eq!(source.sent(1).await.len(), 1);
+    assert_eq!(source.sent(800).await, [], "a second transfer began");
+    assert!(source.feed().delivered_before("rule").await.unwrap() <= acknowledged);
+    source.sent(100).await;
+    assert!(source.feed().delivered_before("rule").await.unwrap() > acknowledged);
+}

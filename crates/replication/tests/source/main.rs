@@ -1,0 +1,108 @@
+//! What a source gives its sender, with real engines in virtual time and a scripted destination.
+
+mod delivery;
+mod notes;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use holdfast_engine::{
+    Engine, Knobs, ObjectStore,
+    api::{ObjectInfo, PutObject},
+    replication::{Change, ChangeKind, ChangeQueue, ChangeSink, SendOutcome},
+    testing::{Cluster, body},
+};
+use holdfast_macros::dyn_async;
+use holdfast_types::NodeIndex;
+use parking_lot::Mutex;
+
+/// The bucket `b` sends everything to the destination `rule`.
+const ONE_RULE: &str = r#"{"destinations": [{"id": "rule"}], "rules": [
+    {"destination": "rule", "is_enabled": true, "deletes": true, "delete_markers": true}]}"#;
+
+/// One node's view of the destinations. The start of a key determines its outcome.
+#[derive(Default)]
+struct ScriptedSink {
+    is_down: AtomicBool,
+    calls: Mutex<Vec<(String, Change, SendOutcome)>>,
+}
+
+#[dyn_async]
+impl ChangeSink for ScriptedSink {
+    fn has_destinations(&self) -> bool {
+        true
+    }
+
+    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome {
+        let is = |start: &str| change.key.starts_with(start.as_bytes());
+        let (outcome, millis) = match queue {
+            _ if is("503") || self.is_down.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 1),
+            _ if is("bad") => (SendOutcome::Failed, 1),
+            ChangeQueue::Small if is("large") => (SendOutcome::TooLarge, 1),
+            ChangeQueue::Small => (SendOutcome::Done, 100),
+            ChangeQueue::Large => (SendOutcome::Done, 900_000),
+        };
+        self.calls.lock().push((destination.to_owned(), change.clone(), outcome));
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        outcome
+    }
+}
+
+struct SourceCluster {
+    cluster: Cluster,
+    engines: Vec<Arc<Engine>>,
+    sinks: Vec<Arc<ScriptedSink>>,
+}
+
+impl SourceCluster {
+    /// Four nodes with the versioned bucket `b`.
+    async fn new(replication: &str) -> Self {
+        let mut source = Self { cluster: Cluster::new(4, 1), engines: vec![], sinks: vec![] };
+        for node in 0..4 {
+            let seed = 1 + u64::from(node);
+            let engine = source.cluster.engine(Some(NodeIndex(node)), seed, Knobs::default());
+            let sink = Arc::new(ScriptedSink::default());
+            engine.feed.changes().start(sink.clone());
+            source.engines.push(engine);
+            source.sinks.push(sink);
+        }
+        source.store().create_bucket("b", "").await.expect("the cluster is healthy");
+        source.set("versioning", "Enabled").await;
+        source.set("replication", replication).await;
+        source
+    }
+
+    fn store(&self) -> &dyn ObjectStore {
+        &*self.engines[0].store
+    }
+
+    /// Changes a setting at another node than the one that writes.
+    async fn set(&self, name: &str, text: &str) {
+        let edit = |texts: &mut BTreeMap<String, String>| {
+            texts.insert(name.to_owned(), text.to_owned());
+            Ok(())
+        };
+        self.engines[1].store.configure("b", &edit).await.expect("the setting is valid");
+    }
+
+    async fn put(&self, key: &str) -> ObjectInfo {
+        self.store().put_object(request(key), body("data")).await.expect("the cluster is healthy")
+    }
+
+    /// Waits, and returns the successful transfers that have begun since the last call.
+    async fn sent(&self, seconds: u64) -> Vec<(String, Change)> {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let calls = self.sinks.iter().flat_map(|sink| std::mem::take(&mut *sink.calls.lock()));
+        calls.filter(|call| call.2 == SendOutcome::Done).map(|call| (call.0, call.1)).collect()
+    }
+}
+
+fn request(key: &str) -> PutObject {
+    PutObject { bucket: "b".into(), key: key.to_owned().into(), ..PutObject::default() }
+}

@@ -1,0 +1,116 @@
+//! Which destinations get which writes, and the status of a version.
+
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectMeta,
+    api::{DeleteKey, Revision},
+    replication::ReplicationStatus,
+    testing::Fuse,
+};
+use holdfast_types::VersionId;
+
+use super::*;
+
+static KEY: Bytes = Bytes::from_static(b"k");
+
+impl SourceCluster {
+    /// The destinations of the last write.
+    async fn receivers(&self) -> String {
+        let mut names: Vec<String> = self.sent(1).await.into_iter().map(|sent| sent.0).collect();
+        names.sort();
+        names.join(" ")
+    }
+
+    async fn only_change(&self) -> Change {
+        let [(_, change)] = self.sent(1).await.try_into().expect("there is one change");
+        change
+    }
+
+    async fn meta(&self, version: VersionId) -> ObjectMeta {
+        let found = self.store().version_state("b", &KEY, Some(version)).await;
+        found.expect("the cluster is healthy").1.expect("the version exists").meta
+    }
+
+    async fn complete(&self, change: &Change, sent: &ObjectMeta) -> Option<&'static str> {
+        let status = ReplicationStatus::Completed;
+        let stored = self.store().set_replication_status(change, "rule", sent, status).await;
+        stored.expect("the cluster is healthy");
+        self.meta(change.version).await.replication_status()
+    }
+
+    async fn expire(&self, version: VersionId) -> bool {
+        let deleted = self.store().expire_version("b", &KEY, version, None, &|_, _| true).await;
+        deleted.expect("the cluster is healthy").is_some()
+    }
+}
+
+fn deletion(version: Option<VersionId>) -> DeleteKey {
+    DeleteKey { key: KEY.clone(), version, ..DeleteKey::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lifecycle_spares_a_version_or_marker_until_its_last_change_is_completed() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    let version = source.put("k").await.version;
+    let written = source.only_change().await;
+    let outdated = source.meta(version).await;
+    source.store().revise("b", &KEY, None, Revision::Tags(BTreeMap::new())).await.unwrap();
+    let revised = source.only_change().await;
+    assert_eq!(source.complete(&written, &outdated).await, Some("PENDING"));
+    assert_eq!(source.store().expire_object("b", &KEY, &|_| true).await, Ok(None));
+    source.store().delete_object("b", deletion(None)).await.unwrap();
+    let marker = source.only_change().await;
+    assert!(marker.is_delete_marker);
+    for change in [revised, marker] {
+        assert!(!source.expire(change.version).await);
+        let sent = source.meta(change.version).await;
+        assert_eq!(source.complete(&change, &sent).await, Some("COMPLETED"));
+        assert!(source.expire(change.version).await);
+    }
+    assert_eq!(source.sent(30).await, []);
+    let version = source.put("k").await.version;
+    source.set("replication", r#"{"destinations": [{"id": "rule"}]}"#).await;
+    assert!(source.expire(version).await, "no rule waits for it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirrors_and_sites_get_expirations_and_a_standby_sends_nothing() {
+    let mirrors = r#"{"destinations": [
+        {"id": "keeps", "mirror": {}}, {"id": "deletes", "mirror": {"deletes": true}},
+        {"id": "elsewhere", "mirror": {"prefix": "x"}}]}"#;
+    let source = SourceCluster::new(mirrors).await;
+    source.set("site", r#"{"destination": "site"}"#).await;
+    let version = source.put("k").await.version;
+    assert_eq!(source.receivers().await, "deletes keeps site");
+    assert_eq!(source.meta(version).await.replication_status(), None);
+    source.store().expire_object("b", &KEY, &|_| true).await.unwrap();
+    assert_eq!(source.receivers().await, "deletes site");
+    assert!(source.expire(version).await);
+    assert_eq!(source.receivers().await, "deletes keeps site");
+    source.set("site", r#"{"destination": "site", "role": "standby"}"#).await;
+    source.put("k").await;
+    assert_eq!(source.receivers().await, "");
+}
+
+/// INV-FEED-1: the writer dies after each number of calls, and its client retries at another node.
+#[tokio::test(start_paused = true)]
+async fn a_delete_is_in_the_feed_when_its_retry_is_acknowledged() {
+    for answered in 0..12 {
+        let source = SourceCluster::new(ONE_RULE).await;
+        let version = Some(source.put("k").await.version);
+        let written = source.only_change().await;
+        let writer = source.cluster.engine(None, 9, Knobs::default());
+        writer.store.known_settings("b").await.unwrap();
+        source.sinks.iter().for_each(|sink| sink.is_down.store(true, Ordering::SeqCst));
+        let fuse = Fuse::new(answered, 0, false);
+        source.cluster.nodes.iter().for_each(|node| node.set_fuse(Some(fuse.clone())));
+        drop(writer.store.delete_object("b", deletion(version)).await);
+        drop(writer);
+        source.cluster.nodes.iter().for_each(|node| node.set_fuse(None));
+        let other = source.cluster.engine(None, 10, Knobs::default());
+        other.store.delete_object("b", deletion(version)).await.unwrap();
+        let waiting = other.feed.changes().waiting("rule", 1).await.unwrap();
+        let facts: Vec<_> = waiting.iter().map(|it| (it.kind, it.order, it.bucket_id)).collect();
+        assert_eq!(facts, [(ChangeKind::Removed, written.order, written.bucket_id)], "{answered}");
+    }
+}
