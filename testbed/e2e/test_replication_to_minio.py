@@ -1,0 +1,171 @@
+"""Replication to a real MinIO, and in both directions with it."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from destination_proxy import lose_first_responses, proxy_to
+from harness import run, shared, until
+from minio_server import ACCESS_KEY, KMS_KEY, MINIO, SECRET_KEY, running_minio
+from replicated_objects import HEADERS, put_all_shapes, seen, set_tags, tags_of
+from replication import add_destination, bucket_numbers, create_versioned, root_keys, status, versions, wait_replicated
+
+pytestmark = pytest.mark.skipif(not MINIO, reason="MinIO is not installed")
+
+
+@pytest.fixture(scope="module")
+def source():
+    with shared(1, 1, env={"HOLDFAST_KMS_KEY": KMS_KEY}) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def minio(source):
+    with running_minio(source.dir / "minio") as server:
+        yield server
+
+
+def replicated(source, minio, url=None, **options):
+    bucket = f"bucket-{next(bucket_numbers)}"
+    for s3 in (source.s3(), minio.s3):
+        create_versioned(s3, bucket, **options)
+    added = add_destination(source, bucket, f"{url or minio.url}/{bucket}", (ACCESS_KEY, SECRET_KEY))
+    assert added["kind"] == "minio"
+    return bucket
+
+
+def history(s3, bucket):
+    return [(key, version, size or 0, is_latest) for key, version, _, _, size, is_latest in versions(s3, bucket)]
+
+
+def assert_arrives(source, minio, bucket):
+    wait_replicated(source, bucket)
+    assert history(minio.s3, bucket) == history(source.s3(), bucket)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"ServerSideEncryption": "AES256"}, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "arn:aws:kms:main"}],
+    ids=["plain", "s3", "kms"],
+)
+def test_versions_keep_their_ids_and_encryption_also_when_their_tags_change(source, minio, options):
+    bucket = replicated(source, minio)
+    s3 = source.s3()
+    keys = put_all_shapes(s3, bucket, **options)
+    assert_arrives(source, minio, bucket)
+    set_tags(s3, {"Bucket": bucket, "Key": "parts"}, new="tags")
+    s3.delete_object_tagging(Bucket=bucket, Key="medium")
+    assert_arrives(source, minio, bucket)
+    fields = ["VersionId", "ETag", *HEADERS, *options]
+    for key in keys:
+        assert seen(minio.s3, bucket, key, *fields) == seen(s3, bucket, key, *fields), key
+        assert tags_of(minio.s3, Bucket=bucket, Key=key) == tags_of(s3, Bucket=bucket, Key=key), key
+    source.adminctl("replicate", "verify", bucket, "--content")
+
+
+def test_markers_and_deletes_arrive_once_although_responses_are_lost(source, minio):
+    s3 = source.s3()
+    with proxy_to(minio.url) as proxy:
+        bucket = replicated(source, minio, proxy.url)
+        lose_first_responses(proxy)
+        written = [(key, s3.put_object(Bucket=bucket, Key=key, Body=b"body")) for key in ("k", "k")]
+        written += [(key, s3.delete_object(Bucket=bucket, Key=key)) for key in ("k", "only-marker")]
+        assert_arrives(source, minio, bucket)
+        for key, response in written[1:]:
+            s3.delete_object(Bucket=bucket, Key=key, VersionId=response["VersionId"])
+        assert_arrives(source, minio, bucket)
+        assert len(history(minio.s3, bucket)) == 1
+
+
+def test_locks_follow_the_source_and_a_lock_set_at_minio_keeps_its_version(source, minio):
+    bucket = replicated(source, minio, ObjectLockEnabledForBucket=True)
+    s3 = source.s3()
+    date = datetime.now(UTC).replace(microsecond=0) + timedelta(days=2)
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": date, "ObjectLockLegalHoldStatus": "ON"}
+    ours, theirs = ({"Bucket": bucket, "Key": key} for key in ("ours", "theirs"))
+    ours["VersionId"] = s3.put_object(**ours, **lock, Body=b"body")["VersionId"]
+    theirs["VersionId"] = s3.put_object(**theirs, Body=b"body")["VersionId"]
+    shorter = {"Mode": "GOVERNANCE", "RetainUntilDate": date - timedelta(days=1)}
+    wait_replicated(source, bucket)
+    for change in (
+        lambda: set_tags(s3, ours, a="b"),
+        lambda: s3.put_object_retention(**ours, Retention=shorter, BypassGovernanceRetention=True),
+        lambda: s3.put_object_legal_hold(**ours, LegalHold={"Status": "OFF"}),
+        lambda: s3.put_object_retention(**ours, Retention={}, BypassGovernanceRetention=True),
+    ):
+        change()
+        assert_arrives(source, minio, bucket)
+        assert seen(minio.s3, bucket, "ours", *lock) == seen(s3, bucket, "ours", *lock)
+    minio.s3.put_object_legal_hold(**theirs, LegalHold={"Status": "ON"})
+    s3.delete_object(**ours)
+    s3.delete_object(**theirs)
+    wait_replicated(source, bucket)
+    assert [key for key, *_ in history(minio.s3, bucket)] == ["theirs"]
+    [conflict] = status(source, bucket)["failing_keys"]
+    assert conflict["key"] == "theirs" and "legal hold" in conflict["error"]
+
+
+def test_two_way_replication_converges(source, minio):
+    bucket = replicated(source, minio)
+    sides = [source.s3(), minio.s3]
+    access_key, secret_key = root_keys(source)
+    source.adminctl("replicate", "allow", bucket, access_key)
+    url = source.endpoints[0].replace("://", f"://{access_key}:{secret_key}@")
+    minio.mc("replicate", "add", f"old/{bucket}", "--remote-bucket", f"{url}/{bucket}")
+    at = {"Bucket": bucket, "Key": "k"}
+
+    def converges(read, is_expected):
+        def both():
+            return [read(s3) for s3 in sides]
+
+        def agree():
+            one, other = both()
+            return one == other and is_expected(one)
+
+        until("both sides should agree", agree, details=both)
+        wait_replicated(source, bucket)
+        assert agree(), both()
+
+    def have_versions(count):
+        converges(lambda s3: history(s3, bucket), lambda found: len(found) == count)
+
+    def have_tags(**tags):
+        converges(lambda s3: tags_of(s3, **at), lambda found: found == tags)
+
+    for s3 in sides:
+        s3.put_object(**at, Body=b"kept")
+    have_versions(2)
+    for one, other in (sides, sides[::-1]):
+        version = one.put_object(**at, Body=b"body")["VersionId"]
+        have_versions(3)
+        set_tags(one, at, a="b")
+        have_tags(a="b")
+        other.delete_object_tagging(**at)
+        have_tags()
+        marker = one.delete_object(**at)["VersionId"]
+        have_versions(4)
+        other.delete_object(**at, VersionId=marker)
+        have_versions(3)
+        other.delete_object(**at, VersionId=version)
+        have_versions(2)
+    source.adminctl("replicate", "verify", bucket, "--content")
+
+
+def test_an_imported_bucket_replicates_back_without_sending_what_minio_has(source, minio):
+    bucket = "imported"
+    minio.s3.create_bucket(Bucket=bucket)
+    minio.s3.put_object(Bucket=bucket, Key="k", Body=b"null")
+    minio.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    old = minio.s3.put_object(Bucket=bucket, Key="k", Body=b"old")["VersionId"]
+    minio.s3.delete_object(Bucket=bucket, Key="k")
+    for step in ("run", "finish"):
+        command, env = minio.import_command(source, step, "--bucket", bucket)
+        run(*command, env=env)
+    s3 = source.s3()
+    s3.put_object(Bucket=bucket, Key="k", Body=b"new")
+    add_destination(source, bucket, f"{minio.url}/{bucket}", (ACCESS_KEY, SECRET_KEY))
+    assert_arrives(source, minio, bucket)
+    set_tags(s3, {"Bucket": bucket, "Key": "k", "VersionId": old}, a="b")
+    s3.delete_object(Bucket=bucket, Key="k", VersionId="null")
+    assert_arrives(source, minio, bucket)
+    assert status(source, bucket)["sent_bytes"] == len(b"new")
+    source.adminctl("replicate", "verify", bucket, "--content")
