@@ -7,8 +7,8 @@ objects and as fast with large ones, and its memory grows by at most a quarter w
 """
 
 import argparse
+import json
 import os
-import signal
 import statistics
 import sys
 import tempfile
@@ -23,7 +23,7 @@ from botocore.exceptions import ClientError
 from harness import BIN, client, run
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from objects import listed
-from replication import create_versioned, replicate, root_keys, two_clusters, wait_replicated
+from replication import create_versioned, replicate, root_keys, two_clusters
 
 GROWTH_MAX = 1.25
 DRAIN_SECONDS_MAX = 90
@@ -52,6 +52,9 @@ class Server:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
+    def written_bytes(self) -> int:
+        return int(Path(f"/proc/{self.pid}/io").read_text().partition("wchar:")[2].split()[0])
+
     def memory_mib(self) -> float:
         return int(Path(f"/proc/{self.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) / 1024
 
@@ -64,7 +67,6 @@ class Product(NamedTuple):
     def new_bucket(self, name: str) -> str:
         for server in (self.source, self.destination):
             create_versioned(server.s3, name)
-        self.add_rule(name)
         return name
 
 
@@ -74,7 +76,6 @@ def holdfast() -> Iterator[Product]:
 
         def add_rule(bucket: str) -> None:
             replicate(pair.source, pair.destination, bucket)
-            wait_replicated(pair.source, bucket)
 
         source, destination = (Server(it.endpoints[0], root_keys(it), it.facts["nodes"][0]["pid"]) for it in pair)
         yield Product(source, destination, add_rule)
@@ -91,6 +92,8 @@ def minio() -> Iterator[Product]:
         def add_rule(bucket: str) -> None:
             url = f"http://{ACCESS_KEY}:{SECRET_KEY}@{other.address}/{bucket}"
             one.mc("replicate", "add", f"old/{bucket}", "--remote-bucket", url)
+            arn = json.loads(one.mc("replicate", "export", f"old/{bucket}"))["Rules"][0]["Destination"]["Bucket"]
+            one.mc("replicate", "resync", "start", f"old/{bucket}", "--remote-bucket", arn)
 
         source, destination = (Server(it.url, (ACCESS_KEY, SECRET_KEY), it.process.pid) for it in (one, other))
         yield Product(source, destination, add_rule)
@@ -117,7 +120,7 @@ def drain(product: Product, size: str, count: int) -> Drain:
     deadline = added + DRAIN_SECONDS_MAX
     while destination.written_bytes() < written + (1 << 20) and time.monotonic() < deadline:
         time.sleep(0.01)
-    began = ended = time.monotonic()
+    began = time.monotonic()
     memory = source.memory_mib()
     # Listings would slow the destination down, so they only confirm the end.
     missing = keys

@@ -127,18 +127,12 @@ impl Process {
     }
 
     /// Starts replication, and returns the monitor of all that the feed delivers.
-    fn start_senders(
-        &self,
-        engine: &Engine,
-        gateway: &GatewayService,
-        peers: PeerList,
-    ) -> EventMonitor {
+    fn start_senders(&self, engine: &Engine, gateway: &GatewayService) -> EventMonitor {
         let replicator = Replicator::start(
             engine.store.clone(),
             engine.feed.changes(),
             gateway.destinations().clone(),
             self.clock.clone(),
-            Arc::new(move || 1 + peers.now().iter().filter(|peer| peer.is_up()).count()),
         );
         EventMonitor::new(gateway.notifier().clone(), replicator, self.clock.clone())
     }
@@ -201,7 +195,7 @@ impl Process {
             sizes: sizes.clone(),
             certs: self.certs.clone(),
             abandoned: AbandonedCounter::new(store.clone(), clock.clone(), config.lifecycle_day),
-            events: self.start_senders(engine, &gateway, others.clone()),
+            events: self.start_senders(engine, &gateway),
         });
         tokio::spawn(deliver_events(sources.clone()));
         speed::drives::clean(sizes, self.platform.storage());

@@ -61,25 +61,22 @@ const LOG_EVERY_MICROS: u64 = 60_000_000;
 pub struct Replicator {
     context: SenderContext,
     feed: Weak<ChangeFeed>,
-    live_nodes: Arc<dyn Fn() -> usize + Send + Sync>,
     /// By destination ID.
     links: Mutex<BTreeMap<String, Arc<DestinationLink>>>,
 }
 
 impl Replicator {
-    /// Starts to send the changes in `feed`. The `live_nodes` share each bandwidth limit evenly.
+    /// Starts to send the changes in `feed`.
     pub fn start(
         store: Arc<dyn ObjectStore>,
         feed: &Arc<ChangeFeed>,
         registry: Arc<DestinationRegistry>,
         clock: Arc<dyn Clock>,
-        live_nodes: Arc<dyn Fn() -> usize + Send + Sync>,
     ) -> Arc<Self> {
         let uploads = SavedUploads::new(store.clone(), clock.clone());
         let replicator = Arc::new(Self {
             context: SenderContext { store, registry, clock, uploads },
             feed: Arc::downgrade(feed),
-            live_nodes,
             links: Mutex::default(),
         });
         feed.start(replicator.clone());
@@ -121,10 +118,10 @@ impl Replicator {
             None => Arc::new(ServerBudget::new(destination.endpoints.clone())),
         };
         let id = destination.id.clone();
-        let live_nodes = self.live_nodes.clone();
+        let feed = self.feed.clone();
         let rate = Box::new(move || {
-            let limit = registry.get(&id)?.bandwidth;
-            (limit > 0).then(|| limit.div_ceil(live_nodes().max(1) as u64))
+            let limit = Some(registry.get(&id)?.bandwidth).filter(|limit| *limit > 0)?;
+            Some(limit.div_ceil(feed.upgrade()?.live_nodes() as u64))
         });
         let link = Arc::new(DestinationLink::new(server, rate, self.context.clock.clone()));
         links.insert(destination.id.clone(), link.clone());
