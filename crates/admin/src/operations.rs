@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
 use holdfast_jobs::Jobs;
+use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     admin::{
@@ -53,6 +54,8 @@ pub struct AdminConfig {
     pub pools: Option<Arc<dyn PoolControl>>,
     /// The reports of the nodes. Without it, there are none.
     pub reports: Option<Arc<dyn NodeReports>>,
+    /// Verification and repair of replication. Without it, they get `NotImplemented`.
+    pub verifier: Option<Arc<Verifier>>,
     /// The key ring. Without it, there is no key management.
     pub keys: Option<Arc<KeyRing>>,
     /// The stored events. Without it, requests about their backlog get `NotImplemented`.
@@ -79,6 +82,7 @@ impl AdminConfig {
             view: None,
             level: None,
             pools: None,
+            verifier: None,
             reports: None,
             feed: None,
             keys: gateway.encryption.keys.clone(),
@@ -101,6 +105,7 @@ pub struct Admin {
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,
+    verifier: Option<Arc<Verifier>>,
     pub(crate) pools: Option<Arc<dyn PoolControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) keys: Option<Arc<KeyRing>>,
@@ -145,6 +150,7 @@ impl Admin {
             store: config.store,
             view: config.view,
             level: config.level,
+            verifier: config.verifier,
             pools: config.pools,
             reports: config.reports,
             keys: config.keys,
@@ -172,6 +178,10 @@ impl Admin {
     /// The cluster level.
     pub(crate) fn level(&self) -> AdminResult<&Arc<dyn LevelControl>> {
         self.level.as_ref().ok_or_else(|| not_implemented("the cluster level on this node"))
+    }
+
+    pub(crate) fn verifier(&self) -> AdminResult<&Arc<Verifier>> {
+        self.verifier.as_ref().ok_or_else(|| not_implemented("replication on this node"))
     }
 
     /// The pools.

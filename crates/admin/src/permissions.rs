@@ -200,6 +200,7 @@ const PATHS: &[(&str, &str)] = &[
     ("jobs/show", "admin:DescribeBatchJob"),
     ("jobs/cancel", "admin:CancelBatchJob"),
     ("jobs/pace", "admin:ConfigUpdate"),
+    ("replication/verify", "admin:ReplicationDiff"),
     ("perf/drive", "admin:OBDInfo"),
     ("perf/net", "admin:OBDInfo"),
     ("perf/object", "admin:OBDInfo"),

@@ -6,6 +6,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | [`verify`] | comparison, repair and the recovery point |
 //! | `send` | the sender |
 //! | `client` | the S3 client of a destination |
 //! | `mirror_state` | the metadata by which a mirror's object names its original |
@@ -13,6 +14,7 @@
 mod client;
 mod mirror_state;
 mod send;
+pub mod verify;
 
 pub use self::{
     client::connect,

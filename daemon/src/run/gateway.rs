@@ -13,7 +13,7 @@ use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_placement::endpoint::authority_of;
-use holdfast_replication::Replicator;
+use holdfast_replication::{Replicator, verify::Verifier};
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
@@ -216,6 +216,7 @@ impl Process {
         let mut admin =
             self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());
+        admin.verifier = Some(start_verifier(&gateway, &config, sources.clone()));
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
             let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
@@ -264,6 +265,23 @@ impl Process {
         };
         self.console.open(settings, config, self.certs.as_ref(), router);
     }
+}
+
+/// Every node runs the jobs of replication, and one starts those that are due.
+fn start_verifier(
+    gateway: &GatewayService,
+    config: &GatewayConfig,
+    sources: Arc<MetricSources>,
+) -> Arc<Verifier> {
+    let verifier = Verifier::new(
+        gateway.jobs().clone(),
+        sources.engine.feed.changes().clone(),
+        gateway.destinations().clone(),
+        sources.events.replicator().clone(),
+        config.lifecycle_day,
+    );
+    verifier.clone().keep_repairing(Box::new(move || sources.counts_for_cluster()));
+    verifier
 }
 
 async fn deliver_events(sources: Arc<MetricSources>) {

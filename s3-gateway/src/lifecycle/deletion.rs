@@ -99,7 +99,7 @@ impl JobWork for ExpiryWork {
 
 /// A bucket's lifecycle rules, unless they are paused.
 pub(super) fn active_rules(settings: &BucketSettings) -> Option<&str> {
-    settings.get(names::LIFECYCLE).filter(|_| !settings.is_importing())
+    settings.get(names::LIFECYCLE).filter(|_| !settings.is_paused())
 }
 
 /// Returns the error if it ends the job.

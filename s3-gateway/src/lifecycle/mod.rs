@@ -14,6 +14,7 @@
 //! | `schedule` | what is due by them, and when |
 //! | `planner` | the due deletions in a listing of versions |
 //! | `expiry` | what responses say of it |
+//! | `forecast` | what replication needs to know of it |
 //! | `calendar` | whether the time of day can be believed |
 //! | `abandoned` | uploads that receive no more parts |
 //! | `audit` | audit records of deletions |
@@ -26,6 +27,7 @@ mod calendar;
 pub(crate) mod configuration;
 mod deletion;
 mod expiry;
+mod forecast;
 mod index;
 mod planner;
 mod rule;
@@ -35,4 +37,5 @@ mod scheduler;
 
 pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
+pub use forecast::ExpiryForecast;
 pub use scheduler::{Turns, expire_uploads, keep};

@@ -45,6 +45,7 @@ pub(crate) mod kms;
 mod pools;
 mod questions;
 pub(crate) mod users;
+mod verify;
 
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
@@ -71,6 +72,7 @@ pub(crate) async fn answer(
     path: &str,
 ) -> AdminResult<Response<AdminBody>> {
     match *request.method {
+        _ if path == "replication/verify" => Box::pin(verify::answer(admin, request)).await,
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         _ if path.starts_with("events") => events::answer(admin, request, path, &[]).await,
         _ if path.starts_with("jobs") => jobs::answer(admin, request, path).await,

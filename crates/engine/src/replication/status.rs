@@ -20,7 +20,9 @@ impl ObjectMeta {
         }
     }
 
-    pub(super) fn status_at(&self, destination: &str) -> Option<ReplicationStatus> {
+    /// Its status for one destination; `None` if no rule has selected it for that one.
+    #[must_use]
+    pub fn status_at(&self, destination: &str) -> Option<ReplicationStatus> {
         self.replication.as_ref()?.get_statuses(destination)
     }
 

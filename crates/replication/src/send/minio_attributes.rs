@@ -94,6 +94,11 @@ pub(super) async fn update(
     Ok(())
 }
 
+/// Whether the response to a HEAD shows the parts of `lock` that are in force.
+pub(crate) fn has_lock_at_minio(found: &HeaderMap, lock: ObjectLock, now_micros: u64) -> bool {
+    in_force(lock_in(found), now_micros) == in_force(lock, now_micros)
+}
+
 /// MinIO lets a replica delete remove any version. This fails if it has a lock of its own.
 pub(super) fn check_removable(transfer: &ChangeTransfer<'_>, found: &HeaderMap) -> SendResult<()> {
     let theirs = in_force(lock_in(found), transfer.now_micros());

@@ -43,6 +43,7 @@ use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
 pub use self::counters::SendCounters;
+pub(crate) use self::minio_attributes::has_lock_at_minio;
 use self::{
     error::{SendError, SendResult},
     link::{DestinationLink, ServerBudget},

@@ -1,0 +1,56 @@
+//! `/_admin/v1/replication/verify`. A `POST` with `bucket`, `destination`, `content` and `repair`,
+//! which are all optional, starts a job for each destination and returns them. A `GET` with `id`
+//! returns one.
+
+use holdfast_replication::verify::{REPAIR, VERIFY};
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, invalid, not_implemented},
+};
+use http::{Method, Response};
+
+use crate::{operations::Admin, response};
+
+/// Answers an authorized request.
+pub(super) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    match *request.method {
+        Method::GET => {
+            Ok(response::json(&super::jobs::find(admin, request, &[VERIFY, REPAIR]).await?))
+        }
+        Method::POST => start(admin, request).await,
+        _ => Err(not_implemented("this method on an admin API path")),
+    }
+}
+
+async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Response<AdminBody>> {
+    let verifier = admin.verifier()?;
+    let content = request.is_true("content");
+    let repairs = request.is_true("repair");
+    if repairs {
+        request.permissions.check("admin:SetBucketTarget").await?;
+    }
+    admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
+    let bucket = request.value("bucket");
+    let name = request.value("destination");
+    admin.destinations.refresh().await?;
+    let mut destinations = admin.destinations.all();
+    destinations.retain(|it| bucket.is_empty() || it.bucket == bucket);
+    destinations
+        .retain(|it| name.is_empty() || it.id == name || it.arn() == name || it.url() == name);
+    if destinations.is_empty() {
+        let message = "no replication destination matches; see `adminctl replicate list`. To \
+                       verify a standby, run the command at the primary without a bucket";
+        return Err(invalid("InvalidArgument", message));
+    }
+    let mut jobs = Vec::new();
+    for destination in destinations {
+        jobs.push(match repairs {
+            true => verifier.repair(&destination.id, content).await?,
+            false => verifier.verify(&destination.id, content).await?,
+        });
+    }
+    Ok(response::json(&jobs))
+}

@@ -1,0 +1,106 @@
+//! Each destination's last repair, and when the next one is due. Pure.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::view::{JobState, JobView, JobsView};
+use serde::{Deserialize, Serialize};
+
+pub(super) const DOCUMENT: &str = "replication-repairs";
+
+const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
+
+/// A failed repair continues after a tenth of its age, within these limits. The lower one covers
+/// the skew of clocks, so its end is later than every change that another node queued for it.
+const RETRY_MICROS_MIN: u64 = 10_000_000;
+const RETRY_MICROS_MAX: u64 = 300_000_000;
+
+/// By destination ID.
+pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct RepairRecord {
+    /// The revision of the destination's scope when the repair began.
+    pub(super) scope: String,
+    /// The last repair as it started, or as it was done.
+    pub(super) job: JobView,
+    /// Since this time, everything in that scope has either arrived or is in the feed.
+    pub(super) complete_micros: Option<u64>,
+}
+
+/// The repair that a destination needs now.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RepairStep<'a> {
+    None,
+    /// Nothing is known about the present scope.
+    First,
+    Weekly,
+    /// From the position of this job, which ended early or never started.
+    Continue(&'a JobView),
+}
+
+impl RepairRecord {
+    pub(super) fn latest_job<'a>(&'a self, jobs: &'a JobsView) -> &'a JobView {
+        self.listed_job(jobs).unwrap_or(&self.job)
+    }
+
+    pub(super) fn next_step<'a>(
+        &'a self,
+        scope: &str,
+        jobs: &'a JobsView,
+        now: u64,
+    ) -> RepairStep<'a> {
+        if self.scope != scope {
+            return RepairStep::First;
+        }
+        if self.listed_job(jobs).is_some_and(|job| !job.has_ended()) {
+            return RepairStep::None;
+        }
+        let job = self.latest_job(jobs);
+        let idle = now.saturating_sub(job.updated_micros);
+        let is_waived = job.state == JobState::Cancelled && self.complete_micros.is_some();
+        if self.job.has_ended() || is_waived {
+            return if idle >= WEEK_MICROS { RepairStep::Weekly } else { RepairStep::None };
+        }
+        let age = job.updated_micros.saturating_sub(job.started_micros);
+        let is_due = idle >= (age / 10).clamp(RETRY_MICROS_MIN, RETRY_MICROS_MAX);
+        if is_due { RepairStep::Continue(job) } else { RepairStep::None }
+    }
+
+    fn listed_job<'a>(&self, jobs: &'a JobsView) -> Option<&'a JobView> {
+        jobs.jobs.iter().find(|job| job.id == self.job.id && !self.job.has_ended())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(state: JobState) -> JobsView {
+        JobsView { jobs: vec![JobView { state, ..JobView::default() }], ..JobsView::default() }
+    }
+
+    #[test]
+    fn a_finished_repair_is_repeated_weekly_and_for_a_new_scope() {
+        let job = JobView { state: JobState::Done, ..JobView::default() };
+        let record = RepairRecord { job, complete_micros: Some(0), ..RepairRecord::default() };
+        let jobs = JobsView::default();
+        assert_eq!(record.next_step("", &jobs, WEEK_MICROS - 1), RepairStep::None);
+        assert_eq!(record.next_step("", &jobs, WEEK_MICROS), RepairStep::Weekly);
+        assert_eq!(record.next_step("other", &jobs, 0), RepairStep::First);
+    }
+
+    #[test]
+    fn a_first_repair_continues_until_it_is_done() {
+        let first = RepairRecord::default();
+        assert_eq!(first.next_step("", &list(JobState::Running), WEEK_MICROS), RepairStep::None);
+        for jobs in [list(JobState::Failed), list(JobState::Cancelled), JobsView::default()] {
+            assert_eq!(first.next_step("", &jobs, 1), RepairStep::None);
+            let step = first.next_step("", &jobs, RETRY_MICROS_MIN);
+            assert_eq!(step, RepairStep::Continue(jobs.jobs.first().unwrap_or(&first.job)));
+        }
+        let weekly = RepairRecord { complete_micros: Some(0), ..first };
+        let cancelled = list(JobState::Cancelled);
+        assert_eq!(weekly.next_step("", &cancelled, RETRY_MICROS_MAX), RepairStep::None);
+    }
+}

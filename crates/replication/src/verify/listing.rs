@@ -1,0 +1,257 @@
+//! The listings of both sides, merged by key. It holds one page of each, and one batch of keys.
+
+use std::{collections::VecDeque, time::UNIX_EPOCH};
+
+use holdfast_engine::api::{ListObjects, ListVersions, ListedVersion};
+use holdfast_jobs::{JobError, retry_outages};
+use holdfast_remote::s3::XmlElement;
+use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_sigv4::text::decode_query;
+use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
+use http::Method;
+
+use super::{
+    compare::{KeyVersions, VersionSummary},
+    pair::{BucketPair, remote_error},
+};
+
+/// A batch ends at this many versions, or at this many bytes if bodies are compared.
+const BATCH_VERSIONS: usize = 1000;
+const BATCH_BYTES: u64 = 4 << 30;
+
+/// The size of the first page when one key is looked up.
+const LOOKUP_VERSIONS: usize = 16;
+
+/// Where the destination's listing continues: after a key, and at a version or continuation token.
+type RemoteMarker = (String, String);
+
+/// The keys and versions of a page, and the marker of the next one.
+type RemotePage = (Vec<(String, VersionSummary)>, Option<RemoteMarker>);
+
+pub(super) struct PairListing<'a> {
+    originals: OriginalCursor<'a>,
+    copies: CopyCursor<'a>,
+    /// The highest key so far.
+    pub(super) position: String,
+}
+
+impl<'a> PairListing<'a> {
+    pub(super) fn new(pair: &'a BucketPair, after: &str) -> Self {
+        let prefix = pair.scope.prefix();
+        Self {
+            originals: OriginalCursor::new(pair, prefix, after, PAGE_KEYS_MAX),
+            copies: CopyCursor::new(pair, prefix, after, PAGE_KEYS_MAX),
+            position: after.to_owned(),
+        }
+    }
+
+    /// The next keys, each with all its versions; `None` at the end.
+    pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<KeyVersions>>, JobError> {
+        let pair = self.copies.pair;
+        // Fails once the destination is removed.
+        pair.context.destination(&pair.destination.id).await?;
+        let mut batch = Vec::new();
+        let mut versions = 0;
+        let mut bytes = 0;
+        while versions < BATCH_VERSIONS && !(pair.compares_content && bytes >= BATCH_BYTES) {
+            let heads = [self.originals.peek().await?, self.copies.peek().await?];
+            let Some(key) = heads.into_iter().flatten().min().map(str::to_owned) else { break };
+            let originals = self.originals.take(&key).await?;
+            let copies = self.copies.take(&key).await?;
+            if key > self.position {
+                self.position.clone_from(&key);
+            } else if !originals_of(pair, &key).await?.is_empty() {
+                // SeaweedFS lists some keys out of order. This one has had its turn.
+                continue;
+            }
+            versions += originals.len().max(copies.len()).max(1);
+            bytes += originals.iter().map(|version| version.object.meta.size).sum::<u64>();
+            batch.push(KeyVersions { key, originals, copies });
+        }
+        Ok(Some(batch).filter(|batch| !batch.is_empty()))
+    }
+}
+
+/// The present versions of one key. Those of a mirror are left to its HEAD.
+pub(super) async fn look_up(pair: &BucketPair, key: String) -> Result<KeyVersions, JobError> {
+    let originals = originals_of(pair, &key).await?;
+    let copies = match pair.is(DestinationKind::Mirror) {
+        true => vec![VersionSummary::default()],
+        false => CopyCursor::new(pair, &key, "", LOOKUP_VERSIONS).take(&key).await?,
+    };
+    Ok(KeyVersions { key, originals, copies })
+}
+
+async fn originals_of(pair: &BucketPair, key: &str) -> Result<Vec<ListedVersion>, JobError> {
+    OriginalCursor::new(pair, key, "", LOOKUP_VERSIONS).take(key).await
+}
+
+struct OriginalCursor<'a> {
+    pair: &'a BucketPair,
+    page: VecDeque<ListedVersion>,
+    next: Option<ListVersions>,
+}
+
+impl<'a> OriginalCursor<'a> {
+    fn new(pair: &'a BucketPair, prefix: &str, after: &str, limit: usize) -> Self {
+        let list = ListObjects {
+            bucket: pair.bucket.clone(),
+            prefix: prefix.to_owned().into(),
+            after: after.to_owned().into(),
+            limit,
+            with_attributes: true,
+            ..ListObjects::default()
+        };
+        Self { pair, page: VecDeque::new(), next: Some(ListVersions { list, after_version: None }) }
+    }
+
+    async fn peek(&mut self) -> Result<Option<&str>, JobError> {
+        if let Some(request) = self.next.take_if(|_| self.page.is_empty()) {
+            let store = &self.pair.context.store;
+            let page = Box::pin(retry_outages(|| store.list_versions(request.clone()))).await?;
+            self.page = page.versions.into();
+            self.next = page.next.map(|(after, after_version)| {
+                let list = ListObjects { after, limit: PAGE_KEYS_MAX, ..request.list };
+                ListVersions { list, after_version }
+            });
+        }
+        let key = self.page.front().map(|version| str::from_utf8(&version.object.key));
+        key.transpose()
+            .map_err(|_| JobError::Other("the source has a key that is not UTF-8".into()))
+    }
+
+    /// The next versions that belong to `key`. A mirror has only the current object.
+    async fn take(&mut self, key: &str) -> Result<Vec<ListedVersion>, JobError> {
+        let takes_all = !self.pair.is(DestinationKind::Mirror);
+        let mut versions = Vec::new();
+        while self.peek().await? == Some(key) {
+            let next = self.page.pop_front();
+            versions.extend(next.filter(|it| takes_all || (it.is_latest && !it.is_delete_marker)));
+        }
+        Ok(versions)
+    }
+}
+
+struct CopyCursor<'a> {
+    pair: &'a BucketPair,
+    prefix: &'a str,
+    limit: usize,
+    page: VecDeque<(String, VersionSummary)>,
+    next: Option<RemoteMarker>,
+}
+
+impl<'a> CopyCursor<'a> {
+    fn new(pair: &'a BucketPair, prefix: &'a str, after: &str, limit: usize) -> Self {
+        let next = Some((after.to_owned(), String::new()));
+        Self { pair, prefix, limit, page: VecDeque::new(), next }
+    }
+
+    async fn peek(&mut self) -> Result<Option<&str>, JobError> {
+        while let Some(marker) = self.next.take_if(|_| self.page.is_empty()) {
+            let (rows, next) = Box::pin(self.fetch(&marker)).await?;
+            if next.as_ref().is_some_and(|it| *it == marker || *it == RemoteMarker::default()) {
+                return Err(JobError::Other("the destination's listing does not advance".into()));
+            }
+            self.page = rows.into();
+            self.next = next;
+            self.limit = PAGE_KEYS_MAX;
+        }
+        Ok(self.page.front().map(|(key, _)| key.as_str()))
+    }
+
+    async fn take(&mut self, key: &str) -> Result<Vec<VersionSummary>, JobError> {
+        let mut versions = Vec::new();
+        while self.peek().await? == Some(key) {
+            versions.extend(self.page.pop_front().map(|(_, version)| version));
+        }
+        Ok(versions)
+    }
+
+    async fn fetch(&self, (key, within): &RemoteMarker) -> Result<RemotePage, JobError> {
+        let pair = self.pair;
+        let call = pair.call(Method::GET, "").optional("prefix", self.prefix);
+        let call = call.query("encoding-type", "url").query("max-keys", self.limit.to_string());
+        let (call, root) = if pair.is(DestinationKind::Mirror) {
+            let call = call.query("list-type", "2").optional("start-after", key);
+            (call.optional("continuation-token", within), "ListBucketResult")
+        } else {
+            let digests = if pair.is(DestinationKind::Minio) { "" } else { "true" };
+            let call = call.query("versions", "").optional("digests", digests);
+            let call = call.optional("key-marker", key).optional("version-id-marker", within);
+            (call, "ListVersionsResult")
+        };
+        match pair.fetch_xml(&call, root).await {
+            Ok(list) => read_page(&list)
+                .ok_or_else(|| JobError::Other("the destination's listing is malformed".into())),
+            // A new bucket reaches the standby a moment later.
+            Err(error) if pair.is(DestinationKind::Site) && error.has_code("NoSuchBucket") => {
+                Ok(RemotePage::default())
+            }
+            Err(error) => Err(remote_error(error)),
+        }
+    }
+}
+
+fn read_page(list: &XmlElement) -> Option<RemotePage> {
+    let is_encoded = list.text_of("EncodingType") == "url";
+    let decoded = |key: &str| match is_encoded {
+        true => String::from_utf8_lossy(&decode_query(key)).into_owned(),
+        false => key.to_owned(),
+    };
+    let mut rows = Vec::new();
+    for row in &list.children {
+        let version = match row.name.as_str() {
+            "Contents" => VersionSummary::default(),
+            "Version" => read_version(row, false)?,
+            "DeleteMarker" => read_version(row, true)?,
+            _ => continue,
+        };
+        rows.push((decoded(&row.child("Key")?.text), version));
+    }
+    rows.sort_by(|one, other| one.0.cmp(&other.0));
+    let within = ["NextVersionIdMarker", "NextContinuationToken"].map(|name| list.text_of(name));
+    let next = (decoded(list.text_of("NextKeyMarker")), within.concat());
+    Some((rows, (list.text_of("IsTruncated") == "true").then_some(next)))
+}
+
+fn read_version(row: &XmlElement, is_marker: bool) -> Option<VersionSummary> {
+    let modified = humantime::parse_rfc3339(row.text_of("LastModified")).ok()?;
+    Some(VersionSummary {
+        id: row.text_of("VersionId").parse::<VersionId>().ok()?,
+        is_marker,
+        size: if is_marker { 0 } else { row.text_of("Size").parse().ok()? },
+        etag: row.text_of("ETag").trim_matches('"').to_owned(),
+        modified_millis: modified.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()?,
+        attributes: row.text_of("AttributesDigest").to_owned(),
+        ..VersionSummary::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::seam::{Random as _, SeededRandom};
+
+    use super::*;
+
+    const PAGE: &str = "<L><EncodingType>url</EncodingType><IsTruncated>true</IsTruncated>\
+        <NextKeyMarker>a+%2B</NextKeyMarker><NextVersionIdMarker>null</NextVersionIdMarker>\
+        <Version><Key>a+%2B</Key><VersionId>null</VersionId><Size>7</Size><ETag>\"e\"</ETag>\
+        <LastModified>1970-01-01T00:00:01.500Z</LastModified></Version></L>";
+
+    fn read(xml: &[u8]) -> Option<RemotePage> {
+        read_page(&XmlElement::parse(xml).ok()?)
+    }
+
+    #[test]
+    fn a_page_is_decoded_and_a_damaged_row_is_never_left_out() {
+        let (rows, next) = read(PAGE.as_bytes()).unwrap();
+        assert_eq!((&*rows[0].0, rows[0].1.size, rows[0].1.modified_millis), ("a +", 7, 1500));
+        assert_eq!(next, Some(("a +".to_owned(), "null".to_owned())));
+        let random = SeededRandom::new(1);
+        for _ in 0..5000 {
+            let mut damaged = PAGE.as_bytes().to_vec();
+            damaged[(random.next_u128() % PAGE.len() as u128) as usize] = random.next_u128() as u8;
+            assert!(read(&damaged).is_none_or(|(rows, _)| rows.len() == 1));
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! The proof that a destination has what it should, its repair, and its recovery point.
+//!
+//! | module | holds |
+//! |---|---|
+//! | this one | [`Verifier`], which starts the jobs and computes the recovery point |
+//! | `verify_job` | the job that reports the differences that last |
+//! | `repair_job` | the job that queues a change for each difference |
+//! | `ledger` | each destination's last repair, and when the next one is due |
+//! | `inspect` | the comparison of keys, with the requests for what listings do not show |
+//! | `listing` | both listings, merged by key |
+//! | `pair` | a bucket and its copy |
+//! | `compare` | the comparison of one key's listed versions |
+//! | `scope` | the versions that a destination should have |
+
+mod compare;
+mod inspect;
+mod ledger;
+mod listing;
+mod pair;
+mod repair_job;
+mod scope;
+mod verify_job;
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use holdfast_engine::{ChangeFeed, StoreError};
+use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_s3_gateway::destinations::{Destination, DestinationKind, DestinationRegistry};
+use holdfast_types::view::{JobState, JobView};
+
+pub use self::verify_job::SiteCheck;
+use self::{
+    ledger::{RepairLedger, RepairRecord, RepairStep},
+    pair::{CONTENT, ComparisonContext, DESTINATION},
+    repair_job::RepairWork,
+    scope::DestinationScope,
+    verify_job::VerifyWork,
+};
+use crate::send::Replicator;
+
+/// The kind of the jobs that report differences.
+pub const VERIFY: &str = "verify";
+
+/// The kind of the jobs that repair them.
+pub const REPAIR: &str = "repair";
+
+/// The pause between checks for due repairs, and what each destination adds to it.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_PER_DESTINATION: Duration = Duration::from_millis(20);
+
+/// A record may be written before its destination, so one without a destination stays this long.
+const ORPHAN_MICROS_MAX: u64 = 3_600_000_000;
+
+/// How far a destination is known to be complete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecoveryPoint {
+    /// Every write that was acknowledged before this time has arrived, or a later state of it has.
+    /// Microseconds since the Unix epoch.
+    At(u64),
+    /// It is unknown for this reason.
+    Unknown(String),
+}
+
+impl RecoveryPoint {
+    /// The time, if it is known.
+    #[must_use]
+    pub const fn micros(&self) -> Option<u64> {
+        if let Self::At(micros) = self { Some(*micros) } else { None }
+    }
+}
+
+/// Compares destinations with their source. Its methods take a destination's ID.
+pub struct Verifier {
+    jobs: Arc<Jobs>,
+    context: Arc<ComparisonContext>,
+    ledger: Arc<JsonDocument<RepairLedger>>,
+    verify: Arc<VerifyWork>,
+}
+
+impl Verifier {
+    /// Lets this node run verify and repair jobs. `day` is the day of lifecycle rules.
+    #[must_use]
+    pub fn new(
+        jobs: Arc<Jobs>,
+        feed: Arc<ChangeFeed>,
+        registry: Arc<DestinationRegistry>,
+        replicator: Arc<Replicator>,
+        day: Duration,
+    ) -> Arc<Self> {
+        let store = jobs.store.clone();
+        let clock = jobs.clock.clone();
+        let ledger = Arc::new(JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone()));
+        let context = Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day });
+        let verify = Arc::new(VerifyWork { context: context.clone(), site_check: OnceLock::new() });
+        let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
+        jobs.register(VERIFY, verify.clone());
+        jobs.register(REPAIR, Arc::new(repair));
+        Arc::new(Self { jobs, context, ledger, verify })
+    }
+
+    /// Makes the verification of a site include its users and settings.
+    pub fn set_site_check(&self, check: Arc<dyn SiteCheck>) {
+        self.verify.site_check.get_or_init(|| check);
+    }
+
+    /// Starts the repairs that are due, while this node `is_leader`. Two leaders do no harm. Must
+    /// be called within a tokio runtime.
+    pub fn keep_repairing(self: Arc<Self>, is_leader: Box<dyn Fn() -> bool + Send + Sync>) {
+        tokio::spawn(async move {
+            loop {
+                let count = self.context.registry.all().len() as u32;
+                tokio::time::sleep(CHECK_EVERY + CHECK_PER_DESTINATION * count).await;
+                if count > 0
+                    && is_leader()
+                    && let Err(error) = self.start_due_repairs().await
+                {
+                    tracing::debug!(%error, "cannot start the repairs of replication; will retry");
+                }
+            }
+        });
+    }
+
+    /// The present recovery point (INV-REPAIR-1). It costs a short scan of every set.
+    pub async fn recovery_point(&self, id: &str) -> RecoveryPoint {
+        let point = Box::pin(self.read_recovery_point(id)).await;
+        point.unwrap_or_else(|error| RecoveryPoint::Unknown(error.to_string()))
+    }
+
+    /// Starts a job that reports the differences. With `content`, it compares all bytes.
+    ///
+    /// # Errors
+    /// When the destination does not exist, or the job cannot be stored.
+    pub async fn verify(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
+        let destination = self.context.destination(id).await?;
+        Box::pin(self.jobs.start(self.draft(VERIFY, &destination, content))).await
+    }
+
+    /// Starts a repair from the beginning. The recovery point is unknown until it has ended and
+    /// its changes have arrived.
+    ///
+    /// # Errors
+    /// As [`Self::verify`].
+    pub async fn resync(&self, id: &str) -> Result<JobView, StoreError> {
+        self.repair(id, false).await
+    }
+
+    /// As [`Self::resync`]. With `content`, it compares all bytes.
+    ///
+    /// # Errors
+    /// As [`Self::verify`].
+    pub async fn repair(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
+        let destination = self.context.destination(id).await?;
+        let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
+        let job = self.draft(REPAIR, &destination, content);
+        let record = RepairRecord { scope, job, complete_micros: None };
+        loop {
+            let ledger = self.ledger.read().await?;
+            if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
+                return Ok(job);
+            }
+        }
+    }
+
+    /// Records that a new site destination needs no first repair, as after a switch of roles.
+    ///
+    /// # Errors
+    /// When that cannot be stored.
+    pub async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
+        let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
+        let record = RepairRecord { scope: String::new(), job, complete_micros: Some(0) };
+        let insert = |ledger: &mut RepairLedger| {
+            ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
+        };
+        Box::pin(self.ledger.change(&insert)).await.map(drop)
+    }
+
+    /// The running repair, or else the last one.
+    ///
+    /// # Errors
+    /// When the cluster's documents cannot be read.
+    pub async fn last_repair(&self, id: &str) -> Result<Option<JobView>, StoreError> {
+        let ledger = self.ledger.read().await?;
+        let Some(record) = ledger.get(id) else { return Ok(None) };
+        Ok(Some(record.latest_job(&self.jobs.list().await?).clone()))
+    }
+
+    async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
+        let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
+        let destination = self.context.destination(id).await?;
+        // The repair must have ended before the scan, and its scope must still apply after it.
+        let ledger = self.ledger.read().await?;
+        let delivered = self.context.feed.delivered_before(id).await?;
+        let scope = self.scope_of(&destination).await?;
+        if let Some(why) = scope.as_ref().and_then(|it| it.idle_reason) {
+            return unknown(why);
+        }
+        let revision = scope.map(|it| it.revision).unwrap_or_default();
+        let Some(record) = ledger.get(id).filter(|record| record.scope == revision) else {
+            return unknown("the existing objects have not been compared yet");
+        };
+        match record.complete_micros {
+            Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
+            Some(_) => unknown("the existing objects are being copied"),
+            None => match record.latest_job(&self.jobs.list().await?).error.as_str() {
+                "" => unknown("the existing objects are being compared"),
+                error => unknown(&format!("the existing objects cannot be compared: {error}")),
+            },
+        }
+    }
+
+    /// `None` for a site, whose scope never changes.
+    async fn scope_of(
+        &self,
+        destination: &Destination,
+    ) -> Result<Option<DestinationScope>, StoreError> {
+        if destination.kind == DestinationKind::Site {
+            return Ok(None);
+        }
+        let settings = self.context.store.newest_settings(&destination.bucket).await?;
+        Ok(Some(DestinationScope::of(destination, &settings, self.context.day)))
+    }
+
+    fn draft(&self, kind: &str, destination: &Destination, content: bool) -> JobView {
+        let url = destination.url();
+        let content = content.to_string();
+        let arguments =
+            [(DESTINATION, destination.id.as_str()), ("url", &url), (CONTENT, &content)];
+        self.jobs.draft(kind, &destination.bucket, &arguments)
+    }
+
+    /// Starts the job of `new` in place of that of `old`; `None` if the record has changed.
+    async fn replace_repair(
+        &self,
+        id: &str,
+        old: Option<&RepairRecord>,
+        new: &RepairRecord,
+    ) -> Result<Option<JobView>, StoreError> {
+        let replace = |ledger: &mut RepairLedger| {
+            if ledger.get(id) == old {
+                ledger.insert(id.to_owned(), new.clone());
+            }
+        };
+        if self.ledger.change(&replace).await?.get(id) != Some(new) {
+            return Ok(None);
+        }
+        if let Some(old) = old {
+            self.jobs.cancel(&|job| job.id == old.job.id).await?;
+        }
+        self.jobs.start(new.job.clone()).await.map(Some)
+    }
+
+    async fn start_due_repairs(&self) -> Result<(), StoreError> {
+        let registry = &self.context.registry;
+        let now = self.context.clock.wall_micros();
+        registry.refresh().await?;
+        let forget_removed = |ledger: &mut RepairLedger| {
+            ledger.retain(|id, record| {
+                registry.get(id).is_some() || now < record.job.updated_micros + ORPHAN_MICROS_MAX
+            });
+        };
+        let ledger = self.ledger.change(&forget_removed).await?;
+        let jobs = self.jobs.list().await?;
+        for destination in registry.all() {
+            let old = ledger.get(&destination.id);
+            let scope = match self.scope_of(&destination).await {
+                Ok(Some(scope)) => scope.revision,
+                // A site asks for its first repair itself, once all buckets send their changes.
+                Ok(None) if old.is_some() => String::new(),
+                _ => continue,
+            };
+            let mut job = self.draft(REPAIR, &destination, false);
+            let mut complete_micros = old.and_then(|old| old.complete_micros);
+            match old.map_or(RepairStep::First, |old| old.next_step(&scope, &jobs, now)) {
+                RepairStep::None => continue,
+                RepairStep::First => complete_micros = None,
+                RepairStep::Weekly => {}
+                RepairStep::Continue(last) => {
+                    let JobView { arguments, started_micros, progress, .. } = last.clone();
+                    job = JobView { arguments, started_micros, progress, ..job };
+                }
+            }
+            let new = RepairRecord { scope, job, complete_micros };
+            self.replace_repair(&destination.id, old, &new).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! A bucket and its copy at one destination.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_engine::{ChangeFeed, ObjectStore, StoreError};
+use holdfast_jobs::JobError;
+use holdfast_remote::s3::{CallError, PooledClient, S3Call, XmlElement, expect_root};
+use holdfast_s3_gateway::{
+    destinations::{Destination, DestinationKind, DestinationRegistry},
+    lifecycle::ExpiryForecast,
+};
+use holdfast_types::{seam::Clock, view::JobView};
+use http::Method;
+
+use super::scope::DestinationScope;
+use crate::{client::object_call, send::Replicator};
+
+/// The arguments of a job: the destination's ID, and whether bodies are compared.
+pub(super) const DESTINATION: &str = "destination";
+pub(super) const CONTENT: &str = "content";
+
+/// What all comparisons on a node share.
+pub(super) struct ComparisonContext {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) feed: Arc<ChangeFeed>,
+    pub(super) registry: Arc<DestinationRegistry>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) day: Duration,
+}
+
+impl ComparisonContext {
+    pub(super) async fn destination(&self, id: &str) -> Result<Arc<Destination>, StoreError> {
+        Box::pin(self.registry.find(id)).await?.ok_or_else(|| StoreError::InvalidArgument {
+            message: format!("replication destination {id} was removed"),
+        })
+    }
+}
+
+pub(super) struct BucketPair {
+    pub(super) context: Arc<ComparisonContext>,
+    pub(super) destination: Arc<Destination>,
+    pub(super) client: Arc<PooledClient>,
+    pub(super) bucket: String,
+    pub(super) scope: DestinationScope,
+    pub(super) compares_content: bool,
+}
+
+impl BucketPair {
+    pub(super) async fn open(
+        context: &Arc<ComparisonContext>,
+        job: &JobView,
+        bucket: &str,
+    ) -> Result<Self, JobError> {
+        let destination = context.destination(job.argument(DESTINATION)).await?;
+        // After this read, no write can still succeed under older rules.
+        let settings = context.store.settings(bucket).await?;
+        let mut pair = Self {
+            context: context.clone(),
+            client: context.replicator.client(&destination).map_err(JobError::Other)?,
+            scope: DestinationScope::of(&destination, &settings, context.day),
+            destination,
+            bucket: bucket.to_owned(),
+            compares_content: job.argument(CONTENT) == "true",
+        };
+        // The rules of a standby are paused.
+        if pair.scope.idle_reason.is_none() && !pair.is(DestinationKind::Site) {
+            pair.scope.remote_expiry = pair.read_remote_expiry().await.map_err(remote_error)?;
+        }
+        Ok(pair)
+    }
+
+    pub(super) fn is(&self, kind: DestinationKind) -> bool {
+        self.destination.kind == kind
+    }
+
+    /// A request about a copy, or about the remote bucket if `key` is empty.
+    pub(super) fn call(&self, method: Method, key: &str) -> S3Call {
+        object_call(&self.destination, method, &self.bucket, key)
+    }
+
+    pub(super) async fn fetch_xml(
+        &self,
+        call: &S3Call,
+        root: &str,
+    ) -> Result<XmlElement, CallError> {
+        expect_root(&Box::pin(self.client.fetch(call, Bytes::new())).await?, root)
+    }
+
+    /// Rules that the key may not read count as none, so nothing is skipped because of them.
+    async fn read_remote_expiry(&self) -> Result<Option<ExpiryForecast>, CallError> {
+        let call = self.call(Method::GET, "").query("lifecycle", "");
+        let mut rules = match self.fetch_xml(&call, "LifecycleConfiguration").await {
+            Ok(rules) => rules,
+            Err(error) if error.is_transient() => return Err(error),
+            Err(_) => return Ok(None),
+        };
+        rules.children.retain(|child| child.name == "Rule");
+        for rule in &mut rules.children {
+            rule.children.retain(|part| !part.name.ends_with("Transition"));
+        }
+        Ok(ExpiryForecast::read(&rules.to_xml(), self.context.day))
+    }
+}
+
+pub(super) fn remote_error(error: CallError) -> JobError {
+    JobError::Other(match error {
+        CallError::Invalid(message) => message,
+        error => error.to_string(),
+    })
+}

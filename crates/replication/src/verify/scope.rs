@@ -1,0 +1,114 @@
+//! The versions of a bucket that a destination should have, and the extra ones that it may. Pure.
+
+use std::time::Duration;
+
+use holdfast_engine::{
+    api::ListedVersion,
+    attributes::Tags,
+    meta::Mode,
+    replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting},
+    settings::BucketSettings,
+};
+use holdfast_s3_gateway::{
+    destinations::{Destination, DestinationKind},
+    lifecycle::ExpiryForecast,
+};
+
+#[derive(Default)]
+pub(super) struct DestinationScope {
+    pub(super) kind: DestinationKind,
+    /// Changes whenever writes may have been left out that the destination should now have.
+    pub(super) revision: String,
+    /// Why the destination gets nothing from this bucket.
+    pub(super) idle_reason: Option<&'static str>,
+    /// The destination's lifecycle rules, once they are read.
+    pub(super) remote_expiry: Option<ExpiryForecast>,
+    local_expiry: Option<ExpiryForecast>,
+    id: String,
+    /// With only the enabled rules of this destination.
+    config: ReplicationConfig,
+    mirror: Option<MirrorScope>,
+    skips_sse_c: bool,
+}
+
+impl DestinationScope {
+    pub(super) fn of(destination: &Destination, settings: &BucketSettings, day: Duration) -> Self {
+        let kind = destination.kind;
+        let id = destination.id.clone();
+        let site = SiteSetting::of(&settings.texts).unwrap_or_default();
+        if site.role == SiteRole::Standby {
+            return Self { idle_reason: Some("this site is the standby"), ..Self::default() };
+        }
+        if kind == DestinationKind::Site {
+            let idle_reason = (site.destination != id).then_some("the bucket is local");
+            return Self { kind, idle_reason, skips_sse_c: site.skips_sse_c, ..Self::default() };
+        }
+        let mut config = ReplicationConfig::of(&settings.texts);
+        config.rules.retain(|rule| rule.is_enabled && rule.destination == id);
+        let entry = config.destination(&id).cloned().unwrap_or_default();
+        if config.rules.is_empty() && entry.mirror.is_none() {
+            let idle_reason = Some("no enabled rule uses this destination");
+            return Self { idle_reason, ..Self::default() };
+        }
+        // Rules do not forward the writes of an import, so its end needs a repair.
+        let phase = if settings.is_importing() { "-importing" } else { "" };
+        Self {
+            kind,
+            revision: format!("{}{phase}", entry.scope),
+            local_expiry: ExpiryForecast::of(settings, day),
+            id,
+            config,
+            mirror: entry.mirror,
+            skips_sse_c: entry.skips_sse_c,
+            ..Self::default()
+        }
+    }
+
+    /// The longest prefix that all keys in the scope have.
+    pub(super) fn prefix(&self) -> &str {
+        let of_rules = self.config.rules.iter().map(|rule| rule.prefix.as_str());
+        let prefixes = of_rules.chain(self.mirror.iter().map(|mirror| mirror.prefix.as_str()));
+        let common = prefixes.reduce(|one, other| {
+            let equal = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
+            &one[..equal.map(|(character, _)| character.len_utf8()).sum::<usize>()]
+        });
+        common.unwrap_or_default()
+    }
+
+    /// Whether a version below [`Self::prefix`] is of a kind that the destination gets.
+    pub(super) fn selects(&self, version: &ListedVersion) -> bool {
+        let is_sse_c =
+            version.object.envelope.as_ref().is_some_and(|it| it.mode() == Mode::Customer);
+        match self.kind {
+            _ if is_sse_c && self.skips_sse_c => false,
+            DestinationKind::Site | DestinationKind::Mirror => true,
+            _ => {
+                self.rule(version).is_some_and(|it| it.delete_markers || !version.is_delete_marker)
+            }
+        }
+    }
+
+    /// `None` for a mirror and a site.
+    pub(super) fn rule(&self, version: &ListedVersion) -> Option<&ReplicationRule> {
+        let tags = version.object.attributes.as_ref().map(|attributes| &attributes.tags);
+        self.config.rule_for(&self.id, &version.object.key, tags.unwrap_or(&Tags::new()))
+    }
+
+    /// Whether the settings explain a version that only the destination has.
+    pub(super) fn allows_extra(&self, key: &str, is_marker: bool) -> bool {
+        match self.kind {
+            DestinationKind::Site => false,
+            DestinationKind::Mirror => self.mirror.as_ref().is_none_or(|it| !it.deletes),
+            _ => {
+                let rule = self.config.rule_for(&self.id, key.as_bytes(), &Tags::new());
+                rule.is_none_or(|rule| !rule.deletes)
+                    || self.may_expire_here(key)
+                    || (is_marker && self.remote_expiry.as_ref().is_some_and(|it| it.covers(key)))
+            }
+        }
+    }
+
+    pub(super) fn may_expire_here(&self, key: &str) -> bool {
+        self.local_expiry.as_ref().is_some_and(|rules| rules.covers(key))
+    }
+}
