@@ -179,7 +179,8 @@ fn fix_for_code(code: &str) -> &'static str {
             "check the bucket name and the object key"
         }
         "InvalidArgument" => "check the arguments; --help describes them",
-        "InvalidRequest" => "fix that and run the command again",
+        "XMinioAdminRemoteTargetNotFoundError" => "run `adminctl replicate list` to see them all",
+        "InvalidRequest" | "InvalidDestination" => "fix that and run the command again",
         "NotImplemented" => {
             "use a node that has drives and runs the same Holdfast version as adminctl"
         }

@@ -24,6 +24,7 @@
 //! | `prepare` | file systems and mounts for this machine's data drives |
 //! | `quarantine` | versions that cannot be restored |
 //! | `quorum_warning` | the warning before a command costs a set its quorum |
+//! | `replicate` | the replication and mirroring of buckets |
 //! | `scrub` | the scrub: orders and its table |
 //! | `settings` | the endpoint, credentials and volumes of the node on this machine |
 //! | `sizes` | what each node takes on at a time |
@@ -55,6 +56,7 @@ mod preflight;
 mod prepare;
 mod quarantine;
 mod quorum_warning;
+mod replicate;
 mod scrub;
 mod settings;
 mod sizes;
@@ -181,6 +183,9 @@ enum AdminCommand {
     /// Manage the webhook, Kafka and NATS targets of bucket notifications, and show their backlogs.
     #[command(subcommand)]
     Events(events::EventsCommand),
+    /// Replicate or mirror buckets to other servers, and show their recovery points.
+    #[command(subcommand)]
+    Replicate(replicate::ReplicateCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
     ///
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
@@ -513,6 +518,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Jobs(command) => jobs::run(client, &command, json).await,
+        AdminCommand::Replicate(command) => replicate::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(command) => pools::run(client, &command, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,

@@ -34,6 +34,7 @@ pub mod audit;
 pub mod cluster;
 pub mod config;
 pub mod drives;
+mod destinations;
 mod events;
 pub mod failure;
 pub mod faults;

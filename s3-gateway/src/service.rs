@@ -82,6 +82,7 @@ struct GatewayParts {
     usage: Arc<UsageCounter>,
     jobs: Arc<Jobs>,
     notifier: Arc<Notifier>,
+    destinations: Arc<DestinationRegistry>,
     /// Slots for `mc watch`.
     listeners: Arc<Semaphore>,
     hosts: HostResolver,
@@ -125,7 +126,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     let notifier =
         Notifier::new(TargetRegistry::new(store.clone(), authorizer.users.clone(), &config));
     let destinations = DestinationRegistry::new(store.clone(), authorizer.users.clone(), &config);
-    let operations = Operations::new(store.clone(), &notifier, destinations, &config);
+    let operations = Operations::new(store.clone(), &notifier, &config);
     let mut builder = S3ServiceBuilder::new(operations.clone());
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
@@ -149,6 +150,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         admin: OnceLock::new(),
         operations,
         notifier,
+        destinations,
         listeners: Arc::new(Semaphore::new(listen::LISTENERS_MAX)),
         usage: Arc::new(UsageCounter::new(store, config.clock.clone())),
         hosts,
@@ -189,7 +191,7 @@ impl GatewayService {
     /// The destinations of replication.
     #[must_use]
     pub fn destinations(&self) -> &Arc<DestinationRegistry> {
-        &self.inner.operations.names.destinations
+        &self.inner.destinations
     }
 
     /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.
@@ -429,7 +431,7 @@ impl GatewayService {
         let holder = inner.holder(&identity.caller);
         let turn = inner.admission.turn(&parts, &activity.timers, holder).await?;
         parts.extensions.insert(Arc::clone(request_info));
-        let answer = if address.resource.is_admin() {
+        let answer = if administration::is_asked(&address.resource, &query) {
             let target = (&address.resource, &query[..]);
             Box::pin(self.administer((parts, body), target, identity, request_info)).await
         } else if listen::is_asked(&parts, &address.resource, &query) {

@@ -31,6 +31,7 @@ PAGES: dict[str, dict[str, str]] = {
     "settings.locked": {"bucket": "backups"},
     "pools": {},
     "events": {},
+    "replication": {},
     "jobs": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }

@@ -16,7 +16,7 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "kms")},
+    **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "replication", "kms")},
     **{name: {} for name in ("jobs", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.

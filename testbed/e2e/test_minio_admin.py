@@ -190,7 +190,7 @@ def test_extensions_of_lists_and_deletes(cluster):
     shown = b"<X-Amz-Meta-Colour>red&amp;blue</X-Amz-Meta-Colour><content-type>text/x-a</content-type>"
     assert b"<UserMetadata>" + shown in listed
     assert b"UserMetadata" not in s3("GET", "/docs?list-type=2")[1]
-    assert s3("GET", "/docs?replication-metrics=2")[0] == 501
+    assert s3("GET", "/docs?replication-check=1")[0] == 501
     assert s3("GET", "/docs/red/a", headers={"x-minio-extract": "true"})[0] == 501
     client = cluster.s3(1)
     client.create_bucket(Bucket="gone")

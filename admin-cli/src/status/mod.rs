@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError, documents},
-    level,
+    level, replicate,
     tables::print,
 };
 
@@ -109,11 +109,16 @@ pub(crate) async fn run(
             let capacity = capacity(&cluster);
             let problems = problems::find(&cluster, &conditions);
             let level = cluster.level;
+            let destinations: Vec<_> = conditions.iter().flat_map(|it| &it.destinations).collect();
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
+                "destinations": destinations,
             });
-            print(json, &all, || overview(&capacity, &problems, &stop, &cluster))
-                .map(|text| (text, true))
+            let mut text = overview(&capacity, &problems, &stop, &cluster);
+            if let Some(summary) = replicate::tables::summary(&destinations) {
+                text += &format!("\nreplicas  {summary}");
+            }
+            print(json, &all, || text).map(|text| (text, true))
         }
     }
 }

@@ -24,6 +24,7 @@
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
 //! | `events` | the targets of bucket notifications |
+//! | `replication` | the destinations of replication, and their state |
 //! | [`provision`] | making buckets and users match a provisioning file |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
@@ -51,6 +52,7 @@ mod pools;
 pub mod provision;
 mod quota;
 mod replay_guard;
+mod replication;
 pub mod reports;
 mod response;
 mod restart;
@@ -66,4 +68,5 @@ pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
 pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
+pub use replication::watch_destinations;
 pub use service::install;

@@ -100,8 +100,7 @@ pub struct Admin {
     pub health: ClusterHealth,
     /// The usage of the buckets.
     pub usage: Arc<UsageCounter>,
-    /// The destinations of replication.
-    pub destinations: Arc<DestinationRegistry>,
+    pub(crate) destinations: Arc<DestinationRegistry>,
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,

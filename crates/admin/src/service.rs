@@ -58,6 +58,10 @@ impl Administration for AdminService {
             permissions::check_path(request, path).await?;
             return routes::answer(&self.admin, request, path).await;
         }
+        if let Some((bucket, call)) = request.bucket_call() {
+            let answer = minio::replication::answer_bucket_call(&self.admin, request, bucket, call);
+            return Box::pin(answer).await;
+        }
         permissions::check_call(request).await?;
         if let Some(path) = request.path.strip_prefix(BODY_ROUTES) {
             let bytes = incoming::read(&mut body, path).await?;
@@ -69,6 +73,10 @@ impl Administration for AdminService {
             }
             if path == "import/check" {
                 return Box::pin(routes::import::check(&self.admin, request, &bytes)).await;
+            }
+            if path == "replication/add" {
+                let answer = routes::replication::answer(&self.admin, request, path, &bytes);
+                return Box::pin(answer).await;
             }
             if path == "events/set" {
                 return routes::events::answer(&self.admin, request, path, &bytes).await;

@@ -76,6 +76,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/policies.js",
     "pages/pools.js",
     "pages/repair.js",
+    "pages/replication.js",
     "pages/settings.js",
     "pages/trace.js",
     "pages/users.js",

@@ -3,6 +3,7 @@
 //! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
 mod outage;
+mod replication;
 
 use holdfast_types::{
     DriveState,
@@ -39,6 +40,7 @@ enum Area {
     Repair,
     Kms,
     Events,
+    Replication,
     Other,
 }
 
@@ -86,6 +88,7 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(weak(cluster));
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
+    found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
     found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().flat_map(volumes));
     found.extend(nodes.iter().find_map(abandoned_uploads));

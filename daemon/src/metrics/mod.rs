@@ -21,6 +21,7 @@ mod pools;
 mod process;
 mod read_cache;
 mod reencoding;
+mod replication;
 mod requests;
 mod upkeep;
 
@@ -38,7 +39,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::
 use http_body_util::Full;
 use tokio::sync::Semaphore;
 
-use crate::{events::EventMonitor, node_sizes::NodeSizes};
+use crate::{destinations::DestinationMonitor, events::EventMonitor, node_sizes::NodeSizes};
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
@@ -72,6 +73,8 @@ pub struct MetricSources {
     pub abandoned: AbandonedCounter,
     /// Its bucket notifications.
     pub(crate) events: EventMonitor,
+    /// Its replication.
+    pub(crate) destinations: DestinationMonitor,
 }
 
 /// What was measured for one scrape.
@@ -241,6 +244,7 @@ impl Metrics {
         all.extend(pools);
         all.extend(reencoding::families(&sources.engine.overview.heal().reencoding));
         all.extend(events::families(&sources.events));
+        all.extend(replication::families(sources));
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));

@@ -62,7 +62,7 @@ impl ReportSource for LocalReports {
                 return Ok(self.until_end(events.map(Ok).boxed()));
             }
             NodeQuestion::EventTargets => return Ok(parts.event_targets()),
-            NodeQuestion::Destinations => return Err("there is no sender".to_owned()),
+            NodeQuestion::Destinations => return Ok(parts.destinations()),
             NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),
             NodeQuestion::Time => return Ok(links::time(&parts.clock)),

@@ -89,7 +89,7 @@ impl NodeParts {
                 event_warnings: sources.events.warnings(),
                 volume_warnings,
                 abandoned_uploads,
-                destinations: Vec::new(),
+                destinations: sources.destinations.measured(),
                 error: String::new(),
             })
         })
@@ -101,6 +101,15 @@ impl NodeParts {
         one(async move {
             let refreshed = sources.events.notifier().targets.refresh().await;
             refreshed.map(|()| sources.events.targets()).map_err(|error| error.to_string())
+        })
+    }
+
+    /// The counters of the replication destinations, after they were read again.
+    pub(super) fn destinations(&self) -> ReportStream {
+        let sources = self.sources.clone();
+        one(async move {
+            sources.destinations.registry.refresh().await.map_err(|error| error.to_string())?;
+            Ok(sources.destinations.counters(sources.events.replicator()))
         })
     }
 

@@ -99,11 +99,24 @@ impl AdminRequest<'_> {
         self.value(name) == "true"
     }
 
+    /// The bucket and the name of the call, if this is one of MinIO's `/BUCKET?replication-...`.
+    #[must_use]
+    pub fn bucket_call(&self) -> Option<(&str, &'static str)> {
+        let bucket = self.path.strip_prefix('/').filter(|rest| !rest.contains('/'))?;
+        Some((bucket, replication_call(self.query)?))
+    }
+
     /// The settings of buckets, read and written with the sender's S3 permissions.
     #[must_use]
     pub fn bucket_documents(&self) -> BucketDocuments<'_> {
         BucketDocuments { operations: self.operations, permissions: &self.permissions }
     }
+}
+
+/// The call of `mc replicate` that a request to a bucket names. The administration serves these.
+pub(crate) fn replication_call(query: &[query::Pair<'_>]) -> Option<&'static str> {
+    let calls = ["replication-metrics", "replication-reset", "replication-reset-status"];
+    calls.into_iter().find(|call| query::value(query, call).is_some())
 }
 
 /// The unread body of an admin request, and the memory that the request holds until it is dropped.

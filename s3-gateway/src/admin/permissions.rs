@@ -83,6 +83,18 @@ impl Permissions {
         }
     }
 
+    /// Checks that the sender is signed in, and may perform an `s3:` action on a bucket.
+    ///
+    /// # Errors
+    /// `AccessDenied`, or `NoSuchBucket`.
+    pub async fn check_bucket(&self, action: &'static str, bucket: &str) -> AdminResult<()> {
+        if self.caller().is_anonymous() {
+            return self.check(action).await;
+        }
+        let settings = self.0.authorizer.store.settings(bucket).await?;
+        Ok(self.0.judge(&AskedAction::new(action, bucket, ""), &settings).await?)
+    }
+
     /// Checks that the sender may perform a `kms:` action on one key.
     ///
     /// # Errors

@@ -80,6 +80,17 @@ impl Destination {
         format!("arn:minio:replication::{}:{}", self.id, self.remote_bucket)
     }
 
+    /// Whether both are known to lead from the same bucket to the same remote bucket.
+    #[must_use]
+    pub fn has_same_buckets(&self, other: &Self) -> bool {
+        let id = &self.remote_bucket_id;
+        let has_same_id = !id.is_empty() && *id == other.remote_bucket_id;
+        self.kind != DestinationKind::Site
+            && self.bucket_id == other.bucket_id
+            && self.remote_bucket == other.remote_bucket
+            && (has_same_id || self.endpoints.iter().any(|url| other.endpoints.contains(url)))
+    }
+
     /// The first endpoint with the remote bucket, for messages.
     #[must_use]
     pub fn url(&self) -> String {

@@ -15,7 +15,7 @@ use holdfast_remote::Connector;
 use holdfast_types::{ClusterLevel, OperationId, seam::Random};
 use parking_lot::RwLock;
 
-use super::{Destination, DestinationKind};
+use super::Destination;
 use crate::{
     config::GatewayConfig,
     identity::{Users, users::fill},
@@ -83,38 +83,6 @@ impl DestinationRegistry {
         Ok(self.get(id))
     }
 
-    /// The destination that a rule of `bucket` names by its ARN, or as `arn:aws:s3:::BUCKET`.
-    ///
-    /// # Errors
-    /// Unless exactly one destination of this bucket fits.
-    pub async fn resolve(&self, bucket: &str, arn: &str) -> Result<Arc<Destination>, StoreError> {
-        let remote_bucket = arn.strip_prefix("arn:aws:s3:::");
-        let mut found = self.of_bucket(bucket).await?;
-        found.retain(|it| it.kind != DestinationKind::Mirror);
-        found.retain(|it| it.arn() == arn || remote_bucket == Some(it.remote_bucket.as_str()));
-        let message = match &found[..] {
-            [destination] => return Ok(destination.clone()),
-            [] => format!(
-                "{arn} is not a replication destination of bucket {bucket}; an operator adds one \
-                 with `adminctl replicate add` or `mc replicate add`"
-            ),
-            _ => format!(
-                "{arn} matches several destinations; use an ARN from `adminctl replicate list`"
-            ),
-        };
-        Err(StoreError::InvalidArgument { message })
-    }
-
-    /// The current destinations of a bucket, without those of a deleted bucket of the same name.
-    ///
-    /// # Errors
-    /// When the bucket does not exist, or the store does not respond.
-    pub async fn of_bucket(&self, bucket: &str) -> Result<Vec<Arc<Destination>>, StoreError> {
-        let info = self.store.bucket(bucket).await?;
-        self.refresh().await?;
-        Ok(self.all().into_iter().filter(|it| it.bucket == info.name).collect())
-    }
-
     /// Applies changes of the document. Keys that an old cluster secret encrypted are stored again
     /// under the current one.
     ///
@@ -164,6 +132,11 @@ impl DestinationRegistry {
             return Err(StoreError::InvalidArgument { message });
         }
         let edit = |stored: &mut SealedDestinations| {
+            let is_twin = |it: &Destination| it.id != sealed.id && it.has_same_buckets(&sealed);
+            if let Some(Destination { id, .. }) = stored.values().find(|it| is_twin(it)) {
+                let message = format!("destination {id} connects these two buckets already");
+                return Err(StoreError::InvalidArgument { message });
+            }
             Arc::make_mut(stored).insert(sealed.id.clone(), sealed.clone());
             if stored.len() > DESTINATIONS_MAX {
                 let message = format!(

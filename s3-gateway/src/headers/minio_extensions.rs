@@ -16,10 +16,10 @@ pub(crate) const FORCE_DELETE: &str = "x-minio-force-delete";
 /// Parameters of reads that ask for something else than objects, with what that is.
 const OTHER_READS: [(&str, &str); 6] = [
     ("events", "listening for events"),
-    ("replication-check", "server-side replication"),
-    ("replication-metrics", "server-side replication"),
-    ("replication-reset", "server-side replication"),
-    ("replication-reset-status", "server-side replication"),
+    ("replication-check", "checking a stored replication configuration"),
+    ("replication-metrics", "this replication request for an object"),
+    ("replication-reset", "this replication request for an object"),
+    ("replication-reset-status", "this replication request for an object"),
     ("lambdaArn", "transforming objects"),
 ];
 

@@ -48,7 +48,6 @@ use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 use crate::{
     config::{EncryptionConfig, GatewayConfig, OwnerName},
     context::RequestInfo,
-    destinations::DestinationRegistry,
     error::{denied, s3_error},
     events::Notifier,
     identity::{
@@ -84,7 +83,6 @@ pub(crate) struct StoreNames {
     pub(crate) deployment_id: String,
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
-    pub(crate) destinations: Arc<DestinationRegistry>,
 }
 
 impl Gateway {
@@ -182,7 +180,7 @@ impl Gateway {
 #[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
-    pub(crate) names: Arc<StoreNames>,
+    names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
     notifier: Arc<Notifier>,
     draft: Option<SettingsDraft>,
@@ -192,7 +190,6 @@ impl Operations {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
         notifier: &Arc<Notifier>,
-        destinations: Arc<DestinationRegistry>,
         config: &GatewayConfig,
     ) -> Self {
         let names = StoreNames {
@@ -200,7 +197,6 @@ impl Operations {
             deployment_id: config.deployment_id.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
-            destinations,
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

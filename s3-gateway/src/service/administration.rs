@@ -9,7 +9,7 @@ use super::GatewayService;
 use crate::{
     activity::{self, judgement::Witness},
     admin::{
-        AdminRequest, AdminRequestBody, Administration, Permissions,
+        AdminRequest, AdminRequestBody, Administration, Permissions, replication_call,
         settings_editor::SettingsEditor,
     },
     body::request_body::RequestBody,
@@ -19,6 +19,11 @@ use crate::{
     query::Pair,
     request::authentication::VerifiedRequest,
 };
+
+pub(super) fn is_asked(resource: &Resource, query: &[Pair<'_>]) -> bool {
+    let is_bucket = matches!(resource, Resource::Bucket(_));
+    resource.is_admin() || (is_bucket && replication_call(query).is_some())
+}
 
 impl GatewayService {
     /// Starts serving the admin APIs. Until then their paths answer `NotImplemented`.

@@ -39,7 +39,7 @@ async fn forced_deletes_keep_to_their_key() {
 #[tokio::test]
 async fn other_questions_are_refused() {
     let harness = harness().await;
-    get(&harness, "/bkt?replication-metrics=2").await.refused(501, "NotImplemented");
+    get(&harness, "/bkt?replication-check=1").await.refused(501, "NotImplemented");
     for (method, name) in [("GET", "x-minio-extract"), ("PUT", "x-amz-meta-snowball-auto-extract")]
     {
         let answer = Call::new(method, "/bkt/a").header(name, "true").send(&harness).await;

@@ -18,6 +18,7 @@
 //! | `kms` | encryption keys |
 //! | `settings` | the settings that there are |
 //! | `targets` | the settings of notification targets |
+//! | `remote_targets`, `replication` | the destinations of `mc replicate`, and their state |
 //! | `identity` | users, groups, policies and access keys |
 //!
 //! A call that changes something brings no ticket, so the replay guard remembers its signature,
@@ -32,6 +33,8 @@ mod logs;
 mod pools;
 mod quota;
 mod refusals;
+mod remote_targets;
+pub(crate) mod replication;
 mod service;
 mod settings;
 mod targets;
@@ -102,8 +105,16 @@ impl MinioApi {
                 return Ok(Response::new(AdminBody::empty()));
             }
             ("GET", "list-remote-targets", "") => {
-                admin.look_for(request.value("bucket")).await?;
-                json!([])
+                Box::pin(remote_targets::list(admin, request.value("bucket"))).await?
+            }
+            ("PUT", "set-remote-target", "") => {
+                Box::pin(remote_targets::set(admin, request, body.clone())).await?
+            }
+            ("DELETE", "remove-remote-target", "") => {
+                return Box::pin(remote_targets::remove(admin, request)).await;
+            }
+            ("GET", "replication", "mrf") | ("POST", "replication", "diff") => {
+                return Box::pin(replication::backlog(admin, request)).await;
             }
             ("GET", "tier" | "tier-stats", "") => json!([]),
             ("GET", "site-replication", "info") => json!({ "enabled": false }),

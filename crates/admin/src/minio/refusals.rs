@@ -5,7 +5,8 @@ use http::{Method, StatusCode};
 
 const LDAP: &str =
     "LDAP is configured at startup; set the MINIO_IDENTITY_LDAP_ variables on all nodes";
-const REPLICATION: &str = "replication is not supported; use mc mirror to copy new objects";
+const REPLICATION: &str =
+    "replication is not imported; set it up with adminctl replicate add or mc replicate add";
 const BATCH: &str =
     "batch jobs are not supported; use mc mirror, mc cp or mc rm --recursive from a client";
 const TIERS: &str = "tiering is not supported; all objects stay on the cluster's own drives";
@@ -33,11 +34,8 @@ const INSTEAD: &[(&str, &str)] = &[
     ("metrics", FIGURES),
     ("profil", FACTS),
     ("speedtest", SPEED),
-    ("bandwidth", REPLICATION),
-    ("replication", REPLICATION),
-    ("site-replication", REPLICATION),
-    ("set-remote-target", REPLICATION),
-    ("remove-remote-target", REPLICATION),
+    ("bandwidth", "use adminctl replicate status, or the metrics of replication"),
+    ("site-replication", "sites cannot all be writable; use adminctl site for a standby site"),
     ("force-unlock", "Holdfast does not use locks, so there is nothing to release"),
     ("top/locks", "Holdfast does not use locks, so there is nothing to list"),
     ("generate-job", BATCH),

@@ -44,6 +44,7 @@ mod jobs;
 pub(crate) mod kms;
 mod pools;
 mod questions;
+pub(crate) mod replication;
 pub(crate) mod users;
 mod verify;
 
@@ -78,6 +79,9 @@ pub(crate) async fn answer(
         _ if path.starts_with("jobs") => jobs::answer(admin, request, path).await,
         _ if pools::serves(path) => pools::answer(admin, request, path).await,
         _ if path.starts_with("import") => import::answer(admin, request, path).await,
+        _ if path.starts_with("replication") => {
+            Box::pin(replication::answer(admin, request, path, &[])).await
+        }
         Method::GET => show(admin, request, path).await,
         Method::POST => change(admin, request, path).await,
         _ => Err(not_implemented("this method on an admin API path")),

@@ -297,7 +297,7 @@ async fn refusals_are_one_sentence() {
     let rows = [
         ("GET", "v3/idp/ldap/policy-entities", 501, "NotImplemented", "LDAP"),
         ("POST", "v3/service?action=freeze&type=2", 501, "NotImplemented", "service stop"),
-        ("POST", "v3/site-replication/add", 501, "NotImplemented", "mc mirror"),
+        ("POST", "v3/site-replication/add", 501, "NotImplemented", "adminctl site"),
         ("GET", "v3/get-config-kv?key=subnet", 501, "NotImplemented", "support bundle"),
         ("GET", "v3/get-config-kv?key=api", 501, "NotImplemented", "\"api\""),
         ("GET", "v3/generate-job?jobType=expire", 501, "NotImplemented", "mc mirror"),

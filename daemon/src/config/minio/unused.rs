@@ -38,7 +38,7 @@ const OTHERS: [(&str, &str); 36] = [
     ("API_REQUESTS_DEADLINE", "a request over the limit waits in a queue, then gets a 503"),
     ("API_ROOT_ACCESS", "the root credentials are always enabled"),
     ("API_STALE_UPLOADS", "the interval follows from HOLDFAST_STALE_UPLOADS_EXPIRY"),
-    ("API_REPLICATION", "replication is not supported; use `mc mirror` to copy objects"),
+    ("API_REPLICATION", "limit replication with `adminctl replicate add --bandwidth`"),
     ("API_TRANSITION", "tiering is not supported"),
     ("API_CLUSTER_DEADLINE", "health checks respond immediately"),
     ("API_LIST_QUORUM", "a listing always queries enough drives to be complete"),

@@ -1,6 +1,6 @@
 //! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
 
-use holdfast_engine::{
+use holdfast_engine::{replication::ReplicationConfig, 
     StoreError,
     settings::{OBJECT_LOCK, Versioning},
 };
@@ -49,7 +49,7 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
                 "versioning": settings.versioning() == Versioning::Enabled,
                 "versioningSuspended": settings.versioning() == Versioning::Suspended,
                 "locking": settings.get(OBJECT_LOCK).is_some(),
-                "replication": false,
+                "replication": !ReplicationConfig::of(&settings.texts).rules.is_empty(),
             },
         });
         if settings.quota().is_some() {

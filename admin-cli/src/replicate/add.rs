@@ -1,0 +1,129 @@
+//! `adminctl replicate add` and `mirror`.
+
+use holdfast_types::{amount::parse_bytes, view::DestinationView};
+use serde_json::{Value, json};
+
+use crate::{
+    client::{Client, ClientError},
+    shown,
+};
+
+#[derive(clap::Args)]
+pub(crate) struct AddArgs {
+    #[command(flatten)]
+    destination: DestinationArgs,
+    /// Keep versions at the destination when they are permanently deleted here.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    no_deletes: Option<bool>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct MirrorArgs {
+    #[command(flatten)]
+    destination: DestinationArgs,
+    /// Delete objects at the destination when they are deleted here.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    delete: Option<bool>,
+}
+
+#[derive(clap::Args)]
+struct DestinationArgs {
+    /// The source bucket.
+    bucket: String,
+    /// The destination, as http(s)://HOST[:PORT]/BUCKET.
+    url: String,
+    /// More endpoints of the same cluster, as http(s)://HOST[:PORT].
+    #[arg(value_name = "ENDPOINT")]
+    more_endpoints: Vec<String>,
+    /// Send only the keys that start with this prefix.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Bytes per second for the whole cluster, such as 50M or 48MiB. Use 0 for no limit.
+    #[arg(long, value_parser = parse_bytes)]
+    bandwidth: Option<u64>,
+    /// Accept SSE-C writes and leave them out. They cannot be sent, so they are refused otherwise.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    exclude_sse_c: Option<bool>,
+    /// The region to sign requests for, if the destination does not name it by itself.
+    #[arg(long, value_name = "REGION")]
+    destination_region: Option<String>,
+    /// Send requests to BUCKET.HOST instead of HOST/BUCKET.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    virtual_hosted: Option<bool>,
+    /// Move the destination with this ID to the new URL, and keep its rules and backlog.
+    #[arg(long)]
+    id: Option<String>,
+}
+
+pub(super) async fn add(client: &Client, args: &AddArgs, json: bool) -> Result<String, ClientError> {
+    let mut request = args.destination.request()?;
+    request["no_deletes"] = json!(args.no_deletes);
+    send(client, &request, json).await
+}
+
+pub(super) async fn mirror(
+    client: &Client,
+    args: &MirrorArgs,
+    json: bool,
+) -> Result<String, ClientError> {
+    let mut request = args.destination.request()?;
+    request["mirror"] = json!(true);
+    request["deletes"] = json!(args.delete);
+    send(client, &request, json).await
+}
+
+impl DestinationArgs {
+    fn request(&self) -> Result<Value, ClientError> {
+        let (endpoint, remote_bucket) = split_url(&self.url).ok_or_else(|| {
+            ClientError::Wrong("the URL is not of the form http(s)://HOST[:PORT]/BUCKET".to_owned())
+        })?;
+        let mut endpoints = vec![endpoint];
+        for url in &self.more_endpoints {
+            let repeats_bucket = split_url(url).filter(|(_, bucket)| *bucket == remote_bucket);
+            endpoints.push(repeats_bucket.map_or(url.as_str(), |(endpoint, _)| endpoint));
+        }
+        let key = |name: &str| {
+            let missing = |_| format!("set {name} to the credentials for the destination");
+            std::env::var(name).map_err(missing).map_err(ClientError::Wrong)
+        };
+        Ok(json!({
+            "bucket": self.bucket,
+            "endpoints": endpoints,
+            "remote_bucket": remote_bucket,
+            "access_key": key("DESTINATION_ACCESS_KEY")?,
+            "secret_key": key("DESTINATION_SECRET_KEY")?,
+            "prefix": self.prefix,
+            "bandwidth": self.bandwidth,
+            "exclude_sse_c": self.exclude_sse_c,
+            "region": self.destination_region,
+            "virtual_hosted": self.virtual_hosted,
+            "id": self.id,
+        }))
+    }
+}
+
+/// The endpoint and the bucket.
+fn split_url(url: &str) -> Option<(&str, &str)> {
+    let (endpoint, bucket) = url.trim_end_matches('/').rsplit_once('/')?;
+    let (_, host) = endpoint.split_once("://")?;
+    (!host.contains('/')).then_some((endpoint, bucket))
+}
+
+async fn send(client: &Client, request: &Value, json: bool) -> Result<String, ClientError> {
+    let path = "/minio/admin/holdfast/v1/replication/add";
+    let response = client.order(path, &[], request.to_string().into()).await?;
+    let view: DestinationView = serde_json::from_slice(&response)?;
+    if view.endpoints.iter().any(|url| url.starts_with("http:")) {
+        eprintln!("warning: without https, objects are sent in the clear, even encrypted ones");
+    }
+    shown(&response, json, |DestinationView { bucket, url, kind, id, .. }: &DestinationView| {
+        format!(
+            "{bucket} has the destination {url} ({kind}, ID {id})\n\
+             `adminctl replicate status {bucket}` shows the progress"
+        )
+    })
+}

@@ -1,0 +1,128 @@
+//! `adminctl replicate`: the replication and mirroring of buckets.
+
+mod add;
+pub(crate) mod tables;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use holdfast_types::view::DestinationView;
+
+use self::add::{AddArgs, MirrorArgs};
+use crate::{
+    client::{Client, ClientError},
+    confirm::is_confirmed,
+    shown,
+};
+
+/// A removal deletes the backlog, which may be long.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Subcommand)]
+pub(crate) enum ReplicateCommand {
+    /// Let an access key replicate into a bucket of this cluster. Run it at the destination.
+    Allow {
+        /// The bucket that receives replicas.
+        bucket: String,
+        /// The user or access key that the source signs with. Omit it to list the allowed keys.
+        access_key: Option<String>,
+        /// Take the permission away.
+        #[arg(long, requires = "access_key")]
+        revoke: bool,
+    },
+    /// Replicate a versioned bucket, with its existing versions, to Holdfast or MinIO.
+    ///
+    /// Set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's credentials.
+    /// Repeat the command to change them or an option; omitted options keep their values.
+    Add(AddArgs),
+    /// Keep a copy of a bucket's current objects on any S3 server.
+    ///
+    /// Set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's credentials.
+    /// Repeat the command to change them or an option; omitted options keep their values.
+    Mirror(MirrorArgs),
+    /// List the destinations with their IDs, ARNs and settings.
+    List {
+        /// Only those of this bucket.
+        bucket: Option<String>,
+    },
+    /// Show each destination's recovery point, backlog and failing keys.
+    Status {
+        /// Only those of this bucket.
+        bucket: Option<String>,
+    },
+    /// Compare both sides in the background, and send what the destination lacks.
+    Resync {
+        /// The source bucket.
+        bucket: String,
+        /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
+        destination: Option<String>,
+    },
+    /// Remove a destination with its rules and its backlog. Its objects stay.
+    Remove {
+        /// The source bucket.
+        bucket: String,
+        /// The destination's ID, ARN or URL, if the bucket has several.
+        destination: Option<String>,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &ReplicateCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    match command {
+        ReplicateCommand::Add(arguments) => add::add(client, arguments, json).await,
+        ReplicateCommand::Mirror(arguments) => add::mirror(client, arguments, json).await,
+        ReplicateCommand::List { bucket } => show(client, bucket.as_deref(), json, tables::list).await,
+        ReplicateCommand::Status { bucket } => {
+            show(client, bucket.as_deref(), json, tables::status).await
+        }
+        ReplicateCommand::Allow { bucket, access_key: None, .. } => {
+            let keys = client.get("/_admin/v1/replication/writers", &[("bucket", bucket)]).await?;
+            shown::<Vec<String>>(&keys, json, |keys| match keys.is_empty() {
+                true => format!("no key may replicate into {bucket}"),
+                false => keys.join("\n"),
+            })
+        }
+        ReplicateCommand::Allow { bucket, access_key: Some(key), revoke } => {
+            let revoke = revoke.to_string();
+            let query = [("bucket", &**bucket), ("access_key", key), ("revoke", &revoke)];
+            client.post("/_admin/v1/replication/allow", &query).await
+        }
+        ReplicateCommand::Resync { bucket, destination } => {
+            let query = selection(bucket, destination.as_deref());
+            client.post("/_admin/v1/replication/resync", &query).await
+        }
+        ReplicateCommand::Remove { bucket, destination, yes } => {
+            if !yes {
+                eprintln!("Waiting and future changes of {bucket} will not reach the destination.");
+                is_confirmed().then_some(()).ok_or(ClientError::NotConfirmed)?;
+            }
+            let client = client.at(client.endpoint())?.with_timeout(REMOVE_TIMEOUT);
+            let query = selection(bucket, destination.as_deref());
+            client.post("/_admin/v1/replication/remove", &query).await
+        }
+    }
+}
+
+fn selection<'a>(bucket: &'a str, destination: Option<&'a str>) -> [(&'static str, &'a str); 2] {
+    [("bucket", bucket), ("destination", destination.unwrap_or_default())]
+}
+
+async fn show(
+    client: &Client,
+    bucket: Option<&str>,
+    json: bool,
+    table: fn(&[DestinationView]) -> String,
+) -> Result<String, ClientError> {
+    let query = bucket.map(|name| ("bucket", name));
+    let views = client.get("/_admin/v1/replication", query.as_slice()).await?;
+    shown::<Vec<DestinationView>>(&views, json, |views| match views.is_empty() {
+        true => "no destinations; add one with `adminctl replicate add` or `mirror`".to_owned(),
+        false => table(views),
+    })
+}

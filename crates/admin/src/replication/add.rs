@@ -1,0 +1,232 @@
+//! Adds a destination to a bucket, or changes the one that has the same address.
+
+use std::collections::BTreeMap;
+
+use holdfast_engine::{
+    replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
+    settings::{OBJECT_LOCK, Versioning},
+};
+use holdfast_s3_gateway::{
+    admin::error::AdminResult,
+    destinations::{Destination, DestinationKind},
+};
+use holdfast_types::{ClusterLevel, view::NodeQuestion};
+use serde::Deserialize;
+
+use super::{bucket_id, probe::probe, unusable};
+use crate::operations::Admin;
+
+const ENDPOINTS_MAX: usize = 32;
+
+/// Bytes per second. A lower limit is almost certainly a number that lacks its unit.
+const BANDWIDTH_MIN: u64 = 10_000;
+
+/// What an operator asks for. An option that is absent keeps its stored value.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct DestinationRequest {
+    pub(crate) bucket: String,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) remote_bucket: String,
+    pub(crate) access_key: String,
+    pub(crate) secret_key: String,
+    pub(crate) mirror: bool,
+    pub(crate) region: Option<String>,
+    pub(crate) virtual_hosted: Option<bool>,
+    pub(crate) bandwidth: Option<u64>,
+    pub(crate) exclude_sse_c: Option<bool>,
+    pub(crate) prefix: Option<String>,
+    /// For a mirror.
+    pub(crate) deletes: Option<bool>,
+    /// For a rule.
+    pub(crate) no_deletes: Option<bool>,
+    /// The ID of the destination to change, if its address may be new.
+    pub(crate) id: Option<String>,
+    /// Whether the client stores the rule itself, as `mc` does.
+    #[serde(skip)]
+    pub(crate) leaves_rules: bool,
+}
+
+/// Checks that the destination works, and stores it.
+pub(crate) async fn add(admin: &Admin, request: &DestinationRequest) -> AdminResult<Destination> {
+    admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
+    request.validate().map_err(unusable)?;
+    let bucket = &request.bucket;
+    let settings = admin.store.settings(bucket).await?;
+    if settings.is_importing() {
+        let fix = "run `adminctl import finish` first";
+        return Err(unusable(format!("bucket {bucket} is being imported; {fix}")));
+    }
+    if !request.mirror && settings.versioning() != Versioning::Enabled {
+        return Err(unusable(format!(
+            "versioning is not enabled on bucket {bucket}; enable it with `mc version enable`, or \
+             use `adminctl replicate mirror`"
+        )));
+    }
+    let (old, new) = describe(admin, request, settings.get(OBJECT_LOCK).is_some()).await?;
+    // The recovery point says nothing about another bucket, even if this command is interrupted.
+    let has_moved = old.as_ref().is_some_and(|old| {
+        old.remote_bucket_id != new.remote_bucket_id || !old.has_same_buckets(&new)
+    });
+    if has_moved {
+        admin.verifier()?.resync(&new.id).await?;
+    }
+    admin.destinations.insert(&new).await?;
+    admin.said_by_all(&NodeQuestion::Destinations).await;
+    if has_moved {
+        admin.verifier()?.resync(&new.id).await?;
+    }
+    let edit = |texts: &mut BTreeMap<String, String>| {
+        let mut config = ReplicationConfig::of(texts);
+        request.configure(&mut config, &new);
+        config.store(texts);
+        Ok(())
+    };
+    admin.store.configure(bucket, &edit).await?;
+    tracing::info!(%bucket, url = %new.url(), "stored a replication destination");
+    Ok(new)
+}
+
+/// The destination that the request changes, if any, and its new, probed state.
+async fn describe(
+    admin: &Admin,
+    request: &DestinationRequest,
+    needs_lock: bool,
+) -> AdminResult<(Option<Destination>, Destination)> {
+    let fresh = request.applied_to(&Destination {
+        id: admin.destinations.new_id(),
+        kind: if request.mirror { DestinationKind::Mirror } else { DestinationKind::Holdfast },
+        bucket: request.bucket.clone(),
+        bucket_id: bucket_id(admin, &request.bucket).await?,
+        remote_bucket: request.remote_bucket.clone(),
+        region: "us-east-1".to_owned(),
+        created_micros: admin.clock.wall_micros(),
+        ..Destination::default()
+    });
+    admin.destinations.refresh().await?;
+    let mut stored = admin.destinations.all();
+    stored.retain(|it| it.bucket_id == fresh.bucket_id && it.remote_bucket == fresh.remote_bucket);
+    let mut old = match &request.id {
+        Some(id) => Some(stored.iter().find(|it| it.id == *id).ok_or_else(|| {
+            unusable(format!("there is no destination with ID {id} for these two buckets"))
+        })?),
+        None => stored.iter().find(|it| it.has_same_buckets(&fresh)),
+    };
+    if old.is_some_and(|old| (old.kind == DestinationKind::Mirror) != request.mirror) {
+        return Err(unusable(format!(
+            "{} cannot be both a mirror and a replica; run `adminctl replicate remove` first",
+            fresh.url()
+        )));
+    }
+    let unprobed = old.map_or(fresh, |old| request.applied_to(old));
+    let mut new = Box::pin(probe(admin, unprobed, needs_lock)).await.map_err(unusable)?;
+    // Only the probe can tell that a new address leads to a known bucket.
+    if old.is_none() {
+        old = stored.iter().find(|it| it.has_same_buckets(&new));
+        if let Some(old) = old {
+            new = Destination { is_virtual_hosted: new.is_virtual_hosted, ..request.applied_to(old) };
+        }
+    }
+    Ok((old.map(|old| Destination::clone(old)), new))
+}
+
+impl DestinationRequest {
+    fn validate(&self) -> Result<(), String> {
+        let is_word = |text: &str| {
+            text.starts_with(char::is_alphanumeric)
+                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        if !(1..=ENDPOINTS_MAX).contains(&self.endpoints.len()) {
+            return Err(format!("a destination has 1 to {ENDPOINTS_MAX} endpoints"));
+        }
+        // The URL is not repeated, because it may contain a secret.
+        if self.endpoints.iter().any(|url| url.contains(['@', '?', '#'])) {
+            return Err("a URL must not contain credentials or a query".to_owned());
+        }
+        if !is_word(&self.remote_bucket) {
+            return Err(format!("{:?} is not a bucket name", self.remote_bucket));
+        }
+        if let Some(region) = self.region.as_ref().filter(|region| !is_word(region)) {
+            return Err(format!("{region:?} is not a region"));
+        }
+        if self.access_key.is_empty() || self.secret_key.is_empty() {
+            return Err("the destination's access key or secret key is empty".to_owned());
+        }
+        if self.bandwidth.is_some_and(|limit| (1..BANDWIDTH_MIN).contains(&limit)) {
+            return Err(format!("the bandwidth must be at least {BANDWIDTH_MIN} bytes per second"));
+        }
+        Ok(())
+    }
+
+    fn applied_to(&self, old: &Destination) -> Destination {
+        let mut endpoints: Vec<String> = self.endpoints.iter().map(|url| normalized(url)).collect();
+        // `mc` can name only one endpoint.
+        if self.leaves_rules && endpoints.iter().all(|url| old.endpoints.contains(url)) {
+            endpoints.clone_from(&old.endpoints);
+        }
+        Destination {
+            endpoints,
+            access_key: self.access_key.clone(),
+            secret_key: self.secret_key.clone(),
+            region: self.region.as_ref().unwrap_or(&old.region).clone(),
+            is_virtual_hosted: self.virtual_hosted.unwrap_or(old.is_virtual_hosted),
+            bandwidth: self.bandwidth.unwrap_or(old.bandwidth),
+            deletes: self.deletes.unwrap_or(old.deletes),
+            excludes_sse_c: self.exclude_sse_c.unwrap_or(old.excludes_sse_c),
+            ..old.clone()
+        }
+    }
+
+    fn configure(&self, config: &mut ReplicationConfig, destination: &Destination) {
+        let id = &destination.id;
+        if config.destination(id).is_none() {
+            let bucket = destination.remote_bucket.clone();
+            let entry = BucketDestination { id: id.clone(), bucket, ..Default::default() };
+            config.destinations.push(entry);
+        }
+        let entry = config.destinations.iter_mut().find(|it| it.id == *id).expect("it was added");
+        entry.skips_sse_c = destination.excludes_sse_c;
+        if self.mirror {
+            let old = entry.mirror.take().unwrap_or_default();
+            let prefix = self.prefix.clone().unwrap_or(old.prefix);
+            entry.mirror = Some(MirrorScope { prefix, deletes: destination.deletes });
+        } else if !self.leaves_rules {
+            self.configure_rules(&mut config.rules, id);
+        }
+    }
+
+    /// Adds a rule unless there is one. A change of keys must not widen what is replicated.
+    fn configure_rules(&self, rules: &mut Vec<ReplicationRule>, id: &str) {
+        let is_meant = |rule: &ReplicationRule| {
+            rule.destination == id && self.prefix.as_ref().is_none_or(|it| *it == rule.prefix)
+        };
+        if !rules.iter().any(is_meant) {
+            // Priority 0 stays free, because it is the default of `mc`.
+            let priority = rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
+            rules.push(ReplicationRule {
+                id: format!("{id}-{priority}"),
+                destination: id.to_owned(),
+                is_enabled: true,
+                priority,
+                prefix: self.prefix.clone().unwrap_or_default(),
+                delete_markers: true,
+                deletes: true,
+                existing_objects: true,
+                replica_changes: true,
+                ..ReplicationRule::default()
+            });
+        }
+        if let Some(no_deletes) = self.no_deletes {
+            for rule in rules.iter_mut().filter(|rule| is_meant(rule)) {
+                rule.deletes = !no_deletes;
+            }
+        }
+    }
+}
+
+/// One spelling for each endpoint, so that a repeated command finds its destination.
+fn normalized(url: &str) -> String {
+    let url = url.trim_end_matches('/').to_ascii_lowercase();
+    let default_port = if url.starts_with("https:") { ":443" } else { ":80" };
+    url.strip_suffix(default_port).unwrap_or(&url).to_owned()
+}

@@ -1,0 +1,123 @@
+//! Operations on the destinations of replication (`docs/replication.md`).
+//!
+//! A destination is stored twice: with its address and keys in a cluster document, and by ID in its
+//! bucket's settings, where writes find it. The document gets it first and loses it last, so an
+//! interrupted command leaves a destination that is listed, and can be repeated.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `add` | adding or changing a destination, with its rule |
+//! | `probe` | checking that a destination works |
+//! | `status` | the backlog, recovery point and counters |
+//! | `writers` | the keys that may replicate into a bucket |
+
+pub(crate) mod add;
+mod probe;
+mod status;
+pub(crate) mod writers;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
+use holdfast_s3_gateway::{
+    admin::error::{AdminError, AdminResult, coded, invalid, not_implemented},
+    destinations::{Destination, DestinationKind},
+};
+use holdfast_types::view::{DestinationView, NodeQuestion};
+use http::StatusCode;
+
+pub(crate) use self::status::status;
+use crate::operations::Admin;
+
+/// The state of all destinations. Also removes those of deleted buckets, once their last deletes
+/// have arrived. One node calls this regularly.
+///
+/// # Errors
+/// When the store does not respond.
+pub async fn watch_destinations(admin: &Admin) -> AdminResult<Vec<DestinationView>> {
+    let views = status(admin, None).await?;
+    for view in views.iter().filter(|view| !view.is_used && view.waiting == 0) {
+        if let Some(destination) = admin.destinations.get(&view.id)
+            && let Ok(true) = is_bucket_deleted(admin, &destination).await
+            && changes(admin)?.backlog(&view.id).await.is_ok_and(|it| it.changes == 0)
+        {
+            discard(admin, &destination).await?;
+        }
+    }
+    Ok(views)
+}
+
+/// The destinations of a bucket, or those of them with this ID, ARN or URL. Never empty.
+pub(crate) async fn select(
+    admin: &Admin,
+    bucket: &str,
+    which: Option<&str>,
+) -> AdminResult<Vec<Arc<Destination>>> {
+    admin.destinations.refresh().await?;
+    let mut found = admin.destinations.all();
+    found.retain(|it| it.kind != DestinationKind::Site && it.bucket == bucket);
+    let which = which.filter(|name| !name.is_empty());
+    if let Some(name) = which {
+        found.retain(|it| it.id == name || it.arn() == name || it.url() == name);
+    }
+    if found.is_empty() {
+        let named = which.map(|name| format!(" {name}")).unwrap_or_default();
+        let message = format!("bucket {bucket} has no replication destination{named}");
+        return Err(coded("XMinioAdminRemoteTargetNotFoundError", StatusCode::NOT_FOUND, message));
+    }
+    Ok(found)
+}
+
+/// Removes a destination with its rules, and returns how many waiting changes were discarded. It
+/// sends nothing to the destination, which may be gone.
+pub(crate) async fn discard(admin: &Admin, destination: &Destination) -> AdminResult<u64> {
+    let Destination { id, bucket, .. } = destination;
+    if destination.kind != DestinationKind::Site {
+        let edit = |texts: &mut BTreeMap<String, String>| {
+            let mut config = ReplicationConfig::of(texts);
+            config.remove_destination(id);
+            config.store(texts);
+            Ok(())
+        };
+        match admin.store.configure(bucket, &edit).await {
+            Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let mut discarded = changes(admin)?.drop_backlog(id).await?;
+    admin.destinations.remove(id).await?;
+    admin.said_by_all(&NodeQuestion::Destinations).await;
+    // Retries and a resync may have stored more until their nodes learned of the removal.
+    discarded += changes(admin)?.drop_backlog(id).await?;
+    let url = destination.url();
+    tracing::info!(%bucket, %url, discarded, "removed a replication destination");
+    Ok(discarded)
+}
+
+/// The feed of changes.
+pub(crate) fn changes(admin: &Admin) -> AdminResult<&Arc<ChangeFeed>> {
+    let feed = admin.feed.as_ref().ok_or_else(|| not_implemented("replication on this node"))?;
+    Ok(feed.changes())
+}
+
+/// The error for a destination that cannot be used as it was described.
+pub(crate) fn unusable(why: impl Into<String>) -> AdminError {
+    invalid("InvalidDestination", why)
+}
+
+async fn bucket_id(admin: &Admin, bucket: &str) -> Result<String, StoreError> {
+    let any_key = Bytes::from_static(b"key");
+    let (id, _) = admin.store.version_state(bucket, &any_key, None).await?;
+    Ok(id.to_string())
+}
+
+async fn is_bucket_deleted(admin: &Admin, destination: &Destination) -> Result<bool, StoreError> {
+    if destination.kind == DestinationKind::Site {
+        return Ok(false);
+    }
+    match bucket_id(admin, &destination.bucket).await {
+        Err(StoreError::NoSuchBucket { .. }) => Ok(true),
+        id => Ok(id? != destination.bucket_id),
+    }
+}

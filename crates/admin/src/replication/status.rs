@@ -1,0 +1,140 @@
+//! The backlog, recovery point and counters of each destination.
+
+use std::cmp::Reverse;
+
+use futures::future::join_all;
+use holdfast_engine::{StoreError, replication::ReplicationConfig};
+use holdfast_replication::verify::RecoveryPoint;
+use holdfast_s3_gateway::{
+    admin::error::AdminResult,
+    destinations::{Destination, DestinationKind},
+};
+use holdfast_types::view::{DestinationView, JobView, NodeQuestion};
+
+use super::{changes, is_bucket_deleted};
+use crate::operations::Admin;
+
+/// Each destination takes a few scans of every set.
+const MEASURED_AT_ONCE: usize = 8;
+
+const FAILING_KEYS_MAX: usize = 20;
+
+/// The destinations of one bucket or of all, by bucket, with the counters of all nodes.
+pub(crate) async fn status(
+    admin: &Admin,
+    bucket: Option<&str>,
+) -> AdminResult<Vec<DestinationView>> {
+    admin.destinations.refresh().await?;
+    let mut destinations = admin.destinations.all();
+    destinations.retain(|it| bucket.is_none_or(|name| it.bucket == name));
+    if destinations.is_empty() {
+        if let Some(bucket) = bucket {
+            admin.look_for(bucket).await?;
+        }
+        return Ok(Vec::new());
+    }
+    destinations.sort_by_key(|it| (it.bucket.clone(), it.created_micros));
+    let mut views = Vec::new();
+    for batch in destinations.chunks(MEASURED_AT_ONCE) {
+        let measured: Vec<_> = batch.iter().map(|it| Box::pin(view_of(admin, it))).collect();
+        views.extend(join_all(measured).await);
+    }
+    for document in admin.said_by_all(&NodeQuestion::Destinations).await {
+        for part in serde_json::from_slice::<Vec<DestinationView>>(&document).unwrap_or_default() {
+            if let Some(sum) = views.iter_mut().find(|view| view.id == part.id) {
+                add_counters(sum, part);
+            }
+        }
+    }
+    Ok(views)
+}
+
+async fn view_of(admin: &Admin, destination: &Destination) -> DestinationView {
+    let mut view = DestinationView {
+        id: destination.id.clone(),
+        arn: destination.arn(),
+        kind: destination.kind.name().to_owned(),
+        bucket: destination.bucket.clone(),
+        url: destination.url(),
+        endpoints: destination.endpoints.clone(),
+        access_key: destination.access_key.clone(),
+        bandwidth: destination.bandwidth,
+        created_micros: destination.created_micros,
+        is_used: true,
+        error: admin.destinations.connector(destination).err().unwrap_or_default(),
+        ..DestinationView::default()
+    };
+    if let Err(error) = measure(admin, destination, &mut view).await {
+        error.message().clone_into(&mut view.unknown_reason);
+    }
+    view
+}
+
+async fn measure(
+    admin: &Admin,
+    destination: &Destination,
+    view: &mut DestinationView,
+) -> AdminResult<()> {
+    let id = &destination.id;
+    let age = |micros: u64| admin.clock.wall_micros().saturating_sub(micros) / 1_000_000;
+    let backlog = changes(admin)?.backlog(id).await?;
+    view.waiting = backlog.changes;
+    view.has_more_waiting = backlog.is_lower_bound;
+    view.oldest_seconds = backlog.oldest_micros.map_or(0, age);
+    view.is_used = is_used(admin, destination).await?;
+    if !view.is_used {
+        view.unknown_reason = match is_bucket_deleted(admin, destination).await? {
+            true => "its source bucket was deleted".to_owned(),
+            false => "no enabled rule uses it".to_owned(),
+        };
+        return Ok(());
+    }
+    let verifier = admin.verifier()?;
+    if let Some(job) = verifier.last_repair(id).await?.filter(|job| !job.has_ended()) {
+        view.resync = progress(&job);
+    }
+    match verifier.recovery_point(id).await {
+        RecoveryPoint::At(micros) => {
+            view.recovery_point_micros = Some(micros);
+            view.lag_seconds = Some(age(micros));
+        }
+        RecoveryPoint::Unknown(why) => view.unknown_reason = why,
+    }
+    Ok(())
+}
+
+async fn is_used(admin: &Admin, destination: &Destination) -> Result<bool, StoreError> {
+    if destination.kind == DestinationKind::Site {
+        return Ok(true);
+    }
+    let config = match admin.store.settings(&destination.bucket).await {
+        Err(StoreError::NoSuchBucket { .. }) => return Ok(false),
+        settings => ReplicationConfig::of(&settings?.texts),
+    };
+    let id = &destination.id;
+    let has_rule = config.rules.iter().any(|rule| rule.is_enabled && rule.destination == *id);
+    Ok(has_rule || config.destination(id).is_some_and(|it| it.mirror.is_some()))
+}
+
+fn progress(job: &JobView) -> String {
+    let compared = job.count("source_versions");
+    let text = format!("{compared} versions compared, {} queued", job.count("queued"));
+    if job.error.is_empty() { text } else { format!("{text}; it is retried after: {}", job.error) }
+}
+
+fn add_counters(sum: &mut DestinationView, part: DestinationView) {
+    sum.sent += part.sent;
+    sum.sent_bytes += part.sent_bytes;
+    sum.failed += part.failed;
+    // A node keeps its last error even if another node has sent the change since.
+    if sum.error.is_empty() && sum.waiting > 0 {
+        sum.error = part.error;
+    }
+    for new in part.failing_keys {
+        let keys = &mut sum.failing_keys;
+        keys.retain(|old| old.bucket != new.bucket || old.key != new.key);
+        keys.push(new);
+    }
+    sum.failing_keys.sort_by_key(|it| Reverse(it.time_micros));
+    sum.failing_keys.truncate(FAILING_KEYS_MAX);
+}
