@@ -246,6 +246,25 @@ groups:
             The backlog takes space until the target accepts it. `adminctl events status` shows its
             size, and `adminctl events drop` discards it.
 
+      - alert: HoldfastReplicationBehind
+        expr: max by (job, destination) (holdfast_replication_lag_seconds) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: 'Replication to {{ $labels.destination }} is more than 15 minutes behind'
+          description: >-
+            Writes since the recovery point may exist only in this cluster.
+            `adminctl replicate status` shows the backlog and the failing keys.
+
+      - alert: HoldfastRecoveryPointUnknown
+        expr: min by (job, destination) (holdfast_replication_recovery_point_known) == 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: 'Replication to {{ $labels.destination }} has had no recovery point for an hour'
+          description: >-
+            The destination may lack objects of any age, which is expected during the first copy of
+            a large bucket. `adminctl replicate status` shows the reason and the progress.
+
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m

@@ -21,12 +21,12 @@ def check(tmp_path):
     if not promtool:
         pytest.skip("promtool is not installed")
 
-    def evaluate(series, query, expected):
+    def evaluate(series, query, expected, minutes=30):
         samples = [{"labels": labels, "value": value} for labels, value in expected.items()]
         test = {
             "interval": "1m",
             "input_series": [{"series": name, "values": values} for name, values in series.items()],
-            "promql_expr_test": [{"expr": query, "eval_time": "30m", "exp_samples": samples}],
+            "promql_expr_test": [{"expr": query, "eval_time": f"{minutes}m", "exp_samples": samples}],
         }
         file = tmp_path / "test.yaml"
         file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
@@ -132,3 +132,13 @@ def test_a_failing_target_and_its_backlog_raise_alerts(check, up, age, expected)
     series = {f"holdfast_events_target_up{labels}": up, f"holdfast_events_oldest_seconds{labels}": age}
     for alert in ("HoldfastEventTargetFailing", "HoldfastEventsWaiting"):
         check(series, firing(alert), expected)
+
+
+@pytest.mark.parametrize(
+    ("lag", "known", "expected"), [("30x90", "0x20 1x70", {}), ("0+60x90", "0x90", {'{job="holdfast"}': 1})]
+)
+def test_an_old_or_unknown_recovery_point_raises_an_alert(check, lag, known, expected):
+    labels = '{job="holdfast",instance="n1",destination="0123"}'
+    check({f"holdfast_replication_lag_seconds{labels}": lag}, firing("HoldfastReplicationBehind"), expected)
+    series = {f"holdfast_replication_recovery_point_known{labels}": known}
+    check(series, firing("HoldfastRecoveryPointUnknown"), expected, minutes=70)

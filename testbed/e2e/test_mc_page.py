@@ -16,13 +16,9 @@ ilm tier update store COLD --access-key a --secret-key b          | tiering is n
 ilm tier check store COLD                                         | tiering is not supported
 ilm tier remove store COLD                                        | tiering is not supported
 ilm restore store/docs/a                                          | can always be read
-replicate add store/docs --remote-bucket http://a:b@127.0.0.1:1/copy | mc mirror
-replicate status store/docs                                       | not implemented
-replicate resync status store/docs                                | not implemented
-replicate remove store/docs --all --force                         | 204 No Content
-admin replicate add store other                                   | mc mirror
-admin replicate status store                                      | mc mirror
-admin replicate remove store --all --force                        | mc mirror
+admin replicate add store other                                   | adminctl site
+admin replicate status store                                      | adminctl site
+admin replicate remove store --all --force                        | adminctl site
 admin update store -y                                             | install the new package
 admin decommission start store 0                                  | no pool would be left
 admin decommission cancel store 0                                 | not being decommissioned
