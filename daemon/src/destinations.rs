@@ -52,7 +52,8 @@ impl DestinationMonitor {
         views.retain(|view| self.registry.get(&view.id).is_some());
         let now = self.clock.wall_micros();
         for view in &mut views {
-            view.lag_seconds = view.recovery_point_micros.map(|at| now.saturating_sub(at) / 1_000_000);
+            view.lag_seconds =
+                view.recovery_point_micros.map(|at| now.saturating_sub(at) / 1_000_000);
         }
         views
     }

@@ -33,8 +33,8 @@
 pub mod audit;
 pub mod cluster;
 pub mod config;
-pub mod drives;
 mod destinations;
+pub mod drives;
 mod events;
 pub mod failure;
 pub mod faults;

@@ -76,7 +76,7 @@ def test_a_wrong_url_key_or_bucket_is_refused_with_its_cause(pair, command):
     source, destination = pair
     bucket = pair.new_bucket()
     keys = root_keys(destination)
-    reader = add_user(destination, f"reader-{command}", allow(["s3:Get*", "s3:List*"], "*"))
+    reader = add_user(destination, f"reader-{command}", allow("s3:Get* s3:List*", "*"))
     url = f"{destination.endpoints[0]}/{bucket}"
     own_alias = source.endpoints[0].replace("127.0.0.1", "localhost")
     with socket.socket() as closed, ThreadingHTTPServer(("127.0.0.1", 0), WebPage) as web:
@@ -224,6 +224,7 @@ def test_the_console_shows_failures_and_removes_a_destination(pair, tabs):
     block(pair, bucket)
     pair.source.s3().put_object(Bucket=bucket, Key="a")
     expect(row).to_contain_text("Failing")
+    tab.check_accessibility()
     row.get_by_role("button", name="Remove").click()
     tab.submit("Remove")
     assert pair.source.ask("replicate", "list", bucket) == []

@@ -59,7 +59,11 @@ struct DestinationArgs {
     id: Option<String>,
 }
 
-pub(super) async fn add(client: &Client, args: &AddArgs, json: bool) -> Result<String, ClientError> {
+pub(super) async fn add(
+    client: &Client,
+    args: &AddArgs,
+    json: bool,
+) -> Result<String, ClientError> {
     let mut request = args.destination.request()?;
     request["no_deletes"] = json!(args.no_deletes);
     send(client, &request, json).await

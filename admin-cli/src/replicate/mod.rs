@@ -77,7 +77,9 @@ pub(crate) async fn run(
     match command {
         ReplicateCommand::Add(arguments) => add::add(client, arguments, json).await,
         ReplicateCommand::Mirror(arguments) => add::mirror(client, arguments, json).await,
-        ReplicateCommand::List { bucket } => show(client, bucket.as_deref(), json, tables::list).await,
+        ReplicateCommand::List { bucket } => {
+            show(client, bucket.as_deref(), json, tables::list).await
+        }
         ReplicateCommand::Status { bucket } => {
             show(client, bucket.as_deref(), json, tables::status).await
         }

@@ -65,7 +65,8 @@ fn details(view: &DestinationView) -> Vec<String> {
     ];
     let present = labelled.into_iter().filter(|(_, text)| !text.is_empty());
     let keys = view.failing_keys.iter();
-    let keys = keys.map(|FailingKeyView { bucket, key, error, .. }| format!("{bucket}/{key}: {error}"));
+    let keys =
+        keys.map(|FailingKeyView { bucket, key, error, .. }| format!("{bucket}/{key}: {error}"));
     present.map(|(label, text)| format!("{label}: {text}")).chain(keys).collect()
 }
 

@@ -124,7 +124,8 @@ async fn describe(
     if old.is_none() {
         old = stored.iter().find(|it| it.has_same_buckets(&new));
         if let Some(old) = old {
-            new = Destination { is_virtual_hosted: new.is_virtual_hosted, ..request.applied_to(old) };
+            new =
+                Destination { is_virtual_hosted: new.is_virtual_hosted, ..request.applied_to(old) };
         }
     }
     Ok((old.map(|old| Destination::clone(old)), new))
@@ -202,7 +203,8 @@ impl DestinationRequest {
         };
         if !rules.iter().any(is_meant) {
             // Priority 0 stays free, because it is the default of `mc`.
-            let priority = rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
+            let priority =
+                rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
             rules.push(ReplicationRule {
                 id: format!("{id}-{priority}"),
                 destination: id.to_owned(),

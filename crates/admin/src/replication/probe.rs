@@ -55,7 +55,8 @@ async fn probe_endpoint(
 ) -> Result<RemoteIdentity, String> {
     let url = destination.url();
     let check = async {
-        let client = holdfast_replication::connect(&admin.destinations, &destination, &admin.clock)?;
+        let client =
+            holdfast_replication::connect(&admin.destinations, &destination, &admin.clock)?;
         let nonce = format!("{:032x}", admin.random.next_u128());
         let probe = EndpointProbe { client, destination, nonce };
         match probe.destination.kind {
@@ -131,7 +132,8 @@ impl EndpointProbe {
         let reply = self.send(self.object_call(Method::POST).query("uploads", "")).await?;
         let upload = reply.document("InitiateMultipartUploadResult", "s3:PutObject")?;
         let bucket = self.destination.bucket.clone();
-        let list = ListUploads { bucket, prefix: self.key().into(), limit: 1, ..Default::default() };
+        let list =
+            ListUploads { bucket, prefix: self.key().into(), limit: 1, ..Default::default() };
         let own = admin.store.list_uploads(list).await;
         let abort = self.object_call(Method::DELETE).query("uploadId", upload.text_of("UploadId"));
         let reply = self.send(abort).await?;

@@ -38,7 +38,13 @@ export default async function render(page) {
     /** @type {{jobs: JobView[], paces: Record<string, number>}} */
     const { jobs, paces } = await getJson(JOBS, { signal: page.signal });
     const list = table(
-      [["Job", "grow"], ["State"], ["Node", "wide"], ["Started", "wide"], ["Actions", "end unnamed"]],
+      [
+        ["Job", "grow"],
+        ["State"],
+        ["Node", "wide"],
+        ["Started", "wide"],
+        ["Actions", "end unnamed"],
+      ],
       jobs.toReversed().map((job) => jobRow(job, paces[job.kind] === 0, allowed.cancel)),
     );
     const none = h("p", {}, muted("No job has run recently."));
@@ -50,13 +56,21 @@ export default async function render(page) {
     refill(
       content,
       section("Running and recent", null, jobs.length ? list : none),
-      section("Pace", null, table([["Kind", "grow"], ["Works"], ["Actions", "end unnamed"]], paceRows)),
+      section(
+        "Pace",
+        null,
+        table([["Kind", "grow"], ["Works"], ["Actions", "end unnamed"]], paceRows),
+      ),
     );
   });
 }
 
 /** @param {JobView} job @param {boolean} isPaused @param {boolean} mayCancel */
-function jobRow({ id, kind, bucket, state, owner, started_micros, error, progress }, isPaused, mayCancel) {
+function jobRow(
+  { id, kind, bucket, state, owner, started_micros, error, progress },
+  isPaused,
+  mayCancel,
+) {
   const isActive = state === "running" || state === "waiting";
   const counts = Object.entries(progress.counts).map(
     ([name, count]) => `${number(count)} ${name.replaceAll("_", " ")}`,

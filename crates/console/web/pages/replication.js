@@ -2,7 +2,20 @@
 
 import { command, getJson, may } from "../api.js";
 import { attempt, notify, openDialog, sentence } from "../dialogs.js";
-import { badge, emptyState, facts, fill, h, heading, mono, muted, refill, section, table, textButton } from "../dom.js";
+import {
+  badge,
+  emptyState,
+  facts,
+  fill,
+  h,
+  heading,
+  mono,
+  muted,
+  refill,
+  section,
+  table,
+  textButton,
+} from "../dom.js";
 import { date, duration, number } from "../format.js";
 import { poll, showPage } from "../router.js";
 
@@ -49,7 +62,12 @@ export default async function render(page) {
       content,
       isPaired && siteSection(site),
       rows.length
-        ? section("Destinations", null, table(COLUMNS, rows), h("p", { class: "status" }, POINT_HINT))
+        ? section(
+            "Destinations",
+            null,
+            table(COLUMNS, rows),
+            h("p", { class: "status" }, POINT_HINT),
+          )
         : !isPaired && emptyState("copy", "No destinations yet", hint),
       failingKeys(destinations),
     );
@@ -99,10 +117,11 @@ function destinationRow(destination, mayChange) {
     state(destination),
     recoveryPoint(destination),
     number(destination.waiting) + (destination.has_more_waiting ? "+" : ""),
-    mayChange && kind !== "site" && [
-      destination.is_used && textButton("Resync", resync),
-      textButton("Remove", () => remove(destination)),
-    ],
+    mayChange &&
+      kind !== "site" && [
+        destination.is_used && textButton("Resync", resync),
+        textButton("Remove", () => remove(destination)),
+      ],
   ];
 }
 
@@ -112,7 +131,12 @@ function remove({ id, bucket, url }) {
     notify(await command(`${REPLICATION}/remove`, { query: { bucket, destination: id } }));
     showPage();
   }
-  const effect = ["Waiting and future changes of ", mono(bucket), " will not be sent to ", mono(url)];
+  const effect = [
+    "Waiting and future changes of ",
+    mono(bucket),
+    " will not be sent to ",
+    mono(url),
+  ];
   const warning = h("p", {}, effect, ". The objects there stay.");
   openDialog("Remove destination", warning, { label: "Remove", submit, isDangerous: true });
 }
@@ -126,6 +150,9 @@ function failingKeys(destinations) {
     ]),
   );
   /** @type {import("../dom.js").Column[]} */
-  const columns = [["Key", "grow"], ["Destination", "wide"]];
+  const columns = [
+    ["Key", "grow"],
+    ["Destination", "wide"],
+  ];
   return rows.length > 0 && section("Failing keys", null, table(columns, rows));
 }

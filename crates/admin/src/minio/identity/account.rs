@@ -1,7 +1,8 @@
 //! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
 
-use holdfast_engine::{replication::ReplicationConfig, 
+use holdfast_engine::{
     StoreError,
+    replication::ReplicationConfig,
     settings::{OBJECT_LOCK, Versioning},
 };
 use holdfast_s3_gateway::admin::{
