@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_admin::{
-    AdminConfig, AdminView,
+    Admin, AdminConfig, AdminView,
     reports::{
         cluster::{ClusterReports, PeerList},
         documents::Secrets,
@@ -26,6 +26,7 @@ use super::Process;
 use crate::{
     cluster::{level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses},
     config::redacted,
+    destinations::DestinationMonitor,
     events::EventMonitor,
     ldap::{self, LdapClient},
     metrics::{MetricSources, Metrics},
@@ -194,6 +195,7 @@ impl Process {
             peers: others.clone(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
+            destinations: DestinationMonitor::new(gateway.destinations().clone(), clock.clone()),
             abandoned: AbandonedCounter::new(store.clone(), clock.clone(), config.lifecycle_day),
             events: self.start_senders(engine, &gateway),
         });
@@ -225,6 +227,7 @@ impl Process {
         let admin = holdfast_admin::install(&gateway, admin);
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         self.keep_users_fresh(&gateway);
+        tokio::spawn(watch_destinations(sources.clone(), admin.clone()));
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
@@ -282,6 +285,10 @@ fn start_verifier(
     );
     verifier.clone().keep_repairing(Box::new(move || sources.counts_for_cluster()));
     verifier
+}
+
+async fn watch_destinations(sources: Arc<MetricSources>, admin: Arc<Admin>) {
+    sources.destinations.run(&admin, || sources.counts_for_cluster()).await;
 }
 
 async fn deliver_events(sources: Arc<MetricSources>) {
