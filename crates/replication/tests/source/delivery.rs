@@ -24,7 +24,7 @@ impl SourceCluster {
 async fn an_outage_is_only_probed_and_all_nodes_then_send_each_change_once() {
     let source = SourceCluster::new(ONE_RULE).await;
     source.set_down(true);
-    source.repair((0..16_000).map(|number| number.to_string())).await;
+    source.repair((0..16_000).map(|number| format!("key{number}"))).await;
     assert_eq!(source.sent(10).await, []);
     let calls = || source.sinks.iter().map(|sink| sink.calls.lock().len());
     tokio::time::sleep(Duration::from_secs(40)).await;
