@@ -27,6 +27,7 @@
 //! | `replicate` | the replication and mirroring of buckets |
 //! | `scrub` | the scrub: orders and its table |
 //! | `settings` | the endpoint, credentials and volumes of the node on this machine |
+//! | `site` | the standby site, and failover |
 //! | `sizes` | what each node takes on at a time |
 //! | `status` | how full it is, what is wrong, what may stop, why a request was slow |
 //! | `support` | an archive with all that helps to find a fault |
@@ -59,6 +60,7 @@ mod quorum_warning;
 mod replicate;
 mod scrub;
 mod settings;
+mod site;
 mod sizes;
 mod status;
 mod support;
@@ -186,6 +188,9 @@ enum AdminCommand {
     /// Replicate or mirror buckets to other servers, and show their recovery points.
     #[command(subcommand)]
     Replicate(replicate::ReplicateCommand),
+    /// Keep a read-only standby cluster, and switch or fail over to it.
+    #[command(subcommand)]
+    Site(site::SiteCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
     ///
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
@@ -517,6 +522,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         ) => members::drive(client, &command, json).await,
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
+        AdminCommand::Site(command) => Box::pin(site::run(client, &command, json)).await,
         AdminCommand::Jobs(command) => jobs::run(client, &command, json).await,
         AdminCommand::Replicate(command) => replicate::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,

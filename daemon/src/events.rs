@@ -24,6 +24,8 @@ pub(crate) struct EventMonitor {
     clock: Arc<dyn Clock>,
     /// The cluster's last counted backlog; `None` unless this node is the one that counts.
     backlog: Mutex<Option<Vec<TargetBacklog>>>,
+    /// Why the site makes no progress; empty unless this node works for the site.
+    pub(crate) site_problem: Mutex<String>,
 }
 
 impl EventMonitor {
@@ -32,7 +34,13 @@ impl EventMonitor {
         replicator: Arc<Replicator>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { notifier, replicator, clock, backlog: Mutex::default() }
+        Self {
+            notifier,
+            replicator,
+            clock,
+            backlog: Mutex::default(),
+            site_problem: Mutex::default(),
+        }
     }
 
     pub(crate) const fn notifier(&self) -> &Arc<Notifier> {
@@ -101,6 +109,7 @@ impl EventMonitor {
                  {fix}. `adminctl events drop {name}` discards them"
             )
         });
-        failing.chain(late).collect()
+        let site = Some(self.site_problem.lock().clone()).filter(|problem| !problem.is_empty());
+        failing.chain(late).chain(site).collect()
     }
 }

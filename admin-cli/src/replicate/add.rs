@@ -90,16 +90,13 @@ impl DestinationArgs {
             let repeats_bucket = split_url(url).filter(|(_, bucket)| *bucket == remote_bucket);
             endpoints.push(repeats_bucket.map_or(url.as_str(), |(endpoint, _)| endpoint));
         }
-        let key = |name: &str| {
-            let missing = |_| format!("set {name} to the credentials for the destination");
-            std::env::var(name).map_err(missing).map_err(ClientError::Wrong)
-        };
+        let (access_key, secret_key) = destination_keys()?;
         Ok(json!({
             "bucket": self.bucket,
             "endpoints": endpoints,
             "remote_bucket": remote_bucket,
-            "access_key": key("DESTINATION_ACCESS_KEY")?,
-            "secret_key": key("DESTINATION_SECRET_KEY")?,
+            "access_key": access_key,
+            "secret_key": secret_key,
             "prefix": self.prefix,
             "bandwidth": self.bandwidth,
             "exclude_sse_c": self.exclude_sse_c,
@@ -130,4 +127,13 @@ async fn send(client: &Client, request: &Value, json: bool) -> Result<String, Cl
              `adminctl replicate status {bucket}` shows the progress"
         )
     })
+}
+
+/// The access key and secret key for another server, from the environment.
+pub(crate) fn destination_keys() -> Result<(String, String), ClientError> {
+    let key = |name: &str| {
+        let missing = |_| format!("set {name} to the credentials for the destination");
+        std::env::var(name).map_err(missing).map_err(ClientError::Wrong)
+    };
+    Ok((key("DESTINATION_ACCESS_KEY")?, key("DESTINATION_SECRET_KEY")?))
 }

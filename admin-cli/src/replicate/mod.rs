@@ -1,6 +1,6 @@
 //! `adminctl replicate`: the replication and mirroring of buckets.
 
-mod add;
+pub(crate) mod add;
 pub(crate) mod tables;
 
 use std::time::Duration;

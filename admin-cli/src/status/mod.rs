@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError, documents},
-    level, replicate,
+    level, replicate, site,
     tables::print,
 };
 
@@ -110,13 +110,17 @@ pub(crate) async fn run(
             let problems = problems::find(&cluster, &conditions);
             let level = cluster.level;
             let destinations: Vec<_> = conditions.iter().flat_map(|it| &it.destinations).collect();
+            let site = site::if_paired(client, &cluster).await;
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
-                "destinations": destinations,
+                "destinations": destinations, "site": site,
             });
             let mut text = overview(&capacity, &problems, &stop, &cluster);
             if let Some(summary) = replicate::tables::summary(&destinations) {
                 text += &format!("\nreplicas  {summary}");
+            }
+            if let Some(site) = &site {
+                text += &format!("\nsite      this cluster is {}", site::summary(site));
             }
             print(json, &all, || text).map(|text| (text, true))
         }

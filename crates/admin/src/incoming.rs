@@ -1,6 +1,7 @@
 //! Bodies of calls, read whole within the memory that the caller may hold.
 
 use bytes::Bytes;
+use holdfast_iam::directory::limits::DOCUMENT_BYTES_MAX;
 use holdfast_s3_gateway::admin::{
     AdminRequestBody,
     error::{AdminResult, invalid},
@@ -17,6 +18,9 @@ const KEY_RING_BYTES_MAX: usize = 8 << 20;
 /// A provisioning file with thousands of buckets and policies.
 const MANIFEST_BYTES_MAX: usize = 8 << 20;
 
+/// The largest user directory in hexadecimal, and the message around it.
+const SITE_MESSAGE_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX + BODY_BYTES_MAX;
+
 /// A body is held this many times: as it came, as it was sealed in, and as what it says.
 const COPIES: usize = 3;
 
@@ -30,6 +34,7 @@ pub(crate) async fn read(incoming: &mut AdminRequestBody, call: &str) -> AdminRe
         true => (ARCHIVE_BYTES_MAX, 1),
         false if call == "kms/import" => (KEY_RING_BYTES_MAX, COPIES),
         false if call == "apply" => (MANIFEST_BYTES_MAX, COPIES),
+        false if call == "site/link" => (SITE_MESSAGE_BYTES_MAX, 1),
         false => (BODY_BYTES_MAX, COPIES),
     };
     let body = incoming.collect(bytes_max, copies).await?;

@@ -28,6 +28,7 @@
 //! | [`provision`] | making buckets and users match a provisioning file |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
+//! | `site` | the standby site: pairing, its users and buckets, and failover |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -59,6 +60,7 @@ mod restart;
 mod routes;
 mod sealed;
 mod service;
+mod site;
 mod users;
 
 pub use cluster::{AdminAction, AdminView};
@@ -70,3 +72,4 @@ pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use replication::watch_destinations;
 pub use service::install;
+pub use site::{is_primary, run_site};

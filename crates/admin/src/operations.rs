@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
-use holdfast_jobs::Jobs;
+use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
@@ -14,6 +14,7 @@ use holdfast_s3_gateway::{
     },
     destinations::DestinationRegistry,
     events::Notifier,
+    identity::site::SiteDocument,
     usage::UsageCounter,
 };
 use holdfast_types::{
@@ -30,6 +31,7 @@ use crate::{
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
     sealed::SealedBodies,
+    site::progress::{self, SiteProgress},
     users::UserAdmin,
 };
 
@@ -46,6 +48,8 @@ pub struct AdminConfig {
     pub random: Arc<dyn Random>,
     /// The cluster's region.
     pub region: String,
+    /// The cluster's ID as a UUID, by which another site knows it.
+    pub deployment_id: String,
     /// The drives and sets. Without it, requests about them get `NotImplemented`.
     pub view: Option<Arc<dyn AdminView>>,
     /// The cluster level. Without it, requests about it get `NotImplemented`.
@@ -79,6 +83,7 @@ impl AdminConfig {
             clock: gateway.clock.clone(),
             random: gateway.random.clone(),
             region: gateway.region.clone(),
+            deployment_id: gateway.deployment_id.clone(),
             view: None,
             level: None,
             pools: None,
@@ -118,6 +123,8 @@ pub struct Admin {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) region: String,
+    pub(crate) deployment_id: String,
+    pub(crate) site_progress: JsonDocument<SiteProgress>,
     /// This node's URL.
     pub(crate) node: String,
     pub(crate) restart_turn: RestartTurn,
@@ -141,6 +148,8 @@ impl Admin {
             clock: config.clock.clone(),
             random: config.random.clone(),
         };
+        let site_progress =
+            JsonDocument::new(progress::DOCUMENT, config.store.clone(), config.clock.clone());
         let node = (config.sizes)().node;
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
@@ -163,6 +172,8 @@ impl Admin {
             clock: config.clock,
             random: config.random,
             region: config.region,
+            deployment_id: config.deployment_id,
+            site_progress,
             node,
             restart_turn: RestartTurn::default(),
             sealed: SealedBodies::new(),
@@ -181,6 +192,11 @@ impl Admin {
 
     pub(crate) fn verifier(&self) -> AdminResult<&Arc<Verifier>> {
         self.verifier.as_ref().ok_or_else(|| not_implemented("replication on this node"))
+    }
+
+    /// The cluster's role in a pair of sites.
+    pub(crate) fn site(&self) -> &SiteDocument {
+        &self.users.users.site
     }
 
     /// The pools.

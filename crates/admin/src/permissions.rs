@@ -2,7 +2,7 @@
 
 use holdfast_s3_gateway::admin::{
     AdminRequest,
-    error::{AdminResult, coded, not_implemented},
+    error::{AdminResult, coded, denied, not_implemented},
 };
 use http::StatusCode;
 
@@ -96,6 +96,8 @@ const CALLS: &[(&str, &str)] = &[
     ("set-user-or-group-policy", "admin:AttachUserOrGroupPolicy"),
     ("v1/import/check", "admin:ImportBucketMetadata"),
     ("v1/users/import", "admin:ImportIAM"),
+    ("v1/site/add", "admin:SiteReplicationAdd"),
+    ("v1/site/pair", "admin:SiteReplicationAdd"),
 ];
 
 /// Calls that everybody who signs may make: what they need depends on whom they are about, and is checked there
@@ -180,6 +182,11 @@ const PATHS: &[(&str, &str)] = &[
     ("pool/pause", "admin:Rebalance"),
     ("pool/resume", "admin:Rebalance"),
     ("pool/rate", "admin:Rebalance"),
+    ("site", "admin:ServerInfo"),
+    ("site/switch", "admin:SiteReplicationOperation"),
+    ("site/promote", "admin:SiteReplicationOperation"),
+    ("site/rejoin", "admin:SiteReplicationOperation"),
+    ("site/remove", "admin:SiteReplicationRemove"),
     ("level", "admin:ServerInfo"),
     ("level/raise", "admin:ServerUpdate"),
     ("kms", "admin:KMSKeyStatus"),
@@ -215,6 +222,10 @@ const PATHS: &[(&str, &str)] = &[
 /// Checks a call of MinIO's admin API, or one of adminctl that concerns users.
 pub(crate) async fn check_call(request: &AdminRequest<'_>) -> AdminResult<()> {
     let name = name_of(request.path);
+    if request.permissions.caller().is_site() {
+        let why = "the link key of a site is not an administrator's";
+        return if name == "v1/site/link" { Ok(()) } else { Err(denied(why)) };
+    }
     if OWN.contains(&name) && !request.permissions.caller().is_anonymous() {
         return Ok(());
     }

@@ -68,6 +68,9 @@ impl Administration for AdminService {
             if routes::kms::serves(path) {
                 return routes::kms::answer(&self.admin, request, path, &bytes).await;
             }
+            if path.starts_with("site/") {
+                return Box::pin(routes::site::answer(&self.admin, request, path, &bytes)).await;
+            }
             if path == "apply" {
                 return Box::pin(routes::apply::answer(&self.admin, request, &bytes)).await;
             }

@@ -12,7 +12,7 @@
 //! | `site_setting` | a bucket's role in a pair of sites |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`replication`] | which destinations get a write, and the status of a version |
-//! | [`settings_check`] | the rules for changes of those settings |
+//! | [`settings_check`], [`shared_settings`] | the rules for changes of those settings; those that two sites share |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `latest` | values that are rarely replaced |
@@ -67,6 +67,7 @@ mod seams;
 mod set;
 pub mod settings;
 pub mod settings_check;
+pub mod shared_settings;
 mod site_setting;
 mod task;
 pub mod wait_queue;

@@ -11,6 +11,7 @@ use crate::{
     settings::{
         BucketSettings, OBJECT_LOCK, REPLICATION, SETTINGS_BYTES_MAX, SITE, VERSIONING, Versioning,
     },
+    shared_settings::check_origin,
 };
 
 /// Checks that a bucket's settings may change from `before`, which is empty for a new bucket.
@@ -22,6 +23,7 @@ pub fn check_change(
     after: &BTreeMap<String, String>,
     level: ClusterLevel,
 ) -> Result<(), StoreError> {
+    check_origin(before, after)?;
     bucket_lock::check_settings(before.contains_key(OBJECT_LOCK), after)?;
     check_transition(Versioning::of(before), after, level)?;
     let needed = ClusterLevel::RECOVERY;

@@ -58,7 +58,7 @@ async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Res
     if changed.is_empty() {
         return outcome;
     }
-    let stored = users.change(|directory, now| {
+    let stored = users.change_at_any_site(|directory, now| {
         // A sign-in or another node may have stored a newer answer in the meantime.
         let mut changed = changed.clone();
         changed.retain(|(name, _)| directory.external().user(name) == before.external().user(name));

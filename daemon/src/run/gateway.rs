@@ -227,7 +227,7 @@ impl Process {
         let admin = holdfast_admin::install(&gateway, admin);
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         self.keep_users_fresh(&gateway);
-        tokio::spawn(watch_destinations(sources.clone(), admin.clone()));
+        tokio::spawn(run_replication(sources.clone(), admin.clone()));
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
@@ -287,8 +287,12 @@ fn start_verifier(
     verifier
 }
 
-async fn watch_destinations(sources: Arc<MetricSources>, admin: Arc<Admin>) {
-    sources.destinations.run(&admin, || sources.counts_for_cluster()).await;
+/// Watches the destinations and works for the site, while this node is the one that does so.
+async fn run_replication(sources: Arc<MetricSources>, admin: Arc<Admin>) {
+    let is_leader = || sources.counts_for_cluster();
+    let report = |problem| *sources.events.site_problem.lock() = problem;
+    let site = holdfast_admin::run_site(admin.clone(), &is_leader, &report);
+    tokio::join!(sources.destinations.run(&admin, is_leader), site);
 }
 
 async fn deliver_events(sources: Arc<MetricSources>) {

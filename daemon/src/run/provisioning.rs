@@ -61,6 +61,10 @@ impl ProvisionJob {
             tracing::warn!("provisioning will be retried: {}", error.message());
             tokio::time::sleep(RETRY_EVERY).await;
         }
+        if matches!(self.retry(|| provision::is_read_only(&self.admin)).await, Ok(true)) {
+            tracing::info!("provisioning is skipped, because this site is read-only");
+            return Ok(());
+        }
         if let Some((path, manifest)) = settings.file
             && let Err(why) = self.apply_file(&path, manifest).await
         {

@@ -5,11 +5,16 @@
 //! | `/_health/live`, `/minio/health/live` | 200 while the process runs, whatever other nodes do |
 //! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches the drives that writes need |
 //! | `/_health/serving` | 200 while the node should get clients, even if only reads work |
+//! | `/_health/primary` | as `/_health/serving`, but only at the primary of two sites |
 //! | `/_health/may-stop` | 412 while stopping the node would cause an avoidable outage |
 //! | `/minio/health/cluster`, `/minio/health/cluster/read` | [`holdfast_admin::health`] |
 
 use bytes::Bytes;
-use holdfast_admin::health::{ClusterHealth, HealthQuestion};
+use holdfast_admin::{
+    Admin,
+    health::{ClusterHealth, HealthQuestion},
+    is_primary,
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 
@@ -28,6 +33,8 @@ pub(crate) enum HealthCheck {
     Ready,
     /// Whether the node should get clients.
     Serving,
+    /// Whether the node should get clients, and its site accepts their writes.
+    Primary,
     /// Whether the node may stop now.
     MayStop,
     /// [`Self::Live`] for clients made for MinIO, who read no text.
@@ -48,6 +55,7 @@ impl HealthCheck {
             "/_health/ready" => return Some(Self::Ready),
             // Signed requests are for objects with these keys, in virtual-hosted style.
             "/_health/serving" if !is_signed(request) => return Some(Self::Serving),
+            "/_health/primary" if !is_signed(request) => return Some(Self::Primary),
             "/_health/may-stop" if !is_signed(request) => return Some(Self::MayStop),
             _ => {}
         }
@@ -69,16 +77,23 @@ impl HealthCheck {
     /// otherwise restart a busy node, or move its load to the remaining nodes.
     #[must_use]
     pub(crate) const fn ignores_load(self) -> bool {
-        matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::MayStop)
+        matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::Primary | Self::MayStop)
     }
 
-    /// The answer. `health` is there when S3 is open.
+    /// The answer. `admin` is there when S3 is open.
     pub async fn answer(
         self,
         is_ready: bool,
-        health: Option<&ClusterHealth>,
+        admin: Option<&Admin>,
         rollout: &RolloutState,
     ) -> Response<Full<Bytes>> {
+        if let (Self::Primary, Some(admin)) = (self, admin)
+            && !is_primary(admin).await
+        {
+            let why = "not the primary site; run `adminctl site status`\n";
+            return plain(StatusCode::SERVICE_UNAVAILABLE, why);
+        }
+        let health = admin.map(|admin| &admin.health);
         let ready = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let mut answer = match (self, health) {
             (Self::Live, _) => return plain(StatusCode::OK, "live\n"),
@@ -88,8 +103,12 @@ impl HealthCheck {
                            see the log\n";
                 return plain(ready, why);
             }
-            (Self::Serving, Some(health)) => return serving(health, rollout, is_ready).await,
-            (Self::Serving, None) => return plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n"),
+            (Self::Serving | Self::Primary, Some(health)) => {
+                return serving(health, rollout, is_ready).await;
+            }
+            (Self::Serving | Self::Primary, None) => {
+                return plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n");
+            }
             (Self::MayStop, Some(health)) => return may_stop(health).await,
             (Self::MayStop, None) => return plain(StatusCode::OK, "may stop\n"),
             (Self::MinioLive, _) => bare(StatusCode::OK),

@@ -271,8 +271,8 @@ impl RequestRouter {
         }
         let answer = match (HealthCheck::of(&request), gateway) {
             (Some(check), _) => {
-                let health = self.admin.get().map(|admin| &admin.health);
-                Box::pin(check.answer(ready, health, &self.rollout)).await
+                let admin = self.admin.get().map(Arc::as_ref);
+                Box::pin(check.answer(ready, admin, &self.rollout)).await
             }
             (None, _) if self.is_importing.load(Ordering::SeqCst) && !is_adminctl(&request) => {
                 unavailable("ServiceUnavailable", "The node is importing from MinIO; see its log.")

@@ -6,7 +6,7 @@
 //! both  --> listeners (`mc watch`), from memory
 //! ```
 
-mod targets;
+pub mod targets;
 
 use std::sync::Arc;
 

@@ -29,7 +29,8 @@ use crate::{
     identity::{Users, users::fill},
 };
 
-const DOCUMENT: &str = "event-targets";
+/// The name of the document.
+pub const DOCUMENT: &str = "event-targets";
 
 /// Each target has connections and metrics on every node.
 const TARGETS_MAX: usize = 100;
@@ -114,7 +115,8 @@ impl TargetRegistry {
         for (text, sealed) in &*stored {
             let opened = open(keys, text, sealed);
             if let Ok((settings, false)) = &opened {
-                Arc::make_mut(&mut resealed).insert(text.clone(), self.seal(keys, text, settings));
+                Arc::make_mut(&mut resealed)
+                    .insert(text.clone(), seal(keys, text, settings, &*self.random));
             }
             let settings = opened.map(|(settings, _)| settings);
             let is_kept = targets.get(text).is_some_and(|target| {
@@ -167,20 +169,16 @@ impl TargetRegistry {
                 if stored.len() >= TARGETS_MAX {
                     return Err(invalid(format!("a cluster has at most {TARGETS_MAX} targets")));
                 }
-                stored.insert(text.clone(), self.seal(keys, &text, &new));
+                stored.insert(text.clone(), seal(keys, &text, &new, &*self.random));
             } else if old.is_none() {
                 return Err(invalid("it does not exist".to_owned()));
             }
             Ok(())
         };
+        let site = self.users.site.begin_change().await?;
         self.document.change(self, edit).await?;
+        self.users.site.end_change(&site).await?;
         self.refresh().await
-    }
-
-    fn seal(&self, keys: &SealingKeys, name: &str, settings: &TargetSettings) -> String {
-        let json = serde_json::to_vec(settings).expect("texts are JSON");
-        let random = &mut |buffer: &mut [u8]| fill(&*self.random, buffer);
-        hex::encode(keys.seal_value(&format!("{DOCUMENT} {name}"), &json, random))
     }
 }
 
@@ -190,15 +188,51 @@ impl DocumentOwner<SealedTargets> for TargetRegistry {
     }
 
     async fn decode(&self, bytes: Option<Bytes>) -> Result<SealedTargets, StoreError> {
-        let Some(bytes) = bytes else { return Ok(Arc::default()) };
-        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-            message: format!("cannot read the notification targets: {error}"),
-        })
+        parse(bytes.as_deref())
     }
 
     async fn encode(&self, stored: &SealedTargets) -> Result<Vec<u8>, StoreError> {
         Ok(serde_json::to_vec(&**stored).expect("texts are JSON"))
     }
+}
+
+/// The settings in a stored document, by target.
+///
+/// # Errors
+/// When the document is corrupt, or other keys encrypted a target.
+pub fn decrypt_all(
+    stored: Option<&[u8]>,
+    keys: &SealingKeys,
+) -> Result<BTreeMap<String, TargetSettings>, StoreError> {
+    let decrypt = |(name, sealed): (&String, &String)| match open(keys, name, sealed) {
+        Ok((settings, _)) => Ok((name.clone(), settings)),
+        Err(why) => Err(StoreError::InvalidRequest { message: format!("target {name}: {why}") }),
+    };
+    parse(stored)?.iter().map(decrypt).collect()
+}
+
+/// The document that stores these targets.
+#[must_use]
+pub fn encrypt_all(
+    targets: &BTreeMap<String, TargetSettings>,
+    keys: &SealingKeys,
+    random: &dyn Random,
+) -> Vec<u8> {
+    let sealed = targets.iter().map(|(name, settings)| (name, seal(keys, name, settings, random)));
+    serde_json::to_vec(&sealed.collect::<BTreeMap<_, _>>()).expect("texts are JSON")
+}
+
+fn parse(bytes: Option<&[u8]>) -> Result<SealedTargets, StoreError> {
+    let Some(bytes) = bytes else { return Ok(Arc::default()) };
+    serde_json::from_slice(bytes).map(Arc::new).map_err(|error| StoreError::Internal {
+        message: format!("cannot read the notification targets: {error}"),
+    })
+}
+
+fn seal(keys: &SealingKeys, name: &str, settings: &TargetSettings, random: &dyn Random) -> String {
+    let json = serde_json::to_vec(settings).expect("texts are JSON");
+    let random = &mut |buffer: &mut [u8]| fill(random, buffer);
+    hex::encode(keys.seal_value(&format!("{DOCUMENT} {name}"), &json, random))
 }
 
 /// A target's settings, and whether the current key encrypted them.

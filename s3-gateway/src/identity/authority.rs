@@ -33,6 +33,7 @@ use crate::{
         asks::AskedAction,
         facts::{InBucket, RequestFacts, Sender},
         rules::{Acl, BucketRules, PublicAccessBlock},
+        site::access,
         verdict::{AccessVerdict, Why},
     },
 };
@@ -371,13 +372,14 @@ impl Authority {
                 return Some(AccessVerdict::new(Effect::Allowed, Why::Root));
             }
             Caller::Root => Sender::root(self.authorizer.users.root()),
+            Caller::Site { .. } => return Some(access::authorize(asked)),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
                 let why = Why::Text(format!("only root can access the bucket: {flaw}"));
                 return Some(AccessVerdict::new(Effect::Denied, why));
             }
             Caller::Anonymous => Sender::STRANGER,
-            Caller::Key(_) | Caller::Session(_) | Caller::Site { .. } => return None,
+            Caller::Key(_) | Caller::Session(_) => return None,
         };
         Some(self.of(asked, rules, object, (sender, &rules.owner), &[], &[]))
     }
@@ -525,7 +527,7 @@ impl Terms for Authority {
         for asked in self.asked.iter().filter(|asked| asked.bucket == bucket) {
             self.judge(asked, settings).await?;
         }
-        Ok(())
+        access::check_role(self, bucket, settings)
     }
 
     async fn check_source(

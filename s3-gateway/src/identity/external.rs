@@ -72,7 +72,7 @@ impl Users {
         is_needed: impl Fn(&Directory) -> bool + Send + Sync,
     ) -> Result<(), StoreError> {
         let users = [(name.to_owned(), user)];
-        let put = self.change(|directory, now| {
+        let put = self.change_at_any_site(|directory, now| {
             if is_needed(directory) {
                 directory.put_external(&users, sessions_end_micros, now)?;
             }

@@ -29,11 +29,12 @@ use crate::{
     identity::{
         Caller,
         credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+        site::{SiteDocument, access},
     },
 };
 
 /// The name of the document.
-const DOCUMENT: &str = "directory";
+pub const DOCUMENT: &str = "directory";
 
 /// A directory is gone by for this long after it was read, by boot time: also when the machine is suspended meanwhile.
 const FRESH_MICROS: u64 = 3_000_000;
@@ -63,6 +64,8 @@ pub enum UsersError {
 
 /// Root, and all others who may sign.
 pub struct Users {
+    /// The cluster's role in a pair of sites, and the other site's key.
+    pub site: SiteDocument,
     root: RootCredentials,
     secrets: ClusterSecrets,
     keys: OnceCell<SealingKeys>,
@@ -85,7 +88,8 @@ impl Users {
     ) -> Arc<Self> {
         let document = CachedDocument::new(DOCUMENT, clock.clone());
         let keys = OnceCell::new();
-        Arc::new(Self { root, secrets, keys, store, clock, random, document })
+        let site = SiteDocument::new(store.clone(), clock.clone(), random.clone());
+        Arc::new(Self { site, root, secrets, keys, store, clock, random, document })
     }
 
     /// Looks at the directory every second, until nobody needs it any more. Must be called within a tokio runtime.
@@ -139,6 +143,21 @@ impl Users {
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
+        let site = self.site.begin_change().await?;
+        let outcome = self.change_at_any_site(change).await?;
+        self.site.end_change(&site).await?;
+        Ok(outcome)
+    }
+
+    /// As [`Self::change`], but also at a standby, where the primary's next change undoes it. This
+    /// is for the records of LDAP and OpenID users, who must be able to sign in there.
+    ///
+    /// # Errors
+    /// Why it was not changed.
+    pub async fn change_at_any_site<T>(
+        &self,
+        change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
+    ) -> Result<T, UsersError> {
         let edit = move |directory: &mut Arc<Directory>| {
             change(Arc::make_mut(directory), self.clock.wall_micros()).map_err(UsersError::from)
         };
@@ -170,6 +189,10 @@ impl Users {
                 Err(SessionError::Expired) => Err(rejected("ExpiredToken", "")),
                 Err(_) => Ok(None),
             };
+        }
+        if let Some((cluster, term)) = access::parse_link_key(access_key) {
+            let secret = Box::pin(access::link_secret(self, cluster)).await?;
+            return Ok(secret.map(|secret| (Caller::Site { term }, secret)));
         }
         let find = |directory: &Directory| {
             let caller = directory.caller(access_key, now)?;

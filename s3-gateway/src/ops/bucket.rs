@@ -84,8 +84,9 @@ pub(crate) async fn create(
     if input.object_lock_enabled_for_bucket == Some(true) {
         object_lock::bucket::enable(&mut settings, BucketLock::default());
     }
-    match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
-        Ok(_) => {
+    let site = &gateway.authority.authorizer.users.site;
+    match site.create_bucket(&input.bucket, &location, settings.clone()).await {
+        Ok(()) => {
             gateway.events.announce_bucket(&gateway.authority, "s3:BucketCreated:*", &input.bucket);
         }
         Err(StoreError::BucketExists { .. }) => {

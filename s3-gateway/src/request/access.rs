@@ -16,7 +16,10 @@ use crate::{
     activity,
     context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
-    identity::{Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names},
+    identity::{
+        Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names,
+        site::access::wait_for_revision,
+    },
     ops,
     query::pairs,
     request::allow_list,
@@ -46,6 +49,10 @@ impl S3Access for AccessCheck {
         let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
         let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         facts.set_operation(operation);
+        if let Some(bucket) = resource.bucket().filter(|_| caller.is_site()) {
+            let waiting = wait_for_revision(&*self.authorizer.store, bucket, &facts.headers);
+            Box::pin(waiting).await.map_err(error::s3_error)?;
+        }
         let query = pairs(context.uri().query().unwrap_or_default());
         let mut asked = match operation {
             // Each key is asked for by itself.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::{
-    ObjectStore, StoreError,
+    StoreError,
     bucket_lock::BucketLock,
     settings::{OBJECT_LOCK, VERSIONING, Versioning},
     settings_check::check_change,
@@ -132,9 +132,9 @@ impl<'m> BucketPlan<'m> {
     }
 
     /// Stores all differences at once. Concurrent changes to other settings are kept.
-    pub(super) async fn write(&self, store: &dyn ObjectStore) -> Result<(), StoreError> {
+    pub(super) async fn write(&self, admin: &Admin) -> Result<(), StoreError> {
         if self.is_new {
-            return store.create_bucket_with(self.name, "", self.new.clone()).await.map(drop);
+            return admin.site().create_bucket(self.name, "", self.new.clone()).await;
         }
         if self.old == self.new {
             return Ok(());
@@ -148,7 +148,7 @@ impl<'m> BucketPlan<'m> {
             }
             Ok(())
         };
-        store.configure(self.name, &edit).await
+        admin.store.configure(self.name, &edit).await
     }
 
     pub(super) fn differences(&self) -> Vec<Difference> {

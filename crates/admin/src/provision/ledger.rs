@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use holdfast_engine::{StoreError, api::Document};
+use holdfast_iam::directory::SealingKeys;
 use holdfast_s3_gateway::{
     admin::error::{AdminError, AdminResult},
     identity::users::fill,
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::Admin;
 
-const DOCUMENT: &str = "provisioning";
+pub(crate) const DOCUMENT: &str = "provisioning";
 
 /// The oldest digests are dropped beyond this number, which takes 350 kB.
 const DIGESTS_MAX: usize = 10_000;
@@ -33,6 +34,12 @@ struct LedgerContent {
     lease: Option<u64>,
     #[serde(skip)]
     has_old_key: bool,
+}
+
+/// The JSON of a stored ledger. One that is missing or cannot be decrypted counts as empty.
+pub(crate) fn decrypt(stored: Option<&[u8]>, keys: &SealingKeys) -> Vec<u8> {
+    let empty = || serde_json::to_vec(&LedgerContent::default()).expect("it is empty");
+    stored.and_then(|sealed| keys.open_value(DOCUMENT, sealed)).map_or_else(empty, |(json, _)| json)
 }
 
 pub(super) struct ProvisionLedger<'a>(pub(super) &'a Admin);

@@ -14,7 +14,7 @@
 mod buckets;
 mod error;
 mod identities;
-mod ledger;
+pub(crate) mod ledger;
 
 use std::sync::Arc;
 
@@ -106,6 +106,14 @@ pub async fn create_missing(admin: &Admin, buckets: &[BucketSpec]) -> Result<(),
     Ok(())
 }
 
+/// Whether the cluster is a read-only site, which gets its buckets and users from the primary.
+///
+/// # Errors
+/// When the cluster is unavailable.
+pub async fn is_read_only(admin: &Admin) -> Result<bool, ProvisionError> {
+    Ok(!admin.site().read().await?.role.accepts_changes())
+}
+
 /// Whether the cluster has a bucket or a user.
 ///
 /// # Errors
@@ -138,7 +146,7 @@ async fn check_level_for_ldap(admin: &Admin, manifest: &Manifest) -> Result<(), 
 }
 
 async fn write_bucket(admin: &Admin, plan: &BucketPlan<'_>) -> Result<(), StoreError> {
-    plan.write(&*admin.store).await?;
+    plan.write(admin).await?;
     log(&plan.differences());
     if let Some(warning) = plan.warning() {
         tracing::warn!("{warning}");

@@ -12,7 +12,7 @@ use holdfast_s3_gateway::{
 use holdfast_types::view::{DestinationView, JobView, NodeQuestion};
 
 use super::{changes, is_bucket_deleted};
-use crate::operations::Admin;
+use crate::{operations::Admin, site};
 
 /// Each destination takes a few scans of every set.
 const MEASURED_AT_ONCE: usize = 8;
@@ -93,7 +93,13 @@ async fn measure(
     if let Some(job) = verifier.last_repair(id).await?.filter(|job| !job.has_ended()) {
         view.resync = progress(&job);
     }
-    match verifier.recovery_point(id).await {
+    let mut point = verifier.recovery_point(id).await;
+    if destination.kind == DestinationKind::Site && point.micros().is_some() {
+        let unsent = RecoveryPoint::Unknown("users and settings have not been sent yet".to_owned());
+        let with_settings = site::commands::status(admin).await?.recovery_point_micros;
+        point = with_settings.map_or(unsent, RecoveryPoint::At);
+    }
+    match point {
         RecoveryPoint::At(micros) => {
             view.recovery_point_micros = Some(micros);
             view.lag_seconds = Some(age(micros));

@@ -45,6 +45,7 @@ pub(crate) mod kms;
 mod pools;
 mod questions;
 pub(crate) mod replication;
+pub(crate) mod site;
 pub(crate) mod users;
 mod verify;
 
@@ -74,6 +75,7 @@ pub(crate) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     match *request.method {
         _ if path == "replication/verify" => Box::pin(verify::answer(admin, request)).await,
+        _ if path.starts_with("site") => Box::pin(site::answer(admin, request, path, &[])).await,
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         _ if path.starts_with("events") => events::answer(admin, request, path, &[]).await,
         _ if path.starts_with("jobs") => jobs::answer(admin, request, path).await,

@@ -12,6 +12,7 @@
 //! | `courier` | delivery from the writer's memory |
 //! | `sweeper` | delivery of what is left in a set |
 //! | `changes` | delivery to the destinations of replication |
+//! | `unsettled` | writes whose events may not be stored yet |
 //! | `claims` | the marks on records whose delivery takes long |
 //! | `records` | the records on the drives |
 //! | `format` | the stored form of events and of the names of records |
@@ -25,11 +26,15 @@ mod lanes;
 mod outbox;
 mod records;
 mod sweeper;
+mod unsettled;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::future::try_join_all;
-use holdfast_types::ClusterLevel;
+use holdfast_types::{BucketId, ClusterLevel};
 
 use crate::{
     error::StoreError,
@@ -116,6 +121,12 @@ impl Feed {
         let range = RecordRange::of(target, self.sets.now_micros() + 1);
         let sets = self.sets_with_records().iter();
         Ok(try_join_all(sets.map(|set| drop_in(set, range.clone()))).await?.into_iter().sum())
+    }
+
+    /// Whether the events of all writes to these buckets are certainly stored. The buckets must
+    /// accept no further writes.
+    pub async fn has_all_events(&self, buckets: &BTreeSet<BucketId>) -> bool {
+        unsettled::are_settled(self.sets.all(), buckets).await
     }
 
     /// Drives of an older release do not know the feed's keyspace.

@@ -114,6 +114,13 @@ impl Directory {
         stored::write(self, keys, random)
     }
 
+    /// Each record under a name such as `user alice`, for comparing two directories. Secrets are not
+    /// encrypted. The records that sign-ins of LDAP and OpenID users write are left out.
+    #[must_use]
+    pub fn records(&self) -> Vec<(String, Vec<u8>)> {
+        stored::records(self)
+    }
+
     /// Carries out a change whole, or not at all.
     ///
     /// # Errors

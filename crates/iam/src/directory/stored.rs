@@ -92,6 +92,35 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     bytes
 }
 
+/// See [`Directory::records`].
+pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
+    let mut records = Vec::new();
+    let mut add = |kind: &str, name: &str, write: &dyn Fn(&mut Writer)| {
+        let mut out = Writer::with_capacity(0);
+        write(&mut out);
+        records.push((format!("{kind} {name}"), out.into_bytes()));
+    };
+    for policy in directory.policies().filter(|(_, named)| !named.is_built_in) {
+        add("policy", policy.0, &|out| write_policy(out, policy));
+    }
+    for group in &directory.groups {
+        add("group", group.0, &|out| write_group(out, group));
+    }
+    for (name, user) in directory.users() {
+        add("user", name, &|out| write_user(out, name, user, user.secret.reveal().as_bytes()));
+    }
+    for (name, key) in directory.keys() {
+        add("access key", name, &|out| write_key(out, name, key, key.secret.reveal().as_bytes()));
+    }
+    let ExternalUsers { user_policies, group_policies, .. } = &*directory.external;
+    for (kind, all) in [("LDAP user", user_policies), ("LDAP group", group_policies)] {
+        for attached in all.values() {
+            add(kind, attached.dn.as_str(), &|out| write_names(out, &attached.policies));
+        }
+    }
+    records
+}
+
 fn write_policy(out: &mut Writer, (name, named): (&str, &NamedPolicy)) {
     write_text(out, name);
     write_text(out, &named.policy.to_stored());

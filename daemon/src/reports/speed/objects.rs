@@ -16,6 +16,7 @@ use holdfast_admin::reports::documents::one;
 use holdfast_engine::{
     ObjectStore, StoreError,
     api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject},
+    shared_settings::local_bucket_settings,
 };
 use holdfast_preflight::nodes::median;
 use holdfast_types::{
@@ -143,7 +144,7 @@ impl Test {
     async fn run(&self, view: &mut ObjectSpeedView) -> Result<(), String> {
         // An earlier test may have ended with its process.
         self.clean().await?;
-        match self.store.create_bucket(&self.bucket, "").await {
+        match self.store.create_bucket_with(&self.bucket, "", local_bucket_settings()).await {
             // Somebody keeps other objects there.
             Ok(_) | Err(StoreError::BucketExists { .. }) => {}
             Err(error) => return Err(format!("cannot create bucket {}: {error}", self.bucket)),

@@ -1,0 +1,215 @@
+//! `adminctl site`: a read-only standby cluster, and failover to it.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Subcommand;
+use holdfast_types::{
+    amount::parse_bytes,
+    view::{ClusterRole, ClusterView, NewStandby, SiteView},
+};
+
+use crate::{
+    client::{Client, ClientError},
+    confirm::is_confirmed,
+    replicate::add::destination_keys,
+    tables::print,
+};
+
+const STATUS_PATH: &str = "/_admin/v1/site";
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// Waiting ends when the cluster has reported a problem this many times in a row, for a minute.
+const PROBLEM_POLLS_MAX: u32 = 120;
+
+/// A command changes the role of every bucket, and there may be thousands.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Subcommand)]
+pub(crate) enum SiteCommand {
+    /// Make an empty cluster the standby of this one, or change the settings of the pair.
+    ///
+    /// Set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the keys of an administrator of
+    /// the standby. They are not stored.
+    Add(AddStandbyArgs),
+    /// Show this cluster's role and the recovery point. Works at both sites.
+    Status,
+    /// Swap the roles of both sites without losing a write. Run it at the primary.
+    Switch {
+        /// Stop a switch that is still sending changes, and accept writes again.
+        #[arg(long)]
+        cancel: bool,
+    },
+    /// Make this standby the primary, because the primary is lost or unreachable.
+    Promote {
+        /// Accept that changes after the recovery point may be missing.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Make this former primary the standby. Its unsent writes are saved in a rescue bucket.
+    Rejoin,
+    /// Make this cluster independent and writable. It keeps its data, and needs no other site.
+    Remove {
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct AddStandbyArgs {
+    /// The standby's load balancer, or several of its nodes, as http(s)://HOST:PORT.
+    #[arg(required = true, value_name = "URL")]
+    urls: Vec<String>,
+    /// A URL at which the standby reaches this cluster. Repeat it for several nodes. Defaults to
+    /// --endpoint.
+    #[arg(long, value_name = "URL")]
+    primary_url: Vec<String>,
+    /// Limit replication to this many bytes per second, such as 50M or 48MiB.
+    #[arg(long, value_parser = parse_bytes)]
+    bandwidth: Option<u64>,
+    /// Accept SSE-C writes without replicating them. By default they are refused.
+    #[arg(long)]
+    exclude_sse_c: bool,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &SiteCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    let before: SiteView = client.view(STATUS_PATH).await?;
+    let client = &client.at(client.endpoint())?.with_timeout(COMMAND_TIMEOUT);
+    let view = match command {
+        SiteCommand::Status => before,
+        SiteCommand::Add(args) => add(client, args).await?,
+        SiteCommand::Switch { cancel: true } => {
+            post(client, "switch", &[("cancel", "true")]).await?
+        }
+        SiteCommand::Switch { cancel: false } => {
+            if before.role == ClusterRole::Standby {
+                eprintln!("This cluster is the standby already. To switch back, use the primary.");
+            }
+            wait_until_standby(client, post(client, "switch", &[]).await?).await?
+        }
+        SiteCommand::Promote { force: true } => post(client, "promote", &[]).await?,
+        SiteCommand::Promote { force: false } => {
+            return Err(ClientError::Wrong(format!(
+                "nothing was changed: this cluster is {}. If the primary works, run `adminctl site \
+                 switch` there, which loses nothing; otherwise pass --force",
+                summary(&before)
+            )));
+        }
+        SiteCommand::Rejoin => {
+            wait_until_standby(client, post(client, "rejoin", &[]).await?).await?
+        }
+        SiteCommand::Remove { yes } => {
+            if !yes {
+                eprintln!("Replication stops, and this cluster accepts writes on its own.");
+                is_confirmed().then_some(()).ok_or(ClientError::NotConfirmed)?;
+            }
+            post(client, "remove", &[]).await?
+        }
+    };
+    if matches!(command, SiteCommand::Promote { .. }) && view.promoted_from_micros.is_none() {
+        eprintln!("No recovery point was known at the promotion, so any object may be missing.");
+    }
+    print(json, &view, || describe(&view))
+}
+
+async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteView, ClientError> {
+    let (access_key, secret_key) = destination_keys()?;
+    let mut own_endpoints = args.primary_url.clone();
+    if own_endpoints.is_empty() {
+        own_endpoints.push(client.endpoint().to_owned());
+    }
+    if args.urls.iter().chain(&own_endpoints).any(|url| url.starts_with("http://")) {
+        eprintln!("warning: with http://, objects and the link key travel unencrypted");
+    }
+    let body = serde_json::to_vec(&NewStandby {
+        endpoints: args.urls.clone(),
+        own_endpoints,
+        access_key,
+        secret_key,
+        bandwidth: args.bandwidth.unwrap_or_default(),
+        exclude_sse_c: args.exclude_sse_c,
+    })?;
+    let view = client.order("/minio/admin/holdfast/v1/site/add", &[], body.into()).await?;
+    Ok(serde_json::from_slice(&view)?)
+}
+
+async fn post(
+    client: &Client,
+    name: &str,
+    query: &[(&str, &str)],
+) -> Result<SiteView, ClientError> {
+    Ok(serde_json::from_str(&client.post(&format!("{STATUS_PATH}/{name}"), query).await?)?)
+}
+
+/// Follows a switch or a rejoin, which continues even if this command ends.
+async fn wait_until_standby(client: &Client, mut view: SiteView) -> Result<SiteView, ClientError> {
+    use ClusterRole::{Draining, HandingOver, Rejoining, Standby};
+    let mut shown = None;
+    let mut problem_polls = 0;
+    while matches!(view.role, Draining | HandingOver | Rejoining) {
+        if shown.replace(view.role) != Some(view.role) {
+            eprintln!("This cluster is {}.", view.role.description());
+        }
+        problem_polls = if view.problem.is_empty() { 0 } else { problem_polls + 1 };
+        if problem_polls > PROBLEM_POLLS_MAX {
+            let message = format!("{}; the cluster keeps trying", view.problem);
+            return Err(ClientError::PartlyDone(message));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        view = client.view(STATUS_PATH).await?;
+    }
+    if view.role == Standby {
+        return Ok(view);
+    }
+    let role = view.role.description();
+    Err(ClientError::PartlyDone(format!("another command intervened, and this cluster is {role}")))
+}
+
+/// The state of a paired cluster. A cluster without a quorum or of an older release has none.
+pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<SiteView> {
+    if cluster.sets.iter().any(|set| set.write_failures_left.is_none()) {
+        return None;
+    }
+    client.view::<SiteView>(STATUS_PATH).await.ok().filter(|view| view.role != ClusterRole::None)
+}
+
+/// The role and the recovery point in one line.
+pub(crate) fn summary(view: &SiteView) -> String {
+    format!("{}, and the recovery point is {}", view.role.description(), recovery_point(view))
+}
+
+fn describe(view: &SiteView) -> String {
+    let role = view.role.description();
+    if view.role == ClusterRole::None {
+        return format!("this cluster is {role}; `adminctl site add URL` adds a standby");
+    }
+    let access = if view.role.accepts_changes() { "accepts writes" } else { "read-only" };
+    let promotion = |at| format!("with every write that was acknowledged before {}", time(at));
+    let rows = [
+        ("this cluster", format!("{role} ({access}), term {}", view.term)),
+        ("promoted", view.promoted_from_micros.map(promotion).unwrap_or_default()),
+        ("other site", view.peer.join(", ")),
+        ("recovery point", recovery_point(view)),
+        ("problem", view.problem.clone()),
+        ("rescue bucket", view.rescue_bucket.clone()),
+    ];
+    let rows = rows.into_iter().chain(view.notes.iter().map(|note| ("note", note.clone())));
+    let rows = rows.filter(|(_, text)| !text.is_empty());
+    rows.map(|(name, text)| format!("{name:<16}{text}")).collect::<Vec<_>>().join("\n")
+}
+
+fn recovery_point(view: &SiteView) -> String {
+    let Some((at, lag)) = view.recovery_point_micros.zip(view.lag_seconds) else {
+        return "unknown until the standby has caught up".to_owned();
+    };
+    format!("{} ({} ago)", time(at), humantime::format_duration(Duration::from_secs(lag)))
+}
+
+fn time(micros: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_micros(micros)).to_string()
+}

@@ -1,0 +1,58 @@
+//! The standby site. The requests of operators return the `SiteView`.
+//!
+//! | request | sender |
+//! |---|---|
+//! | `GET /_admin/v1/site` | adminctl, console |
+//! | `POST /_admin/v1/site/switch[?cancel=true]`, `/promote`, `/rejoin`, `/remove` | adminctl |
+//! | `POST /minio/admin/holdfast/v1/site/add` | adminctl |
+//! | `POST /minio/admin/holdfast/v1/site/pair` | the primary, with an administrator's keys |
+//! | `POST /minio/admin/holdfast/v1/site/link` | the other site, with the link key |
+
+use futures::FutureExt as _;
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, invalid, not_implemented},
+};
+use http::{Method, Response};
+
+use crate::{
+    operations::Admin,
+    response::json,
+    site::{commands, pairing, receiving},
+};
+
+/// Answers an authorized request.
+pub(crate) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    path: &str,
+    body: &[u8],
+) -> AdminResult<Response<AdminBody>> {
+    let unknown = || not_implemented("this method on an admin API path");
+    match *request.method {
+        Method::GET if path == "site" => return Ok(json(&commands::status(admin).await?)),
+        Method::POST if path == "site/link" => {
+            let reply = receiving::answer(admin, body).boxed().await?;
+            return Ok(Response::new(AdminBody::whole(reply)));
+        }
+        Method::POST => {}
+        _ => return Err(unknown()),
+    }
+    admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
+    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
+    let command = match path {
+        "site/pair" => {
+            let asked = serde_json::from_slice(body).map_err(wrong)?;
+            return Ok(json(&pairing::accept(admin, asked).boxed().await?));
+        }
+        "site/add" => pairing::add(admin, serde_json::from_slice(body).map_err(wrong)?).boxed(),
+        "site/switch" if request.is_true("cancel") => commands::cancel_switch(admin).boxed(),
+        "site/switch" => commands::switch(admin).boxed(),
+        "site/promote" => commands::promote(admin).boxed(),
+        "site/rejoin" => commands::rejoin(admin).boxed(),
+        "site/remove" => commands::remove(admin).boxed(),
+        _ => return Err(unknown()),
+    };
+    command.await?;
+    Ok(json(&commands::status(admin).await?))
+}

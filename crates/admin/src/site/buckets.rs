@@ -1,0 +1,125 @@
+//! Gives each bucket the role of its cluster. The role is a setting, so the bucket's epoch fences
+//! the writes that are in flight when it changes.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    meta::ObjectMeta,
+    replication::SiteSetting,
+    settings::{BucketSettings, SITE, Terms},
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings},
+};
+use holdfast_macros::dyn_async;
+use holdfast_s3_gateway::{bucket_names, identity::site::SiteState};
+use holdfast_types::{OperationId, view::ClusterRole};
+
+use super::{progress, refused};
+use crate::operations::Admin;
+
+pub(super) type SettingTexts = BTreeMap<String, String>;
+
+/// The settings of buckets, by name.
+pub(super) type SiteBuckets = BTreeMap<String, Arc<BucketSettings>>;
+
+/// All buckets except the local ones.
+pub(super) async fn list(admin: &Admin) -> Result<SiteBuckets, StoreError> {
+    let mut buckets = SiteBuckets::new();
+    // The listing renews the settings that this node knows.
+    for name in bucket_names(&*admin.store).await? {
+        let settings = unless_deleted(admin.store.known_settings(&name).await)?;
+        let shared = settings.filter(|settings| settings.get(SITE_LOCAL).is_none());
+        buckets.extend(shared.map(|settings| (name, settings)));
+    }
+    Ok(buckets)
+}
+
+pub(super) fn unless_deleted<T>(outcome: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match outcome {
+        Err(StoreError::NoSuchBucket { .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Brings all buckets to the current role, and returns the state that they follow.
+pub(super) async fn assign_roles(admin: &Admin) -> Result<Arc<SiteState>, StoreError> {
+    loop {
+        let mut buckets = list(admin).await?;
+        let has_new = buckets.values().any(|settings| settings.get(SITE).is_none());
+        // The objects of a bucket without a role have no events.
+        let request_resync = |state: &mut SiteState| {
+            state.needs_resync |= has_new && state.role.sends();
+            Ok(())
+        };
+        let state = admin.site().change(&request_resync).await?;
+        buckets.retain(|_, settings| is_outdated(&settings.texts, &state));
+        if buckets.is_empty() {
+            return Ok(state);
+        }
+        for (name, settings) in &buckets {
+            if is_stray(&settings.texts, &state) {
+                let note = format!(
+                    "bucket {name} was created while this cluster became the standby, and is not \
+                     replicated"
+                );
+                progress::add_notes(admin, state.term, vec![note]).await?;
+            }
+            let identity = OperationId::draw(&*admin.random);
+            let edit = |texts: &mut SettingTexts| {
+                assign_role(texts, &state, identity);
+                Ok(())
+            };
+            unless_deleted(admin.store.configure(name, &edit).await)?;
+        }
+        // Another node may have started the resync before these buckets had their role.
+        admin.site().change(&request_resync).await?;
+    }
+}
+
+fn is_outdated(texts: &SettingTexts, state: &SiteState) -> bool {
+    !texts.contains_key(SITE_LOCAL)
+        && SiteSetting::of(texts).map_or(state.is_paired(), |it| it.revision < state.revision)
+}
+
+/// A writable bucket at a standby may have objects that the primary never had.
+fn is_stray(texts: &SettingTexts, state: &SiteState) -> bool {
+    matches!(state.role, ClusterRole::Standby | ClusterRole::HandingOver)
+        && SiteSetting::of(texts).is_none_or(|role| role.accepts_writes())
+}
+
+fn assign_role(texts: &mut SettingTexts, state: &SiteState, identity: OperationId) {
+    if !is_outdated(texts, state) {
+        return;
+    }
+    let is_stray = is_stray(texts, state);
+    texts.remove(SITE);
+    if is_stray {
+        texts.extend(local_bucket_settings());
+    } else if let Some(role) = state.bucket_role() {
+        role.store(texts);
+    }
+    if state.role.sends() {
+        texts.entry(SITE_BUCKET.to_owned()).or_insert_with(|| identity.to_string());
+    }
+}
+
+/// A store whose requests fail once the bucket has other settings than these, such as another role.
+pub(super) fn while_unchanged(admin: &Admin, settings: &BucketSettings) -> Arc<dyn ObjectStore> {
+    admin.store.under(Arc::new(UnchangedSettings(settings.id)))
+}
+
+struct UnchangedSettings(OperationId);
+
+#[dyn_async]
+impl Terms for UnchangedSettings {
+    async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
+        if settings.id == self.0 {
+            return Ok(());
+        }
+        Err(refused(format!("the settings of bucket {bucket} changed concurrently")))
+    }
+
+    async fn check_source(&self, _: &str, _: &[u8], _: &ObjectMeta) -> Result<(), StoreError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Compares the users and settings of the two sites by their content, not by their revisions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Weak,
+};
+
+use holdfast_engine::{
+    StoreError,
+    shared_settings::{SITE_BUCKET, shared_settings},
+};
+use holdfast_macros::dyn_async;
+use holdfast_replication::verify::SiteCheck;
+use holdfast_s3_gateway::events::targets;
+
+use super::{
+    buckets, digest, documents,
+    link::{LinkRequest, SitePeer},
+    refused,
+};
+use crate::operations::Admin;
+
+pub(super) const KMS_KEY: &str = "KMS key";
+
+/// A digest for each thing that the sites share, by a name such as `user alice`.
+type SiteDescription = BTreeMap<String, String>;
+
+/// The part of `adminctl replicate verify` that is not about objects.
+pub(super) struct SettingsCheck(pub(super) Weak<Admin>);
+
+#[dyn_async]
+impl SiteCheck for SettingsCheck {
+    async fn differences(&self) -> Result<Vec<String>, StoreError> {
+        let admin = self.0.upgrade().ok_or_else(|| refused("the node is stopping"))?;
+        let peer = SitePeer::new(&admin, admin.site().read().await?).await?;
+        differences(&admin, &peer).await
+    }
+}
+
+/// One sentence for each difference between the sites.
+pub(super) async fn differences(admin: &Admin, peer: &SitePeer) -> Result<Vec<String>, StoreError> {
+    let there: SiteDescription = peer.call(admin, LinkRequest::Describe).await?;
+    let here = describe(admin).await?;
+    let (primary, standby) = if peer.state.role.sends() { (here, there) } else { (there, here) };
+    let names: BTreeSet<&String> = primary.keys().chain(standby.keys()).collect();
+    let difference = |name: &String| match (primary.get(name), standby.get(name)) {
+        (one, other) if one == other => None,
+        // The standby keeps a key that the primary removes, because removing it destroys data.
+        (None, _) if name.starts_with(KMS_KEY) => None,
+        (None, _) => Some(format!("{name} is only at the standby")),
+        (_, None) => Some(format!("{name} is only at the primary")),
+        _ => Some(format!("{name} differs")),
+    };
+    Ok(names.into_iter().filter_map(difference).collect())
+}
+
+pub(super) async fn describe(admin: &Admin) -> Result<SiteDescription, StoreError> {
+    let users = &admin.users.users;
+    let mut records = users.newest().await?.records();
+    let (_, stored) = documents::read(admin, targets::DOCUMENT).await?;
+    for (name, settings) in targets::decrypt_all(stored.as_deref(), users.keys().await?)? {
+        let json = serde_json::to_vec(&settings).expect("texts are JSON");
+        records.push((format!("notification target {name}"), json));
+    }
+    for name in kms_keys(admin).await? {
+        records.push((format!("{KMS_KEY} {name}"), Vec::new()));
+    }
+    for (bucket, settings) in buckets::list(admin).await? {
+        let mut shared = shared_settings(&settings.texts);
+        let identity = shared.remove(SITE_BUCKET).unwrap_or_default();
+        records.push((format!("bucket {bucket}"), identity.into()));
+        for (name, text) in shared {
+            records.push((format!("setting {name} of bucket {bucket}"), text.into()));
+        }
+    }
+    Ok(records.into_iter().map(|(name, bytes)| (name, digest(&bytes))).collect())
+}
+
+pub(super) async fn kms_keys(admin: &Admin) -> Result<Vec<String>, StoreError> {
+    let Some(ring) = &admin.keys else { return Ok(Vec::new()) };
+    Ok(ring.status().await?.keys.into_iter().map(|key| key.name).collect())
+}

@@ -1,0 +1,52 @@
+//! The cluster documents that both sites have. Their secrets travel under the link key, and are
+//! encrypted again with the standby's cluster secret.
+
+use bytes::Bytes;
+use holdfast_engine::{StoreError, api::Document};
+use holdfast_iam::directory::{Directory, SealingKeys};
+use holdfast_s3_gateway::{
+    events::targets,
+    identity::users::{self, fill},
+};
+use holdfast_types::OperationId;
+
+use super::refused;
+use crate::{operations::Admin, provision::ledger};
+
+/// Without the provisioning record, a restart after a failover would restore removed users.
+pub(super) const SHARED_DOCUMENTS: [&str; 3] =
+    [users::DOCUMENT, targets::DOCUMENT, ledger::DOCUMENT];
+
+/// A document's revision and content; nil and `None` if it was never written.
+pub(super) async fn read(
+    admin: &Admin,
+    name: &str,
+) -> Result<(OperationId, Option<Bytes>), StoreError> {
+    Ok(match admin.store.document(name, OperationId::NIL).await? {
+        Document::Changed(revision, bytes) => (revision, Some(bytes)),
+        Document::Absent | Document::Unchanged => (OperationId::NIL, None),
+    })
+}
+
+/// A document under other keys. One that was never written becomes an empty one.
+pub(super) fn reencrypt(
+    admin: &Admin,
+    name: &str,
+    stored: Option<&[u8]>,
+    from: &SealingKeys,
+    to: &SealingKeys,
+) -> Result<Vec<u8>, StoreError> {
+    let random = &mut |buffer: &mut [u8]| fill(&*admin.random, buffer);
+    match name {
+        users::DOCUMENT => {
+            let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
+            let directory = directory.map_err(|error| refused(error.to_string()))?;
+            Ok(directory.unwrap_or_else(|| Directory::new(&[])).to_bytes(to, random))
+        }
+        targets::DOCUMENT => {
+            Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*admin.random))
+        }
+        ledger::DOCUMENT => Ok(to.seal_value(name, &ledger::decrypt(stored, from), random)),
+        _ => Err(refused(format!("the document {name} is unknown; upgrade this site"))),
+    }
+}

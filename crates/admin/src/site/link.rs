@@ -1,0 +1,256 @@
+//! The messages between two sites (`docs/protocol.md`, "Sites"). Requests and replies are JSON,
+//! encrypted with the link key, and each states its sender's role and term.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_engine::StoreError;
+use holdfast_iam::directory::SealingKeys;
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
+use holdfast_s3_gateway::{
+    destinations::Destination,
+    identity::{site::SiteState, users::fill},
+};
+use holdfast_types::{OperationId, view::ClusterRole};
+use http::Method;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::{buckets::SettingTexts, destination, digest, refused};
+use crate::operations::Admin;
+
+/// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
+const CALL_SECONDS: u64 = 20;
+const BYTES_PER_SECOND_MIN: u64 = 100_000;
+
+pub(super) const REQUEST_CONTEXT: &str = "site request";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum LinkRequest {
+    /// Only exchanges the roles.
+    Hello,
+    /// Makes the other site send [`Self::Hello`], and returns the error if it cannot.
+    CallBack,
+    /// Returns a digest of each user and setting.
+    Describe,
+    /// Returns the shared settings of a bucket, if it exists.
+    Settings(String),
+    /// Returns a [`FingerprintPage`] of a bucket.
+    Versions(String, VersionMarker),
+    /// A request that only the primary of the standby's term may send.
+    Standby(StandbyRequest),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum StandbyRequest {
+    /// Returns a [`StandbySummary`].
+    Summary,
+    /// Returns a [`StandbyBucket`] for each name.
+    Buckets,
+    /// Returns the standby's own revision of a document.
+    DocumentRevision(String),
+    PutDocument(DocumentUpdate),
+    PutBucket(BucketUpdate),
+    /// Deletes a bucket whose settings have this ID, and returns whether it is gone.
+    RemoveBucket(String, OperationId),
+    CreateKey(String),
+    RecoveryPoint(Option<u64>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct StandbySummary {
+    /// The primary's revision of each document that has arrived in this term.
+    pub(super) documents: BTreeMap<String, OperationId>,
+    /// The [`revisions_digest`] of the buckets.
+    pub(super) buckets: String,
+    pub(super) kms_keys: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct StandbyBucket {
+    /// The ID of the standby's settings.
+    pub(super) revision: OperationId,
+    /// The ID of the primary's settings that they copy.
+    pub(super) source: String,
+    pub(super) identity: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct DocumentUpdate {
+    pub(super) name: String,
+    /// The standby's revision from before the primary read the content.
+    pub(super) expected: OperationId,
+    pub(super) revision: OperationId,
+    pub(super) content_hex: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct BucketUpdate {
+    pub(super) name: String,
+    /// The standby's revision from before the primary read the settings; `None` for a new bucket.
+    pub(super) expected: Option<OperationId>,
+    pub(super) revision: OperationId,
+    pub(super) location: String,
+    pub(super) settings: SettingTexts,
+}
+
+/// The key and version ID after which a listing continues; empty at its start.
+pub(super) type VersionMarker = (String, String);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FingerprintPage {
+    /// The key of each version, and a digest of its ID and metadata.
+    pub(super) versions: Vec<(String, String)>,
+    pub(super) next: Option<VersionMarker>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct LinkMessage {
+    pub(super) role: ClusterRole,
+    pub(super) term: u64,
+    pub(super) content: Value,
+}
+
+/// The way to the other site, for one state of this cluster.
+pub(super) struct SitePeer {
+    pub(super) state: Arc<SiteState>,
+    pub(super) keys: SealingKeys,
+    client: PooledClient,
+}
+
+impl SitePeer {
+    pub(super) async fn new(admin: &Admin, state: Arc<SiteState>) -> Result<Self, StoreError> {
+        let destination = destination::of(admin, &state).await?;
+        let keys = SealingKeys::of_secret(destination.secret_key.as_bytes());
+        Ok(Self { client: connect(admin, &destination)?, state, keys })
+    }
+
+    /// Exchanges the roles, follows the other site's, and returns it.
+    pub(super) async fn hello(&self, admin: &Admin) -> Result<ClusterRole, StoreError> {
+        let reply = self.exchange(admin, LinkRequest::Hello).await?;
+        observe(admin, &self.state, &reply).await?;
+        Ok(reply.role)
+    }
+
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        admin: &Admin,
+        request: LinkRequest,
+    ) -> Result<T, StoreError> {
+        parse(Box::pin(self.exchange(admin, request)).await?.content)
+    }
+
+    async fn exchange(
+        &self,
+        admin: &Admin,
+        request: LinkRequest,
+    ) -> Result<LinkMessage, StoreError> {
+        let body = encrypt(admin, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request));
+        let context = reply_context(&body);
+        let reply = post(&self.client, "link", body).await.map_err(|error| match error {
+            _ if error.has_code("InvalidAccessKeyId") => refused(
+                "the cluster at the other site's URL is not paired with this one; the URL is wrong, \
+                 or that site was removed or reinstalled",
+            ),
+            error => failure(error),
+        })?;
+        decrypt(&self.keys, &context, &reply)
+    }
+}
+
+/// Follows the role in a message of the site that `paired` names, and returns the new state.
+pub(super) async fn observe(
+    admin: &Admin,
+    paired: &SiteState,
+    message: &LinkMessage,
+) -> Result<Arc<SiteState>, StoreError> {
+    let mut next = paired.clone();
+    next.observe(message.role, message.term);
+    if next.role.sends() && !paired.role.sends() {
+        Box::pin(destination::take_over(admin, &next)).await?;
+    }
+    let follow = |state: &mut SiteState| {
+        if state.peer_cluster != paired.peer_cluster {
+            return Err(refused("the sites are no longer paired"));
+        }
+        state.observe(message.role, message.term);
+        Ok(())
+    };
+    admin.site().change(&follow).await
+}
+
+pub(super) fn connect(admin: &Admin, other: &Destination) -> Result<PooledClient, StoreError> {
+    holdfast_replication::connect(&admin.destinations, other, &admin.clock).map_err(refused)
+}
+
+/// Calls `site/NAME` of the other site's admin API, once.
+pub(super) async fn post(
+    client: &PooledClient,
+    name: &str,
+    body: Vec<u8>,
+) -> Result<Bytes, CallError> {
+    let seconds = CALL_SECONDS + body.len() as u64 / BYTES_PER_SECOND_MIN;
+    let call = S3Call::new(Method::POST, &format!("/minio/admin/holdfast/v1/site/{name}"));
+    let sending = Box::pin(client.send(&call, CallBody::Whole(body.into())));
+    let late = |_| CallError::Invalid(format!("no response within {seconds} s"));
+    let response = tokio::time::timeout(Duration::from_secs(seconds), sending).await;
+    client.read_whole(response.map_err(late)??.into_body()).await
+}
+
+pub(super) fn failure(error: CallError) -> StoreError {
+    refused(match error {
+        CallError::Unreachable { detail, .. } | CallError::Invalid(detail) => {
+            format!("cannot reach the other site: {detail}")
+        }
+        CallError::Refused { code, message, .. } => {
+            format!("the other site returned {code}: {message}")
+        }
+    })
+}
+
+/// Binds a reply to its request, so that an earlier reply cannot take its place.
+pub(super) fn reply_context(request: &[u8]) -> String {
+    format!("site reply {}", digest(request))
+}
+
+pub(super) fn encrypt(
+    admin: &Admin,
+    keys: &SealingKeys,
+    context: &str,
+    state: &SiteState,
+    content: Value,
+) -> Vec<u8> {
+    let message = LinkMessage { role: state.role, term: state.term, content };
+    let json = serde_json::to_vec(&message).expect("plain values");
+    keys.seal_value(context, &json, &mut |nonce| fill(&*admin.random, nonce))
+}
+
+pub(super) fn decrypt(
+    keys: &SealingKeys,
+    context: &str,
+    body: &[u8],
+) -> Result<LinkMessage, StoreError> {
+    let opened = keys.open_value(context, body);
+    let (json, _) =
+        opened.ok_or_else(|| refused("a message is not encrypted with the link key"))?;
+    serde_json::from_slice(&json).map_err(|error| unreadable(&error))
+}
+
+pub(super) fn to_json(content: &impl Serialize) -> Value {
+    serde_json::to_value(content).expect("plain values")
+}
+
+pub(super) fn parse<T: DeserializeOwned>(content: Value) -> Result<T, StoreError> {
+    serde_json::from_value(content).map_err(|error| unreadable(&error))
+}
+
+fn unreadable(error: &serde_json::Error) -> StoreError {
+    refused(format!("cannot read a message ({error}); run the same release at both sites"))
+}
+
+/// A digest of bucket names, each with the ID of its settings at the primary.
+pub(super) fn revisions_digest(revisions: &[(&String, String)]) -> String {
+    digest(&serde_json::to_vec(revisions).expect("plain values"))
+}

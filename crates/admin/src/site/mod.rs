@@ -1,0 +1,57 @@
+//! A primary site and its read-only standby (`docs/standby.md`).
+//!
+//! A command only changes the stored role. The worker then does what the role needs, in steps that
+//! can be repeated and that two nodes can take at once. Objects travel through the feed.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `commands`, `pairing` | what operators ask for |
+//! | `worker` | the work of each role |
+//! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
+//! | `rescue`, `rescue_bucket` | saving the unsent writes of a former primary |
+//! | `compare` | the differences between the users and settings of the two sites |
+//! | `link` | the messages between the sites |
+//! | `destination` | the link key, and the destination of each term |
+//! | `documents` | the cluster documents that both sites have |
+//! | `buckets`, `standby_buckets` | the roles of buckets, and the standby's copies |
+//! | `progress` | the stored recovery point, problem and notes of a term |
+
+mod buckets;
+pub(crate) mod commands;
+mod compare;
+mod destination;
+mod documents;
+mod link;
+pub(crate) mod pairing;
+pub(crate) mod progress;
+pub(crate) mod receiving;
+mod rescue;
+mod rescue_bucket;
+mod sending;
+mod standby_buckets;
+mod worker;
+
+use holdfast_engine::StoreError;
+use holdfast_s3_gateway::identity::site::SiteState;
+use sha2::{Digest as _, Sha256};
+
+pub use self::{commands::is_primary, worker::run_site};
+
+/// The error of a step that the state of the sites does not allow.
+fn refused(message: impl Into<String>) -> StoreError {
+    StoreError::InvalidRequest { message: message.into() }
+}
+
+/// The error of a step that needs another role.
+fn wrong_role(state: &SiteState, fix: &str) -> StoreError {
+    refused(format!("this cluster is {}; {fix}", state.role.description()))
+}
+
+/// An error's text, without the prefix that those of [`refused`] have.
+fn message_of(error: StoreError) -> String {
+    if let StoreError::InvalidRequest { message } = error { message } else { error.to_string() }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    hex::encode(&Sha256::digest(bytes)[..16])
+}

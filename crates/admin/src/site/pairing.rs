@@ -1,0 +1,192 @@
+//! `adminctl site add`, at the primary and at the standby.
+//!
+//! The standby stores the pair first. If the command is interrupted, it can be repeated, because a
+//! standby accepts a new link key from the cluster that it is paired with.
+
+use holdfast_engine::StoreError;
+use holdfast_remote::s3::{CallError, ServerRole};
+use holdfast_s3_gateway::{
+    destinations::Destination,
+    identity::{
+        site::{SiteLink, SiteState},
+        users::fill,
+    },
+};
+use holdfast_types::{
+    ClusterLevel,
+    view::{ClusterRole, NewStandby},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    compare,
+    link::{self, LinkRequest, SitePeer},
+    refused, worker, wrong_role,
+};
+use crate::operations::Admin;
+
+const ENDPOINTS_MAX: usize = 32;
+
+/// What the primary sends to its new standby.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PairRequest {
+    cluster: String,
+    /// The ID that the standby must have, if the primary is paired already.
+    standby: Option<String>,
+    term: u64,
+    secret: String,
+    link: SiteLink,
+    /// Distinguishes a repeated command from a replayed request.
+    nonce: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PairReply {
+    cluster: String,
+    term: u64,
+}
+
+/// Pairs this cluster with an empty one, or changes the settings of its pair.
+pub(crate) async fn add(admin: &Admin, asked: NewStandby) -> Result<(), StoreError> {
+    admin.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
+    let before = admin.site().read().await?;
+    if !matches!(before.role, ClusterRole::None | ClusterRole::Primary) {
+        return Err(wrong_role(&before, "run this command at the primary"));
+    }
+    let keys = admin.users.users.keys().await?;
+    let secret = before.secret(keys).map_or_else(|| new_secret(admin), |(secret, _)| secret);
+    let link_to = |endpoints: &[String]| SiteLink {
+        endpoints: endpoints.iter().map(|url| url.trim_end_matches('/').to_owned()).collect(),
+        bandwidth: asked.bandwidth,
+        excludes_sse_c: asked.exclude_sse_c,
+    };
+    let request = PairRequest {
+        cluster: admin.deployment_id.clone(),
+        standby: before.is_paired().then(|| before.peer_cluster.clone()),
+        term: before.term,
+        secret,
+        link: link_to(&asked.own_endpoints),
+        nonce: admin.random.next_u64(),
+    };
+    let reply = send(admin, &asked, &request).await?;
+    let store = |state: &mut SiteState| {
+        if state.revision != before.revision {
+            return Err(refused("the site's role changed during the command; run it again"));
+        }
+        state.enter(ClusterRole::Primary, reply.term);
+        state.needs_resync |= !before.is_paired();
+        state.peer_cluster.clone_from(&reply.cluster);
+        state.link = link_to(&asked.endpoints);
+        state.set_secret(&request.secret, keys, &*admin.random);
+        Ok(())
+    };
+    admin.site().change(&store).await?;
+    let state = worker::apply_role(admin).await?;
+    check_way_back(admin, &SitePeer::new(admin, state).await?).await
+}
+
+/// Checks that the standby could replicate to this cluster after a failover.
+pub(super) async fn check_way_back(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
+    let Some(why) = peer.call::<Option<String>>(admin, LinkRequest::CallBack).await? else {
+        return Ok(());
+    };
+    Err(refused(format!(
+        "the sites are paired, but the standby cannot call this cluster, which a switch needs; run \
+         `adminctl site add` again with the right --primary-url. The standby reports: {why}"
+    )))
+}
+
+fn new_secret(admin: &Admin) -> String {
+    let mut bytes = [0; 32];
+    fill(&*admin.random, &mut bytes);
+    hex::encode(bytes)
+}
+
+async fn send(
+    admin: &Admin,
+    asked: &NewStandby,
+    request: &PairRequest,
+) -> Result<PairReply, StoreError> {
+    if asked.access_key.is_empty() || asked.secret_key.is_empty() {
+        return Err(refused("the keys of an administrator of the standby are missing"));
+    }
+    let connect = |endpoints: &[String]| {
+        if !(1..=ENDPOINTS_MAX).contains(&endpoints.len()) {
+            return Err(refused(format!("each site needs 1 to {ENDPOINTS_MAX} URLs")));
+        }
+        let destination = Destination {
+            endpoints: endpoints.to_vec(),
+            access_key: asked.access_key.clone(),
+            secret_key: asked.secret_key.clone(),
+            region: admin.region.clone(),
+            ..Destination::default()
+        };
+        link::connect(admin, &destination)
+    };
+    // This checks the form of the primary's URLs, and opens no connection.
+    connect(&asked.own_endpoints)?;
+    let client = connect(&asked.endpoints)?;
+    let unsupported = || refused("the other server is not a Holdfast release with standby sites");
+    let explain = |error: CallError| match error.status_from(ServerRole::Destination) {
+        Some(404 | 405 | 426 | 501) if !error.to_string().contains("level") => unsupported(),
+        _ => link::failure(error),
+    };
+    let body = serde_json::to_vec(request).expect("plain values");
+    let reply = link::post(&client, "pair", body).await.map_err(explain)?;
+    serde_json::from_slice(&reply).map_err(|_| unsupported())
+}
+
+/// Becomes the standby of the cluster that asks.
+pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairReply, StoreError> {
+    if asked.cluster == admin.deployment_id {
+        return Err(refused("the URL is the primary's own; name another cluster"));
+    }
+    let before = admin.site().read().await?;
+    let is_known = before.peer_cluster == asked.cluster;
+    if asked.standby.as_ref().is_some_and(|id| *id != admin.deployment_id || !is_known) {
+        let why =
+            "it is not the primary's standby; run `adminctl site remove` at the primary first";
+        return Err(refused(why));
+    }
+    if before.role == ClusterRole::None {
+        check_empty(admin).await?;
+    } else if !is_known {
+        return Err(refused(
+            "it is paired with another cluster; if that was lost or reinstalled, run `adminctl \
+             site promote --force` at the standby to keep its data",
+        ));
+    }
+    let keys = admin.users.users.keys().await?;
+    let store = |state: &mut SiteState| {
+        if state.revision != before.revision {
+            return Err(refused("its role changed during the command; run it again"));
+        }
+        let mut role = ClusterRole::Standby;
+        let mut term = state.term.max(asked.term).saturating_add(1);
+        if asked.standby.is_some() {
+            state.observe(ClusterRole::Primary, asked.term);
+            term = asked.term;
+        }
+        if matches!(state.role, ClusterRole::Demoted | ClusterRole::Rejoining) {
+            role = state.role;
+        }
+        if state.role.sends() || state.term > term {
+            return Err(refused("it is the primary; run `adminctl site status` at both sites"));
+        }
+        state.enter(role, term);
+        state.peer_cluster.clone_from(&asked.cluster);
+        state.link = asked.link.clone();
+        state.set_secret(&asked.secret, keys, &*admin.random);
+        Ok(())
+    };
+    let term = admin.site().change(&store).await?.term;
+    Ok(PairReply { cluster: admin.deployment_id.clone(), term })
+}
+
+async fn check_empty(admin: &Admin) -> Result<(), StoreError> {
+    let mut names = compare::describe(admin).await?.into_keys();
+    match names.find(|name| !name.starts_with(compare::KMS_KEY)) {
+        None => Ok(()),
+        Some(name) => Err(refused(format!("a new standby must be empty, but it has {name}"))),
+    }
+}

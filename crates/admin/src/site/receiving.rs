@@ -1,0 +1,126 @@
+//! Answers the other site's requests.
+
+use std::collections::BTreeMap;
+
+use holdfast_engine::{
+    StoreError,
+    settings::BucketSettings,
+    shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
+};
+use holdfast_iam::directory::SealingKeys;
+use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_types::view::ClusterRole;
+use serde_json::Value;
+
+use super::{
+    buckets, compare, destination, documents,
+    link::{
+        self, DocumentUpdate, LinkRequest, SitePeer, StandbyBucket, StandbyRequest, StandbySummary,
+        to_json,
+    },
+    message_of,
+    progress::{self, SiteProgress},
+    refused, rescue, standby_buckets,
+};
+use crate::operations::Admin;
+
+/// The reply to a request that was signed with the link key.
+pub(crate) async fn answer(admin: &Admin, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let paired = admin.site().read().await?;
+    let keys = SealingKeys::of_secret(destination::secret(admin, &paired).await?.as_bytes());
+    let message = link::decrypt(&keys, link::REQUEST_CONTEXT, body)?;
+    let state = link::observe(admin, &paired, &message).await?;
+    let is_from_primary = message.role.sends() && message.term == state.term;
+    let content = match link::parse(message.content)? {
+        LinkRequest::Hello => Value::Null,
+        LinkRequest::CallBack => {
+            let peer = SitePeer::new(admin, state.clone()).await?;
+            to_json(&peer.hello(admin).await.err().map(message_of))
+        }
+        LinkRequest::Describe => to_json(&compare::describe(admin).await?),
+        LinkRequest::Settings(bucket) => {
+            let settings = buckets::unless_deleted(admin.store.newest_settings(&bucket).await)?;
+            to_json(&settings.map(|settings| shared_settings(&settings.texts)))
+        }
+        LinkRequest::Versions(bucket, after) => {
+            to_json(&rescue::fingerprints(admin, &bucket, after).await?)
+        }
+        LinkRequest::Standby(request) if is_from_primary && state.role == ClusterRole::Standby => {
+            Box::pin(apply(admin, &state, &keys, request)).await?
+        }
+        LinkRequest::Standby(_) => {
+            let role = state.role.description();
+            return Err(refused(format!("it is {role} in term {}", state.term)));
+        }
+    };
+    Ok(link::encrypt(admin, &keys, &link::reply_context(body), &state, content))
+}
+
+async fn apply(
+    admin: &Admin,
+    state: &SiteState,
+    keys: &SealingKeys,
+    request: StandbyRequest,
+) -> Result<Value, StoreError> {
+    match request {
+        StandbyRequest::Summary => return Ok(to_json(&summary(admin, state).await?)),
+        StandbyRequest::Buckets => return Ok(to_json(&list_buckets(admin).await?)),
+        StandbyRequest::DocumentRevision(name) => {
+            return Ok(to_json(&documents::read(admin, &name).await?.0));
+        }
+        StandbyRequest::RemoveBucket(name, expected) => {
+            return Ok(standby_buckets::remove(admin, state, &name, expected).await?.into());
+        }
+        StandbyRequest::PutDocument(update) => put_document(admin, state, keys, update).await?,
+        StandbyRequest::PutBucket(update) => standby_buckets::put(admin, state, update).await?,
+        StandbyRequest::CreateKey(name) => {
+            let ring = admin.key_ring().map_err(|error| refused(error.message()))?;
+            ring.create(&name).await?;
+        }
+        StandbyRequest::RecoveryPoint(point) => {
+            progress::update(admin, state.term, &|it| it.recovery_point_micros = point).await?;
+        }
+    }
+    Ok(Value::Null)
+}
+
+async fn summary(admin: &Admin, state: &SiteState) -> Result<StandbySummary, StoreError> {
+    let buckets = buckets::list(admin).await?;
+    let revisions: Vec<_> = buckets.iter().map(|(name, it)| (name, source_of(it))).collect();
+    Ok(StandbySummary {
+        documents: progress::read(admin, state.term).await?.documents,
+        buckets: link::revisions_digest(&revisions),
+        kms_keys: compare::kms_keys(admin).await?,
+    })
+}
+
+async fn list_buckets(admin: &Admin) -> Result<BTreeMap<String, StandbyBucket>, StoreError> {
+    buckets::assign_roles(admin).await?;
+    let listed = buckets::list(admin).await?.into_iter().map(|(name, settings)| {
+        let identity = settings.get(SITE_BUCKET).map(str::to_owned);
+        (name, StandbyBucket { revision: settings.id, source: source_of(&settings), identity })
+    });
+    Ok(listed.collect())
+}
+
+fn source_of(settings: &BucketSettings) -> String {
+    settings.get(SITE_SOURCE).unwrap_or_default().to_owned()
+}
+
+async fn put_document(
+    admin: &Admin,
+    state: &SiteState,
+    keys: &SealingKeys,
+    DocumentUpdate { name, expected, revision, content_hex }: DocumentUpdate,
+) -> Result<(), StoreError> {
+    let sent = hex::decode(content_hex).map_err(|error| refused(error.to_string()))?;
+    let own_keys = admin.users.users.keys().await?;
+    let content = documents::reencrypt(admin, &name, Some(&sent), keys, own_keys)?;
+    if !admin.store.replace_document(&name, expected, content.into()).await? {
+        return Err(refused(format!("the document {name} changed concurrently")));
+    }
+    let record = |progress: &mut SiteProgress| {
+        progress.documents.insert(name.clone(), revision);
+    };
+    progress::update(admin, state.term, &record).await
+}

@@ -1,0 +1,121 @@
+//! The local bucket in which a former primary saves versions, as `BUCKET/VERSION-ID/KEY`.
+
+use bytes::Bytes;
+use holdfast_crypt::Mode;
+use holdfast_engine::{
+    StoreError,
+    api::{
+        CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition,
+        GetObject, ListedObject, ObjectAttributes, PutPart, Sse, Wanted,
+    },
+    shared_settings::{SITE_LOCAL, local_bucket_settings},
+};
+use holdfast_types::limits::KEY_BYTES_MAX;
+use tokio::sync::OnceCell;
+
+use super::{digest, progress, refused};
+use crate::operations::Admin;
+
+/// Larger objects are copied in parts, because one request copies at most 5 GiB.
+const PART_BYTES: u64 = 16 << 20;
+const PARTS_MAX: u16 = 10_000;
+
+pub(super) struct RescueBucket<'a> {
+    admin: &'a Admin,
+    term: u64,
+    name: String,
+    created: OnceCell<()>,
+}
+
+impl<'a> RescueBucket<'a> {
+    /// The bucket is created when the first version is saved.
+    pub(super) fn new(admin: &'a Admin, term: u64) -> Self {
+        Self { admin, term, name: format!("rescue-term-{term}"), created: OnceCell::new() }
+    }
+
+    /// Copies a version with its metadata, tags and encryption, but without its ACL and lock.
+    /// Returns the new key if it had to be shortened.
+    pub(super) async fn save(
+        &self,
+        bucket: &str,
+        object: &ListedObject,
+    ) -> Result<Option<String>, StoreError> {
+        self.created.get_or_try_init(|| self.create()).await?;
+        let prefix = format!("{bucket}/{}/", object.version);
+        let is_too_long = prefix.len() + object.key.len() > KEY_BYTES_MAX;
+        let short = is_too_long.then(|| format!("{prefix}{}", digest(&object.key)));
+        let whole = || Bytes::from([prefix.as_bytes(), &object.key].concat());
+        let source = GetObject {
+            bucket: bucket.to_owned(),
+            key: object.key.clone(),
+            version: Some(object.version),
+            conditions: Conditions {
+                // A slow node must not replace a saved `null` with the primary's.
+                if_match: Some(EtagCondition::Tags(vec![object.meta.etag.clone()])),
+                ..Conditions::default()
+            },
+            ..GetObject::default()
+        };
+        let ObjectAttributes { headers, user, tags, .. } =
+            object.attributes.clone().unwrap_or_default();
+        let copy = CopyObject {
+            source,
+            bucket: self.name.clone(),
+            key: short.clone().map_or_else(whole, Bytes::from),
+            attributes: ObjectAttributes { headers, user, tags, ..ObjectAttributes::default() },
+            encryption: object.envelope.as_ref().map(|envelope| match envelope.mode() {
+                Mode::Kms => Sse::Kms {
+                    key_id: Some(envelope.key_id.clone()),
+                    context: envelope.context.clone(),
+                },
+                Mode::S3 | Mode::Customer => Sse::S3,
+            }),
+            ..CopyObject::default()
+        };
+        if object.meta.size > PART_BYTES {
+            self.copy_in_parts(copy, object.meta.size).await?;
+        } else {
+            self.admin.store.copy_object(copy).await?;
+        }
+        Ok(short)
+    }
+
+    async fn create(&self) -> Result<(), StoreError> {
+        let Self { admin, name, term, .. } = self;
+        match admin.store.create_bucket_with(name, "", local_bucket_settings()).await {
+            Ok(_) | Err(StoreError::BucketExists { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if admin.store.newest_settings(name).await?.get(SITE_LOCAL).is_none() {
+            return Err(refused(format!("a client's bucket has the name {name}")));
+        }
+        progress::update(admin, *term, &|progress| progress.rescue_bucket.clone_from(name)).await
+    }
+
+    async fn copy_in_parts(&self, copy: CopyObject, size: u64) -> Result<(), StoreError> {
+        let store = &self.admin.store;
+        let CopyObject { source, bucket, key, attributes, encryption, .. } = copy;
+        let target = PutPart { bucket: bucket.clone(), key: key.clone(), ..PutPart::default() };
+        let create = CreateUpload { bucket, key, attributes, encryption, ..Default::default() };
+        let upload = store.create_upload(create).await?.upload;
+        let part_bytes = size.div_ceil(PARTS_MAX.into()).max(PART_BYTES);
+        let mut parts = Vec::new();
+        for (number, first) in (1..=PARTS_MAX).zip((0..size).step_by(part_bytes as usize)) {
+            let wanted = Wanted::Range { first, last: Some(size.min(first + part_bytes) - 1) };
+            let part = PutPart { upload, number, ..target.clone() };
+            let copied = store.copy_part(GetObject { wanted, ..source.clone() }, part).await;
+            if copied.is_err() {
+                store.abort_upload(&target.bucket, &target.key, upload).await?;
+            }
+            parts.push(CompletedPart { number, etag: copied?.target.part.etag, checksum: None });
+        }
+        let PutPart { bucket, key, .. } = target;
+        let complete = CompleteUpload { bucket, key, upload, parts, ..Default::default() };
+        store.complete_upload(complete).await.map(drop)
+    }
+}
+
+/// Whether a version is encrypted with SSE-C, so that the cluster cannot read it.
+pub(super) fn has_customer_key(object: &ListedObject) -> bool {
+    object.envelope.as_ref().is_some_and(|envelope| envelope.mode() == Mode::Customer)
+}

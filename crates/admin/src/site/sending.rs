@@ -1,0 +1,127 @@
+//! Sends the primary's users, KMS key names and buckets to the standby.
+//!
+//! The primary asks for the standby's revision first, then reads its own state, and replaces only
+//! that revision. So a late request never brings back an older state (INV-SITE-5).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_engine::{
+    StoreError,
+    api::Document,
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
+};
+use holdfast_types::OperationId;
+
+use super::{
+    buckets::{self, unless_deleted},
+    compare,
+    documents::{self, SHARED_DOCUMENTS},
+    link::{
+        self, BucketUpdate, DocumentUpdate, LinkRequest::Standby, SitePeer, StandbyBucket,
+        StandbyRequest, StandbySummary,
+    },
+    message_of, progress, refused,
+};
+use crate::operations::Admin;
+
+/// Sends all that differs. One item that fails does not hold back the others.
+pub(super) async fn send_all(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
+    let summary: StandbySummary = peer.call(admin, Standby(StandbyRequest::Summary)).await?;
+    let mut outcome = Ok(());
+    for name in SHARED_DOCUMENTS {
+        let sent = summary.documents.get(name).copied();
+        outcome = outcome.and(send_document(admin, peer, name, sent).await);
+    }
+    outcome = outcome.and(send_kms_keys(admin, peer, &summary.kms_keys).await);
+    outcome.and(send_buckets(admin, peer, &summary.buckets).await)
+}
+
+async fn send_document(
+    admin: &Admin,
+    peer: &SitePeer,
+    name: &str,
+    sent: Option<OperationId>,
+) -> Result<(), StoreError> {
+    if let Some(sent) = sent
+        && !matches!(admin.store.document(name, sent).await?, Document::Changed(..))
+    {
+        return Ok(());
+    }
+    let request = StandbyRequest::DocumentRevision(name.to_owned());
+    let expected = peer.call(admin, Standby(request)).await?;
+    let (revision, stored) = documents::read(admin, name).await?;
+    let own_keys = admin.users.users.keys().await?;
+    let content = documents::reencrypt(admin, name, stored.as_deref(), own_keys, &peer.keys)?;
+    let content_hex = hex::encode(content);
+    let update = DocumentUpdate { name: name.to_owned(), expected, revision, content_hex };
+    peer.call(admin, Standby(StandbyRequest::PutDocument(update))).await
+}
+
+async fn send_kms_keys(admin: &Admin, peer: &SitePeer, there: &[String]) -> Result<(), StoreError> {
+    let mut outcome = Ok(());
+    for name in compare::kms_keys(admin).await? {
+        if !there.contains(&name) {
+            outcome = outcome.and(peer.call(admin, Standby(StandbyRequest::CreateKey(name))).await);
+        }
+    }
+    outcome
+}
+
+async fn send_buckets(admin: &Admin, peer: &SitePeer, digest: &str) -> Result<(), StoreError> {
+    let here = buckets::list(admin).await?;
+    let revisions: Vec<_> = here.iter().map(|(name, it)| (name, it.id.to_string())).collect();
+    if link::revisions_digest(&revisions) == digest {
+        return Ok(());
+    }
+    let there: BTreeMap<String, StandbyBucket> =
+        peer.call(admin, Standby(StandbyRequest::Buckets)).await?;
+    let mut outcome = Ok(());
+    for name in here.keys().chain(there.keys()).collect::<BTreeSet<_>>() {
+        let copy = there.get(name);
+        let both = here.get(name).zip(copy);
+        if both.is_some_and(|(own, copy)| own.id.to_string() == copy.source) {
+            continue;
+        }
+        if let Err(error) = send_bucket(admin, peer, name, copy).await {
+            // A standby that has gone would make every further bucket wait for a timeout.
+            peer.hello(admin).await?;
+            outcome = outcome.and(Err(refused(format!("bucket {name}: {}", message_of(error)))));
+        }
+    }
+    outcome
+}
+
+async fn send_bucket(
+    admin: &Admin,
+    peer: &SitePeer,
+    name: &str,
+    mut copy: Option<&StandbyBucket>,
+) -> Result<(), StoreError> {
+    let own = unless_deleted(admin.store.newest_settings(name).await)?;
+    let own = own.filter(|settings| settings.get(SITE_LOCAL).is_none());
+    let identity = own.as_ref().and_then(|settings| settings.get(SITE_BUCKET));
+    if own.is_some() && identity.is_none() {
+        return Err(refused("it has no role yet"));
+    }
+    if let Some(old) = copy.take_if(|copy| own.is_none() || copy.identity.as_deref() != identity) {
+        let request = StandbyRequest::RemoveBucket(name.to_owned(), old.revision);
+        if !peer.call::<bool>(admin, Standby(request)).await? {
+            let note = format!(
+                "the standby keeps its own bucket {name}, which has locked or SSE-C versions"
+            );
+            return match own {
+                Some(_) => Err(refused(note)),
+                None => progress::add_notes(admin, peer.state.term, vec![note]).await,
+            };
+        }
+    }
+    let Some(own) = own else { return Ok(()) };
+    let update = BucketUpdate {
+        name: name.to_owned(),
+        expected: copy.map(|copy| copy.revision),
+        revision: own.id,
+        location: admin.store.bucket(name).await?.location,
+        settings: shared_settings(&own.texts),
+    };
+    peer.call(admin, Standby(StandbyRequest::PutBucket(update))).await
+}

@@ -1,0 +1,129 @@
+//! Creates, configures and deletes the standby's buckets as the primary says.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    api::{DeleteKey, ListObjects, ListVersions, ListedObject, Revision},
+    replication::SiteSetting,
+    settings::BucketSettings,
+    shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared},
+};
+use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
+
+use super::{
+    buckets::{SettingTexts, unless_deleted, while_unchanged},
+    link::BucketUpdate,
+    refused,
+};
+use crate::operations::Admin;
+
+/// A large bucket is emptied over many requests, so that it delays no change of the users.
+const EMPTYING_MICROS_MAX: u64 = 2_000_000;
+
+const DELETES_AT_ONCE: usize = 32;
+
+/// Creates a bucket, or replaces its shared settings if they are still the expected ones.
+pub(super) async fn put(
+    admin: &Admin,
+    state: &SiteState,
+    update: BucketUpdate,
+) -> Result<(), StoreError> {
+    let BucketUpdate { name, expected, revision, location, mut settings } = update;
+    settings.insert(SITE_SOURCE.to_owned(), revision.to_string());
+    let Some(old) = find(admin, state, &name, expected).await? else {
+        state.bucket_role().expect("a standby's buckets have a role").store(&mut settings);
+        return admin.store.create_bucket_with(&name, &location, settings).await.map(drop);
+    };
+    let edit = |texts: &mut SettingTexts| {
+        texts.retain(|name, _| !is_shared(name));
+        texts.extend(settings.clone());
+        Ok(())
+    };
+    while_unchanged(admin, &old).configure(&name, &edit).await
+}
+
+/// Empties and deletes a bucket. Returns `false` for one that a rejoin had to leave versions in.
+pub(super) async fn remove(
+    admin: &Admin,
+    state: &SiteState,
+    name: &str,
+    expected: OperationId,
+) -> Result<bool, StoreError> {
+    let Some(settings) = find(admin, state, name, Some(expected)).await? else { return Ok(true) };
+    let store = while_unchanged(admin, &settings);
+    // Only a bucket with an identity was at the primary, which emptied it before it deleted it.
+    let was_deleted = settings.get(SITE_BUCKET).is_some();
+    if was_deleted {
+        empty(admin, &*store, name).await?;
+    }
+    if !store.list_versions(first_page(name, 1)).await?.versions.is_empty() {
+        return Ok(false);
+    }
+    store.delete_bucket(name).await.map(|()| true)
+}
+
+/// The first versions of a bucket, with their attributes.
+pub(super) fn first_page(bucket: &str, limit: usize) -> ListVersions {
+    let bucket = bucket.to_owned();
+    let list = ListObjects { bucket, limit, with_attributes: true, ..ListObjects::default() };
+    ListVersions { list, after_version: None }
+}
+
+/// The settings of a bucket, which must be as the primary last saw them.
+async fn find(
+    admin: &Admin,
+    state: &SiteState,
+    name: &str,
+    expected: Option<OperationId>,
+) -> Result<Option<Arc<BucketSettings>>, StoreError> {
+    let found = unless_deleted(admin.store.newest_settings(name).await)?;
+    let role = found.as_ref().map(|settings| SiteSetting::of(&settings.texts));
+    if role == Some(None) {
+        return Err(refused(format!("it has a local bucket {name}; delete that bucket there")));
+    }
+    let has_role = role.is_none_or(|role| role == state.bucket_role());
+    if !has_role || found.as_ref().map(|settings| settings.id) != expected {
+        return Err(refused(format!("bucket {name} changed concurrently")));
+    }
+    Ok(found)
+}
+
+async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<(), StoreError> {
+    let mut deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
+    let mut request = first_page(bucket, PAGE_KEYS_MAX);
+    while admin.clock.monotonic_micros() < deadline {
+        let page = store.list_versions(request.clone()).await?;
+        let deletes: Vec<_> =
+            page.versions.iter().map(|version| delete(store, bucket, &version.object)).collect();
+        let deleted: Vec<bool> =
+            stream::iter(deletes).buffer_unordered(DELETES_AT_ONCE).try_collect().await?;
+        if !deleted.contains(&true) {
+            // The next request would stop at the same versions.
+            deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
+        }
+        let Some(next) = page.next else { return Ok(()) };
+        (request.list.after, request.after_version) = next;
+    }
+    Err(refused(format!("the deleted bucket {bucket} is still being emptied")))
+}
+
+/// Deletes a version whose legal hold or governance retention the primary must have lifted.
+async fn delete(
+    store: &dyn ObjectStore,
+    bucket: &str,
+    object: &ListedObject,
+) -> Result<bool, StoreError> {
+    let version = Some(object.version);
+    if object.attributes.as_ref().is_some_and(|attributes| attributes.lock.legal_hold) {
+        store.revise(bucket, &object.key, version, Revision::LegalHold(false)).await?;
+    }
+    let key = object.key.clone();
+    let key = DeleteKey { key, version, bypass_governance: true, ..DeleteKey::default() };
+    match store.delete_object(bucket, key).await {
+        Err(StoreError::ObjectLocked { .. }) => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
+}

@@ -1,0 +1,212 @@
+//! Does what the cluster's role needs, once a second.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use holdfast_engine::StoreError;
+use holdfast_replication::verify::Verifier;
+use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_types::view::ClusterRole;
+
+use super::{
+    buckets, commands,
+    compare::SettingsCheck,
+    destination,
+    link::{LinkRequest, SitePeer, StandbyRequest},
+    message_of, progress, refused, rescue, sending, wrong_role,
+};
+use crate::operations::Admin;
+
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+
+/// A cluster that is no longer paired still removes a role that a slow request gave a bucket.
+const ROUNDS_PER_CLEANUP: u64 = 60;
+
+/// Works for the site while `is_leader`, and calls `report` with its problem, or with an empty
+/// text. Never returns.
+pub fn run_site<'a>(
+    admin: Arc<Admin>,
+    is_leader: &'a (dyn Fn() -> bool + Send + Sync),
+    report: &'a (dyn Fn(String) + Send + Sync),
+) -> BoxFuture<'a, ()> {
+    Box::pin(run_rounds(admin, is_leader, report))
+}
+
+async fn run_rounds(
+    admin: Arc<Admin>,
+    is_leader: &(dyn Fn() -> bool + Send + Sync),
+    report: &(dyn Fn(String) + Send + Sync),
+) {
+    let Ok(verifier) = admin.verifier() else { return };
+    verifier.set_site_check(Arc::new(SettingsCheck(Arc::downgrade(&admin))));
+    let mut worker = SiteWorker { admin: &admin, verifier, peer: None, quiet_since: None };
+    for round in 0_u64.. {
+        tokio::time::sleep(ROUND_EVERY).await;
+        if !is_leader() {
+            report(String::new());
+            continue;
+        }
+        match Box::pin(worker.run_round(round.is_multiple_of(ROUNDS_PER_CLEANUP))).await {
+            Ok(problem) => report(problem),
+            Err(error) => tracing::debug!(%error, "cannot read or store the site's state"),
+        }
+    }
+}
+
+struct SiteWorker<'a> {
+    admin: &'a Admin,
+    verifier: &'a Verifier,
+    /// Kept for its connections while the state stays the same.
+    peer: Option<Arc<SitePeer>>,
+    /// During a switch, a time by which the events of all writes were stored.
+    quiet_since: Option<u64>,
+}
+
+impl SiteWorker<'_> {
+    async fn run_round(&mut self, is_cleanup_due: bool) -> Result<String, StoreError> {
+        let admin = self.admin;
+        let state = admin.site().read().await?;
+        if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
+            return Ok(String::new());
+        }
+        let problem = self.work().await.err().map(message_of).unwrap_or_default();
+        let mut view = commands::status(admin).await?;
+        if view.role == ClusterRole::None {
+            return Ok(String::new());
+        }
+        if view.problem != problem && (view.role == state.role || problem.is_empty()) {
+            if !problem.is_empty() {
+                tracing::warn!("site: {problem}");
+            }
+            progress::update(admin, view.term, &|it| it.problem.clone_from(&problem)).await?;
+            view.problem = problem;
+        }
+        Ok(view.problem)
+    }
+
+    async fn work(&mut self) -> Result<(), StoreError> {
+        let admin = self.admin;
+        // Taken first, because it counts only once the settings of that time are sent too.
+        let before = admin.site().read().await?;
+        let point = match before.role.sends() && !before.needs_resync {
+            true => self.verifier.recovery_point(&before.destination_id()).await.micros(),
+            false => None,
+        };
+        let state = Box::pin(apply_role(admin)).await?;
+        if !state.is_paired() {
+            self.peer = None;
+            return Ok(());
+        }
+        if state.role == ClusterRole::Demoted {
+            let fix = "the other site was promoted, so run `adminctl site rejoin` here";
+            return Err(wrong_role(&state, fix));
+        }
+        let peer = self.connect(&state).await?;
+        let other = peer.hello(admin).await?;
+        if admin.site().recent().await?.revision != state.revision {
+            return Box::pin(apply_role(admin)).await.map(drop);
+        }
+        if state.role.sends() {
+            expect_standby(other)?;
+            Box::pin(self.send(&peer, point.filter(|_| state == before))).await?;
+        } else if state.role == ClusterRole::Rejoining {
+            Box::pin(rescue::rescue_all(admin, &peer)).await?;
+            advance(admin, &state, ClusterRole::Standby, state.term).await?;
+        }
+        Ok(())
+    }
+
+    async fn connect(&mut self, state: &Arc<SiteState>) -> Result<Arc<SitePeer>, StoreError> {
+        if let Some(peer) = self.peer.as_ref().filter(|peer| peer.state == *state) {
+            return Ok(peer.clone());
+        }
+        self.quiet_since = None;
+        let peer = SitePeer::new(self.admin, state.clone()).await?;
+        Ok(self.peer.insert(Arc::new(peer)).clone())
+    }
+
+    /// Sends users and settings, and then `point`, the recovery point of the objects.
+    async fn send(&mut self, peer: &SitePeer, point: Option<u64>) -> Result<(), StoreError> {
+        let admin = self.admin;
+        let state = &peer.state;
+        let is_drained =
+            state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
+        sending::send_all(admin, peer).await?;
+        let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
+        peer.call::<()>(admin, request).await?;
+        progress::update(admin, state.term, &|it| it.recovery_point_micros = point).await?;
+        if state.needs_resync {
+            self.verifier.resync(&state.destination_id()).await?;
+            let clear = |stored: &mut SiteState| {
+                stored.needs_resync &= stored.revision != state.revision;
+                Ok(())
+            };
+            admin.site().change(&clear).await?;
+        }
+        if is_drained {
+            advance(admin, state, ClusterRole::HandingOver, state.term + 1).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the standby has every object that a client could have written (INV-SITE-3).
+    async fn is_drained(
+        &mut self,
+        state: &SiteState,
+        point: Option<u64>,
+    ) -> Result<bool, StoreError> {
+        let Admin { store, feed, clock, .. } = self.admin;
+        let feed = feed.as_ref().ok_or_else(|| refused("this node has no feed"))?;
+        if self.quiet_since.is_some() {
+            // The count includes the records of nodes whose clocks are ahead.
+            let backlog = feed.changes().backlog(&state.destination_id()).await?;
+            return Ok(backlog.changes == 0 && point >= self.quiet_since);
+        }
+        let mut ids = BTreeSet::new();
+        for name in buckets::list(self.admin).await?.into_keys() {
+            // This completes a change of the role that not all drives know of.
+            store.settings(&name).await?;
+            ids.insert(store.bucket(&name).await?.id);
+        }
+        self.quiet_since = feed.has_all_events(&ids).await.then(|| clock.wall_micros());
+        Ok(false)
+    }
+}
+
+pub(super) fn expect_standby(other: ClusterRole) -> Result<(), StoreError> {
+    let fix = match other {
+        ClusterRole::Standby => return Ok(()),
+        ClusterRole::Demoted => "run `adminctl site rejoin` there",
+        _ => "see `adminctl site status` there",
+    };
+    Err(refused(format!("the other site is {}; {fix}", other.description())))
+}
+
+/// Takes the next role, unless the role has changed since `from`.
+pub(super) async fn advance(
+    admin: &Admin,
+    from: &SiteState,
+    role: ClusterRole,
+    term: u64,
+) -> Result<(), StoreError> {
+    let enter = |state: &mut SiteState| {
+        if state.revision == from.revision {
+            state.enter(role, term);
+        }
+        Ok(())
+    };
+    admin.site().change(&enter).await.map(drop)
+}
+
+/// Makes the destinations and the buckets follow the role, and returns the state that they follow.
+pub(super) async fn apply_role(admin: &Admin) -> Result<Arc<SiteState>, StoreError> {
+    let state = Box::pin(buckets::assign_roles(admin)).await?;
+    if state.role.sends() {
+        destination::store(admin, &state).await?;
+    }
+    destination::discard_old(admin, &state).await?;
+    if state.role == ClusterRole::Leaving {
+        advance(admin, &state, ClusterRole::None, state.term).await?;
+    }
+    Ok(state)
+}

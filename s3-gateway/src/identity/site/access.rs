@@ -1,0 +1,114 @@
+//! What the other site may do with the link key: read and replicate, in standby buckets of its
+//! term. No policy applies to it, because policies are among the things that it copies.
+
+use std::time::Duration;
+
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    replication::{SiteRole, SiteSetting},
+    settings::BucketSettings,
+    shared_settings::{SITE_SOURCE, check_writable},
+};
+use holdfast_iam::Effect;
+use http::HeaderMap;
+
+use super::state::LINK_KEY_PREFIX;
+use crate::identity::{
+    Authority, Caller, Users,
+    asks::AskedAction,
+    verdict::{AccessVerdict, Why},
+};
+
+const REVISION_HEADER: &str = "x-holdfast-bucket-revision";
+
+/// The primary sends settings every second, so a request waits for a few of its rounds.
+const REVISION_POLLS: u32 = 15;
+const REVISION_POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// The beginnings of the allowed actions. A replica write with an ACL needs `PutObjectAcl`.
+const LINK_ACTIONS: [&str; 5] =
+    ["s3:Get", "s3:List", "s3:Replicate", "s3:AbortMultipartUpload", "s3:PutObjectAcl"];
+
+/// The header that makes a standby wait until it has these settings of the primary's bucket.
+#[must_use]
+pub fn revision_header(settings: &BucketSettings) -> (&'static str, String) {
+    (REVISION_HEADER, settings.id.to_string())
+}
+
+/// The cluster ID and term in an access key, if it has the form of a link key.
+pub(crate) fn parse_link_key(access_key: &str) -> Option<(&str, u64)> {
+    let (cluster, term) = access_key.strip_prefix(LINK_KEY_PREFIX)?.rsplit_once('.')?;
+    Some((cluster, term.parse().ok().filter(|term| *term > 0)?))
+}
+
+/// The secret of the link key, if `cluster` is the other site.
+pub(crate) async fn link_secret(
+    users: &Users,
+    cluster: &str,
+) -> Result<Option<String>, StoreError> {
+    let mut state = users.site.recent().await?;
+    if state.peer_cluster != cluster {
+        state = users.site.read().await?;
+    }
+    let secret = state.secret(users.keys().await?).filter(|_| state.peer_cluster == cluster);
+    Ok(secret.map(|(secret, _)| secret))
+}
+
+/// The decision about one action of the other site.
+pub(crate) fn authorize(asked: &AskedAction) -> AccessVerdict {
+    let is_allowed = LINK_ACTIONS.iter().any(|start| asked.action.starts_with(start));
+    let why = Why::Text("the link key of a site can read and replicate, and nothing else".into());
+    AccessVerdict::new(if is_allowed { Effect::Allowed } else { Effect::Denied }, why)
+}
+
+/// Fails if a bucket's role forbids a request. Writes of objects have their own gate.
+pub(crate) fn check_role(
+    authority: &Authority,
+    bucket: &str,
+    settings: &BucketSettings,
+) -> Result<(), StoreError> {
+    let Caller::Site { term } = authority.caller else {
+        let deletes = authority.asked.iter().any(|asked| asked.action.ends_with("DeleteBucket"));
+        return if deletes { check_writable(&settings.texts) } else { Ok(()) };
+    };
+    let role = SiteSetting::of(&settings.texts);
+    if !role.is_some_and(|it| it.role == SiteRole::Standby && it.term == term) {
+        let message = format!(
+            "bucket {bucket} is not a standby bucket of term {term}; see `adminctl site status`"
+        );
+        return Err(StoreError::InvalidBucketState { message });
+    }
+    if has_revision(&authority.facts.headers, settings) { Ok(()) } else { Err(other_revision()) }
+}
+
+/// Waits until a bucket exists and has the revision that a request names (INV-SITE-2).
+pub(crate) async fn wait_for_revision(
+    store: &dyn ObjectStore,
+    bucket: &str,
+    headers: &HeaderMap,
+) -> Result<(), StoreError> {
+    if !headers.contains_key(REVISION_HEADER)
+        || store.known_settings(bucket).await.is_ok_and(|known| has_revision(headers, &known))
+    {
+        return Ok(());
+    }
+    for _ in 0..REVISION_POLLS {
+        match store.newest_settings(bucket).await {
+            Ok(settings) if has_revision(headers, &settings) => return Ok(()),
+            Ok(_) | Err(StoreError::NoSuchBucket { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(REVISION_POLL_EVERY).await;
+    }
+    Err(other_revision())
+}
+
+fn has_revision(headers: &HeaderMap, settings: &BucketSettings) -> bool {
+    let stored = settings.get(SITE_SOURCE);
+    headers.get(REVISION_HEADER).is_none_or(|named| stored.is_some_and(|stored| named == stored))
+}
+
+fn other_revision() -> StoreError {
+    let reason = "the standby does not have this revision of the bucket's settings".to_owned();
+    StoreError::StaleReplica { reason }
+}

@@ -1,0 +1,139 @@
+//! The state of a site, and how it follows that of the other site. Pure.
+//!
+//! ```text
+//!          switch              drained, term + 1            the other took over
+//! Primary <------> Draining ---------------------> HandingOver ---------------> Standby
+//!  ^  |               |                                                          ^  |
+//!  |  `---------------+-- higher term --> Demoted --rejoin--> Rejoining --saved--'  |
+//!  `----------------------- the other hands over, or promote with term + 1 ---------'
+//! ```
+//!
+//! A cluster raises the term only by one: to give the primary role away, or to take it. The two
+//! clusters therefore own alternate terms, and no term has two primaries (INV-SITE-1).
+
+use holdfast_engine::replication::{SiteRole, SiteSetting};
+use holdfast_iam::directory::SealingKeys;
+use holdfast_types::{seam::Random, view::ClusterRole};
+use serde::{Deserialize, Serialize};
+
+use crate::identity::users::fill;
+
+/// No user's access key contains `=`.
+pub(super) const LINK_KEY_PREFIX: &str = "site=";
+
+const SECRET_CONTEXT: &str = "site link";
+
+/// What a cluster stores about its pair of sites.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteState {
+    /// This cluster's role.
+    pub role: ClusterRole,
+    /// Never falls, even if the cluster is paired again.
+    pub term: u64,
+    /// Counts the changes of the role. A bucket with a lower one has an outdated role.
+    pub revision: u64,
+    /// The ID of the other cluster.
+    pub peer_cluster: String,
+    /// The secret of the link key, encrypted.
+    sealed_secret: String,
+    /// The operator's settings.
+    pub link: SiteLink,
+    /// Whether the standby may lack objects that no event will bring.
+    pub needs_resync: bool,
+    /// The recovery point at the promotion that began this term.
+    pub promoted_from_micros: Option<u64>,
+}
+
+/// How one site sends to the other.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteLink {
+    /// The URLs of the other site.
+    pub endpoints: Vec<String>,
+    /// The limit in bytes per second; 0 for none.
+    pub bandwidth: u64,
+    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    pub excludes_sse_c: bool,
+}
+
+/// The access key with which a cluster signs its requests to the other site.
+#[must_use]
+pub fn link_access_key(cluster: &str, term: u64) -> String {
+    format!("{LINK_KEY_PREFIX}{cluster}.{term}")
+}
+
+impl SiteState {
+    /// Whether there is another site.
+    #[must_use]
+    pub const fn is_paired(&self) -> bool {
+        !matches!(self.role, ClusterRole::None | ClusterRole::Leaving)
+    }
+
+    /// Takes a role in a term.
+    pub const fn enter(&mut self, role: ClusterRole, term: u64) {
+        if term != self.term {
+            self.needs_resync = false;
+            self.promoted_from_micros = None;
+        }
+        self.role = role;
+        self.term = term;
+        self.revision += 1;
+    }
+
+    /// Forgets the other site.
+    pub fn leave(&mut self) {
+        *self = Self { term: self.term, revision: self.revision, ..Self::default() };
+        self.enter(ClusterRole::Leaving, self.term);
+    }
+
+    /// Follows a role and term that the other site has, or once had.
+    pub const fn observe(&mut self, peer: ClusterRole, term: u64) {
+        use ClusterRole::{Demoted, Draining, HandingOver, Primary, Rejoining, Standby};
+        let role = match (self.role, peer) {
+            (Primary | Draining, Primary | Draining) if term > self.term => Demoted,
+            (Standby | Demoted | Rejoining, Primary | Draining) if term > self.term => self.role,
+            (HandingOver, Primary | Draining) if term >= self.term => Standby,
+            (Standby, HandingOver) if term > self.term => Primary,
+            _ => return,
+        };
+        self.enter(role, term);
+    }
+
+    /// The ID of the destination that gets this term's changes.
+    #[must_use]
+    pub fn destination_id(&self) -> String {
+        format!("{:016x}", self.term)
+    }
+
+    /// The role of the buckets; `None` if the cluster is not paired.
+    #[must_use]
+    pub fn bucket_role(&self) -> Option<SiteSetting> {
+        let (role, term) = match self.role {
+            ClusterRole::None | ClusterRole::Leaving => return None,
+            ClusterRole::Primary => (SiteRole::Primary, self.term),
+            ClusterRole::Draining => (SiteRole::Draining, self.term),
+            ClusterRole::HandingOver | ClusterRole::Standby => (SiteRole::Standby, self.term),
+            // No primary has term 0, so nothing overwrites the unsent writes (INV-SITE-4).
+            ClusterRole::Demoted | ClusterRole::Rejoining => (SiteRole::Standby, 0),
+        };
+        let destination = if self.role.sends() { self.destination_id() } else { String::new() };
+        let skips_sse_c = self.link.excludes_sse_c;
+        Some(SiteSetting { role, term, destination, skips_sse_c, revision: self.revision })
+    }
+
+    /// The secret of the link key, and whether the current cluster secret encrypted it.
+    #[must_use]
+    pub fn secret(&self, keys: &SealingKeys) -> Option<(String, bool)> {
+        let sealed = hex::decode(&self.sealed_secret).ok()?;
+        let (plain, is_current) = keys.open_value(SECRET_CONTEXT, &sealed)?;
+        Some((String::from_utf8(plain).ok()?, is_current))
+    }
+
+    /// Replaces the secret of the link key.
+    pub fn set_secret(&mut self, secret: &str, keys: &SealingKeys, random: &dyn Random) {
+        let random = &mut |buffer: &mut [u8]| fill(random, buffer);
+        let sealed = keys.seal_value(SECRET_CONTEXT, secret.as_bytes(), random);
+        self.sealed_secret = hex::encode(sealed);
+    }
+}
