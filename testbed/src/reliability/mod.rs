@@ -73,6 +73,9 @@ pub struct Args {
     /// simulate: the range of seeds.
     #[arg(long, default_value = "1..2000")]
     simulated_seeds: String,
+    /// replication: the range of seeds.
+    #[arg(long, default_value = "1..300")]
+    replication_seeds: String,
     /// rot: number of 4 KiB blocks to corrupt.
     #[arg(long, default_value_t = 10_000)]
     blocks: usize,
@@ -115,6 +118,8 @@ fn positive(text: &str) -> Result<usize, String> {
 enum Section {
     /// Simulated clusters.
     Simulate,
+    /// Pairs of simulated clusters that replicate.
+    Replication,
     /// Drives wiped under load.
     Rebuild,
     /// Power cuts of one drive and of a whole cluster. Needs root.
@@ -132,8 +137,9 @@ enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Simulate,
+        Self::Replication,
         Self::Rebuild,
         Self::Powercut,
         Self::Torture,
@@ -196,6 +202,10 @@ impl Section {
             Self::Simulate => {
                 let line = ["simulate", "--seeds", &args.simulated_seeds];
                 reports.push(keep(args, "simulate", command(args, &line)?)?);
+            }
+            Self::Replication => {
+                let line = ["simulate", "--replication", "--seeds", &args.replication_seeds];
+                reports.push(keep(args, "simulate-replication", command(args, &line)?)?);
             }
             Self::Rot => reports.push(keep(args, "rot", inside(rot::run(args))?)?),
             Self::Hang => reports.push(keep(args, "hang", inside(hang::run(args))?)?),

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use serde_json::Value as Json;
 
+use crate::simulate::RECOVERY_CHECKS;
+
 /// The counts of a summary, and the headings of their tables.
 const TABLES: [(&str, &str); 5] = [
     ("shapes", "Nodes x drives | Seeds"),
@@ -16,11 +18,19 @@ const TABLES: [(&str, &str); 5] = [
 
 /// Describes summaries of `testbed simulate`.
 pub(super) fn describe(out: &mut String, summaries: &[&Json]) -> Result<()> {
-    for summary in summaries {
+    for (index, summary) in summaries.iter().enumerate() {
+        if index > 0 {
+            writeln!(out)?;
+        }
+        let subject = if summary["rare_paths"][RECOVERY_CHECKS].is_null() {
+            "[The simulator](testbed.md#simulation)"
+        } else {
+            "With [two clusters that replicate](testbed.md#two-clusters), the simulator"
+        };
         let number = |field: &str| summary[field].as_f64().unwrap_or(0.0);
         writeln!(
             out,
-            "[The simulator](testbed.md#simulation) ran {} seeds with {} requests in {:.1} virtual \
+            "{subject} ran {} seeds with {} requests in {:.1} virtual \
              hours, at {:.1} CPU seconds per seed. **{} seeds failed.**",
             summary["seeds"],
             summary["requests"],

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 type Counts = BTreeMap<String, u64>;
 
+/// The count among the rare paths that only runs of two clusters have.
+pub(crate) const RECOVERY_CHECKS: &str = "recovery point checked";
+
 /// The violations of a seed that are printed. Later ones mostly follow from the first.
 const VIOLATIONS_SHOWN: usize = 3;
 

@@ -23,7 +23,7 @@ use super::{
 use crate::simulate::{
     cluster::{SimulatedCluster, Simulator},
     faults::{run_operations, run_wave},
-    report::Report,
+    report::{RECOVERY_CHECKS, Report},
     scenario::{first_violation, report_of},
     selection::{Replication, WanFaultKind, name_of},
 };
@@ -58,7 +58,7 @@ pub(in crate::simulate) async fn run(plan: PairPlan, simulator: Arc<dyn Simulato
     let mut report = report_of(first, begin).await;
     report.add_second_cluster(report_of(second, begin).await);
     report.workloads = vec![name_of(&pair.plan.mode)];
-    report.rare_paths.insert("recovery point checked".to_owned(), pair.recovery_checks.get());
+    report.rare_paths.insert(RECOVERY_CHECKS.to_owned(), pair.recovery_checks.get());
     report
 }
 
