@@ -31,6 +31,9 @@ const FIRST_PORT: usize = 8100;
 /// A late request is younger than the 60 s after which its age alone gets it refused.
 const LATE_MAX: Duration = Duration::from_secs(40);
 
+/// The sender of a late request waits this long, so that later changes also overtake its retry.
+const LATE_FAILS_AFTER: Duration = Duration::from_secs(2);
+
 /// How long the proxy waits for a node.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -142,6 +145,9 @@ impl Wan {
                 });
             }
             Fate::Kept => self.state().kept.push((node, request)),
+        }
+        if matches!(fate, Fate::Late(_) | Fate::Kept) {
+            sleep(LATE_FAILS_AFTER).await;
         }
         bail!("the fault breaks this connection")
     }
