@@ -81,6 +81,8 @@ pub(crate) enum ClientError {
     Some(String),
     #[error("{0}")]
     Import(String),
+    #[error("{0}")]
+    Hub(String),
     /// The source of an import does not accept the credentials.
     #[error("{0}")]
     SourceCredentials(String),
@@ -137,6 +139,7 @@ impl ClientError {
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
+            Self::Hub(_) => "fix that and run the command again",
             Self::InvalidFile(_) => "nothing was changed; correct the file and apply it again",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",
@@ -229,6 +232,11 @@ impl Client {
     pub(crate) fn with_session_token(mut self, token: Option<String>) -> Self {
         self.signer.session_token = token.filter(|token| !token.is_empty());
         self
+    }
+
+    /// Its keys, unless they are temporary credentials.
+    pub(crate) fn permanent_keys(&self) -> Option<&sign::Credentials> {
+        self.signer.session_token.is_none().then_some(&self.signer.credentials)
     }
 
     /// Its endpoint.

@@ -10,6 +10,7 @@
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
+//! | `hub` | the repositories and tokens of the model hub |
 //! | `import` | copies objects, settings and users from MinIO or another S3 server |
 //! | `jobs` | bucket jobs |
 //! | `level` | the cluster level |
@@ -43,6 +44,7 @@ mod buckets;
 mod client;
 mod confirm;
 mod events;
+mod hub;
 mod import;
 mod jobs;
 mod kms;
@@ -191,6 +193,12 @@ enum AdminCommand {
     /// Keep a read-only standby cluster, and switch or fail over to it.
     #[command(subcommand)]
     Site(site::SiteCommand),
+    /// Manage the model hub, from which Hugging Face clients load models and datasets.
+    ///
+    /// Needs HOLDFAST_HUB_BUCKET on the nodes. Name a model as ORG/NAME, and a dataset as
+    /// datasets/ORG/NAME.
+    #[command(subcommand)]
+    Hub(hub::HubCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
     ///
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
@@ -523,6 +531,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Site(command) => Box::pin(site::run(client, &command, json)).await,
+        AdminCommand::Hub(command) => Box::pin(hub::run(client, &command, json)).await,
         AdminCommand::Jobs(command) => jobs::run(client, &command, json).await,
         AdminCommand::Replicate(command) => replicate::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,

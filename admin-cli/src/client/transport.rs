@@ -15,8 +15,6 @@ use holdfast_types::seam::Clock;
 
 use super::ClientError;
 
-/// `ca` is a PEM file or a node's certificates directory. Only the source of an import is reached
-/// through a proxy, because a shell's proxy for the internet must not cut off the cluster.
 pub(crate) fn open_transport(
     url: &str,
     ca: Option<&Path>,
@@ -25,6 +23,16 @@ pub(crate) fn open_transport(
 ) -> Result<(HttpClient, S3Endpoint), ClientError> {
     let endpoint = S3Endpoint::new(url, keys, Arc::new(ProcessClock(Instant::now())));
     let endpoint = endpoint.ok_or_else(|| ClientError::BadEndpoint { endpoint: url.to_owned() })?;
+    let connector = open_connector(ca, role);
+    if endpoint.url().starts_with("https:") {
+        connector.tls_config()?;
+    }
+    Ok((HttpClient::new(connector), endpoint))
+}
+
+/// `ca` is a PEM file or a node's certificates directory. Only the source of an import is reached
+/// through a proxy, because a shell's proxy for the internet must not cut off the cluster.
+pub(crate) fn open_connector(ca: Option<&Path>, role: ServerRole) -> Connector {
     let env = |name: &str| std::env::var(name).ok();
     let (proxies, ca_hint) = match role {
         ServerRole::Source => (ProxySettings::read(env), Some("the --source-ca file")),
@@ -33,11 +41,7 @@ pub(crate) fn open_transport(
     let cas = TrustedCas::read(ca.filter(|ca| ca.is_dir()), env);
     let ca_file = ca.filter(|ca| !ca.is_dir()).map(Path::to_owned);
     let tls = TlsSettings { ca_file, ca_hint, ..TlsSettings::default() };
-    let connector = Connector::new(cas, proxies).with_tls(tls);
-    if endpoint.url().starts_with("https:") {
-        connector.tls_config()?;
-    }
-    Ok((HttpClient::new(connector), endpoint))
+    Connector::new(cas, proxies).with_tls(tls)
 }
 
 struct ProcessClock(Instant);

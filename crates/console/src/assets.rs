@@ -70,6 +70,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/jobs.js",
     "pages/keys.js",
     "pages/kms.js",
+    "pages/models.js",
     "pages/object.js",
     "pages/objects.js",
     "pages/overview.js",

@@ -42,6 +42,8 @@ pub struct ConsoleConfig {
     pub public_url: Option<String>,
     /// The cluster's region.
     pub region: String,
+    /// The model hub's bucket, if the hub is on.
+    pub hub_bucket: Option<String>,
 }
 
 impl ConsoleConfig {

@@ -24,6 +24,7 @@
 //! | `permissions` | which controls to offer; policy validation |
 //! | `objects` | downloads and share links |
 //! | `archive`, `zip` | many objects as one streamed zip file |
+//! | `hub` | the model hub's repositories and tokens |
 //! | `interrupt` | response bodies that end at sign-out |
 //! | `overview`, `history` | the cluster's problems, and an hour of request metrics |
 
@@ -34,6 +35,7 @@ mod client;
 mod config;
 mod cookie;
 mod history;
+mod hub;
 mod interrupt;
 mod message;
 mod objects;

@@ -8,6 +8,7 @@
 //! | any method, `request` | session, CSRF token | passes an S3 or admin request on |
 //! | `POST permissions`, `policy-check`, `share` | session, CSRF token | see their modules |
 //! | `GET overview`, `health` | session, CSRF token | returns the cluster's state and traffic |
+//! | `GET hub-revisions`, `POST hub-token` | session, CSRF token | lists models; signs a token |
 //! | `GET object` | session | downloads an object |
 //! | `POST zip` | session, CSRF token in the form | downloads many |
 //!
@@ -28,7 +29,7 @@ use crate::{
     client::UserClient,
     config::ConsoleConfig,
     history::TrafficHistory,
-    interrupt,
+    hub, interrupt,
     message::{
         ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, ConsoleBody, ConsoleError, ConsoleResponse,
         ConsoleResult, FormValues, add_security_headers, json_response, read_body, read_json,
@@ -169,6 +170,8 @@ impl Console {
                 let form = read_json(body, BODY_BYTES_MAX).await?;
                 objects::share(&client, &form, session.expires_at).await
             }
+            ("GET", "hub-revisions") => hub::list_revisions(&client, &parts).await,
+            ("POST", "hub-token") => hub::issue_token(&read_json(body, BODY_BYTES_MAX).await?),
             ("GET", "health") => overview::headline(&client).await,
             ("GET", "overview") => overview::describe(&client, &self.history).await,
             _ => Err(not_found()),
@@ -208,6 +211,7 @@ impl Console {
                 "s3_port": config.s3_port,
                 "is_tls": config.is_tls,
                 "region": config.region,
+                "hub_bucket": config.hub_bucket,
                 "version": env!("CARGO_PKG_VERSION"),
             })
         });

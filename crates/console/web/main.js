@@ -95,6 +95,7 @@ async function showShell() {
   let lastGroup;
   for (const [name, { title, group, icon: symbol, action }] of pages) {
     if (action && allowed?.[action] === false) continue;
+    if (name === "models" && !session.hub_bucket) continue;
     if (group !== lastGroup) links.append(h("p", {}, group));
     lastGroup = group;
     links.append(h("a", { href: address(name) }, symbol && icon(symbol), title));

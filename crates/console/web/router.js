@@ -25,6 +25,7 @@ export const PAGES = {
   object: { title: "Object", parent: "buckets" },
   deleted: { title: "Deleted objects", parent: "buckets" },
   settings: { title: "Bucket settings", parent: "buckets" },
+  models: { title: "Models", group: "Storage", icon: "layers" },
   overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
   pools: { title: "Pools", group: "Cluster", icon: "layers", action: "admin:ServerInfo" },

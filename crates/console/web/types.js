@@ -33,6 +33,7 @@
  * @property {boolean} is_temporary
  * @property {string} csrf_token
  * @property {string | null} public_url
+ * @property {string | null} hub_bucket
  * @property {number} s3_port
  * @property {boolean} is_tls
  * @property {string} region

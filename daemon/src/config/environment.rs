@@ -36,6 +36,7 @@ const KNOWN: [&str; 72] = [
     "ENCRYPTION",
     "ENDPOINT",
     "FAULTS",
+    "HUB_BUCKET",
     "IMPORT_FROM",
     "KMS_CACHE_TTL",
     "KMS_DEFAULT_KEY",

@@ -10,6 +10,7 @@ mod cors;
 pub mod domains;
 pub mod environment;
 pub mod generated_secrets;
+mod hub;
 pub mod kms;
 pub mod ldap;
 pub mod minio;
@@ -135,6 +136,8 @@ pub struct Config {
     pub cors_origins: Option<Vec<String>>,
     /// The buckets and users to create at startup. The caller loads them, because they need files.
     pub provision: provision::ProvisionSettings,
+    /// The model hub's bucket; `None` when the hub is off.
+    pub hub_bucket: Option<String>,
     /// Proxies that say who their clients are.
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
@@ -203,6 +206,7 @@ impl Config {
                 given => domains::parse(given.iter().map(String::as_str))?,
             },
             region: env("HOLDFAST_REGION").map(region::parse).transpose()?,
+            hub_bucket: env("HOLDFAST_HUB_BUCKET").map(hub::parse_bucket).transpose()?,
             import_from: env("HOLDFAST_IMPORT_FROM").map(str::to_owned),
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,

@@ -42,6 +42,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_CORS_ALLOW_ORIGIN", config.cors_origins.as_ref().map(|all| all.join(","))),
         ("HOLDFAST_PROVISION_FILE", config.provision.file.as_ref().map(|(path, _)| path.clone())),
         ("HOLDFAST_REGION", region.clone()),
+        ("HOLDFAST_HUB_BUCKET", config.hub_bucket.clone()),
         ("HOLDFAST_IMPORT_FROM", config.import_from.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
         ("HOLDFAST_RUNTIMES", config.runtimes.map(|count| count.to_string())),

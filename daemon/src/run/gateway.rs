@@ -12,6 +12,7 @@ use holdfast_admin::{
 use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
+use holdfast_hub::Hub;
 use holdfast_placement::endpoint::authority_of;
 use holdfast_replication::{Replicator, verify::Verifier};
 use holdfast_s3_gateway::{
@@ -231,9 +232,13 @@ impl Process {
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
-        router.install(gateway.clone(), admin, metrics);
+        router.install(gateway.clone(), admin, metrics, self.model_hub(&gateway));
         self.open_console(router, engine, gateway, reports, &openid);
         here
+    }
+
+    fn model_hub(&self, gateway: &GatewayService) -> Hub {
+        Hub::new(gateway.clone(), self.config.hub_bucket.clone(), self.clock.clone())
     }
 
     /// Opens the web console on its own port, in front of `gateway`.
@@ -262,6 +267,7 @@ impl Process {
             cluster: engine.membership.current_layout().cluster.to_string(),
             trusted_proxies: self.config.trusted_proxies.clone(),
             is_tls: self.certs.is_some(),
+            hub_bucket: self.config.hub_bucket.clone(),
             s3_port: self.config.listen.port,
             public_url: settings.public_url.clone(),
             region: self.config.region.as_deref().unwrap_or("us-east-1").to_owned(),

@@ -18,6 +18,7 @@ use holdfast_fabric::{
     FabricService,
     server::{AskedByPeer, PATH_PREFIX},
 };
+use holdfast_hub::{Hub, is_hub_path};
 use holdfast_s3_gateway::{BodyInProgress, GatewayBody, GatewayService, activity::ClientAddress};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as _;
@@ -97,6 +98,7 @@ pub struct RequestRouter {
     gateway: OnceLock<GatewayService>,
     admin: OnceLock<Arc<Admin>>,
     metrics: OnceLock<Metrics>,
+    hub: OnceLock<Hub>,
     /// Set on the console's port, where it serves every request.
     console: OnceLock<Console>,
     redirect: OnceLock<ConsoleRedirect>,
@@ -118,6 +120,7 @@ impl RequestRouter {
             gateway: OnceLock::new(),
             admin: OnceLock::new(),
             metrics: OnceLock::new(),
+            hub: OnceLock::new(),
             console: OnceLock::new(),
             redirect: OnceLock::new(),
             ready: Arc::default(),
@@ -139,8 +142,9 @@ impl RequestRouter {
         self.redirect.get_or_init(|| redirect);
     }
 
-    /// Opens S3 and the metrics. This happens once.
-    pub fn install(&self, gateway: GatewayService, admin: Arc<Admin>, metrics: Metrics) {
+    /// Opens S3, the metrics and the model hub. This happens once.
+    pub fn install(&self, gateway: GatewayService, admin: Arc<Admin>, metrics: Metrics, hub: Hub) {
+        assert!(self.hub.set(hub).is_ok(), "the model hub is opened once");
         assert!(self.admin.set(admin).is_ok(), "the administration is opened once");
         assert!(self.metrics.set(metrics).is_ok(), "the metrics are opened once");
         assert!(self.gateway.set(gateway).is_ok(), "S3 is opened once");
@@ -276,6 +280,10 @@ impl RequestRouter {
             }
             (None, _) if self.is_importing.load(Ordering::SeqCst) && !is_adminctl(&request) => {
                 unavailable("ServiceUnavailable", "The node is importing from MinIO; see its log.")
+            }
+            (None, Some(gateway)) if is_hub_path(request.uri().path()) && !is_key(gateway) => {
+                let hub = self.hub.get().expect("it is opened before S3");
+                return hub.handle(request).await.map(|body| Either::Left(Either::Right(body)));
             }
             (None, Some(gateway)) => {
                 return gateway.handle(request).await.map(|body| Either::Left(Either::Left(body)));
