@@ -2,6 +2,7 @@
 
 pub(crate) mod add;
 pub(crate) mod tables;
+mod verify;
 
 use std::time::Duration;
 
@@ -50,6 +51,10 @@ pub(crate) enum ReplicateCommand {
         /// Only those of this bucket.
         bucket: Option<String>,
     },
+    /// Compare destinations with their source. Exits with 0 only if there are no differences.
+    ///
+    /// Clients may keep writing: a change that is still on its way is not a difference.
+    Verify(verify::VerifyArgs),
     /// Compare both sides in the background, and send what the destination lacks.
     Resync {
         /// The source bucket.
@@ -77,6 +82,7 @@ pub(crate) async fn run(
     match command {
         ReplicateCommand::Add(arguments) => add::add(client, arguments, json).await,
         ReplicateCommand::Mirror(arguments) => add::mirror(client, arguments, json).await,
+        ReplicateCommand::Verify(arguments) => verify::run(client, arguments, json).await,
         ReplicateCommand::List { bucket } => {
             show(client, bucket.as_deref(), json, tables::list).await
         }

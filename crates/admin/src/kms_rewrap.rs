@@ -1,4 +1,4 @@
-//! The bucket job that gives object versions new envelopes under the current versions of their keys.
+//! The bucket job that wraps object keys with the current versions of their ring keys.
 
 use std::sync::Arc;
 

@@ -67,9 +67,9 @@ impl HealWork {
         let sender: Option<mpsc::Sender<HealFindings>> =
             self.runs.0.lock().get(id).and_then(|run| run.sender.upgrade());
         let Some(sender) = sender else { return };
-        let patience = Duration::from_micros(IDLE_MICROS_MAX);
+        let timeout = Duration::from_micros(IDLE_MICROS_MAX);
         for item in items {
-            if sender.send_timeout(HealFindings::Item(item), patience).await.is_err() {
+            if sender.send_timeout(HealFindings::Item(item), timeout).await.is_err() {
                 self.runs.0.lock().remove(id);
                 return;
             }

@@ -1,0 +1,118 @@
+//! `adminctl replicate verify`: has the server compare both sides, and prints the result.
+
+use clap::Args;
+use holdfast_types::{
+    amount::show_bytes,
+    view::{JobState, JobView},
+};
+
+use crate::{
+    client::{Client, ClientError},
+    jobs,
+    tables::{print, table},
+};
+
+const PATH: &str = "/_admin/v1/replication/verify";
+
+/// The counters of what is not compared, and their meaning.
+const EXCLUSIONS: [(&str, &str); 4] = [
+    ("skipped", "versions that the rules exclude or the destination's lifecycle expires"),
+    ("kept", "versions only at the destination, because their deletion is not replicated"),
+    ("changing", "versions that kept changing during the comparison"),
+    ("local_buckets", "buckets that are not sent to the standby"),
+];
+
+/// The counters of problems, and their fixes.
+const FIXES: [(&str, &str); 5] = [
+    ("stalled_backlog", "The backlog does not shrink; see `adminctl replicate status`."),
+    ("missing", "--repair sends missing versions."),
+    ("different", "If --repair leaves a different version, delete that copy and repair again."),
+    ("extra", "--repair removes extra versions only from a standby, and only without a lock."),
+    ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),
+];
+
+#[derive(Args)]
+pub(crate) struct VerifyArgs {
+    /// The source bucket. Omit it to verify all destinations, including a standby site.
+    bucket: Option<String>,
+    /// Only the destination with this ID, ARN or URL.
+    #[arg(long)]
+    destination: Option<String>,
+    /// Also read and compare all bytes on both sides.
+    #[arg(long)]
+    content: bool,
+    /// First send what the destination lacks, and remove extra versions from a standby.
+    #[arg(long)]
+    repair: bool,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    arguments: &VerifyArgs,
+    json: bool,
+) -> Result<String, ClientError> {
+    let mut ended = Vec::new();
+    if arguments.repair {
+        ended = run_jobs(client, arguments, "true").await?;
+    }
+    if ended.iter().all(has_passed) {
+        ended.extend(run_jobs(client, arguments, "false").await?);
+    }
+    let text = print(json, &ended, || ended.iter().map(report).collect::<Vec<_>>().join("\n\n"))?;
+    if ended.iter().all(has_passed) { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
+}
+
+async fn run_jobs(
+    client: &Client,
+    arguments: &VerifyArgs,
+    repair: &str,
+) -> Result<Vec<JobView>, ClientError> {
+    let query = [
+        ("bucket", arguments.bucket.as_deref().unwrap_or_default()),
+        ("destination", arguments.destination.as_deref().unwrap_or_default()),
+        ("content", if arguments.content { "true" } else { "false" }),
+        ("repair", repair),
+    ];
+    let started = serde_json::from_str(&client.post(PATH, &query).await?)?;
+    jobs::wait(client, PATH, started).await
+}
+
+fn has_passed(job: &JobView) -> bool {
+    job.state == JobState::Done && job.count("differences") == 0
+}
+
+fn report(job: &JobView) -> String {
+    let title = format!("{} -> {}", jobs::scope(job), job.argument("url"));
+    if job.state != JobState::Done {
+        return format!("{title}: not verified\n{}", jobs::describe(job));
+    }
+    if job.kind == "repair" {
+        let [queued, removed] = ["queued", "removed"].map(|name| job.count(name));
+        return format!("{title}: queued {queued} versions and {removed} removals");
+    }
+    let mut sides = table(&["SIDE", "VERSIONS", "SIZE", "DIGEST"]);
+    for side in ["source", "destination"] {
+        sides.add_row([
+            side,
+            &job.count(&format!("{side}_versions")).to_string(),
+            &show_bytes(job.count(&format!("{side}_bytes"))),
+            job.progress.digests.get(side).map_or("-", String::as_str),
+        ]);
+    }
+    let differences = job.count("differences");
+    let result = match differences {
+        0 => "no differences".to_owned(),
+        1 => "1 difference".to_owned(),
+        _ => format!("{differences} differences"),
+    };
+    let mut lines = vec![format!("{title}: {result}"), sides.to_string()];
+    for (name, meaning) in EXCLUSIONS.iter().filter(|(name, _)| job.count(name) > 0) {
+        lines.push(format!("not compared: {} {meaning}", job.count(name)));
+    }
+    lines.extend(job.progress.findings.iter().cloned());
+    let unlisted = differences.saturating_sub(job.progress.findings.len() as u64);
+    lines.extend((unlisted > 0).then(|| format!("... and {unlisted} more")));
+    let fixes = FIXES.iter().filter(|(name, _)| job.count(name) > 0);
+    lines.extend(fixes.map(|(_, fix)| (*fix).to_owned()));
+    lines.join("\n")
+}
