@@ -2,7 +2,6 @@
 
 import base64
 import hashlib
-import http.client
 import json
 import os
 import random
@@ -13,13 +12,11 @@ import urllib.request
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSRequest
-from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from event_targets import Webhook
 from harness import BIN, client, free_port, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
+from replica_requests import send
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
 
@@ -129,17 +126,6 @@ def contents(s3, bucket, reads=True):
                     facts["tags"] = {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(**at)["TagSet"]}
                 rows.append(facts)
     return seen
-
-
-def send(cluster, method, path, headers, body=b"", keys=None):
-    """A request with headers that boto3 does not know. Returns the status and the body."""
-    request = AWSRequest(method, cluster.endpoints[0] + path, data=body, headers=headers)
-    keys = keys or (cluster.facts["access_key"], cluster.facts["secret_key"])
-    S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
-    connection = http.client.HTTPConnection(urllib.parse.urlsplit(request.url).netloc, timeout=120)
-    connection.request(method, path, body, dict(request.headers))
-    response = connection.getresponse()
-    return response.status, response.read().decode()
 
 
 def test_versions_arrive_with_ids_order_times_and_metadata(minio, cluster, bucket, step):
