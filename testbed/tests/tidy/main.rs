@@ -76,6 +76,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "replication",
             "remote",
             "archive",
+            "crypt",
             "provision",
             "types",
             "sigv4",

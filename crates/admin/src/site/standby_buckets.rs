@@ -117,7 +117,7 @@ async fn delete(
     object: &ListedObject,
 ) -> Result<bool, StoreError> {
     let version = Some(object.version);
-    if object.attributes.as_ref().is_some_and(|attributes| attributes.lock.legal_hold) {
+    if object.attributes.as_ref().is_some_and(|it| it.lock.legal_hold == Some(true)) {
         store.revise(bucket, &object.key, version, Revision::LegalHold(false)).await?;
     }
     let key = object.key.clone();
