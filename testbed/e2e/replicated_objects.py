@@ -26,7 +26,7 @@ def put_parts(s3: Any, bucket: str, key: str, sizes: dict[int, int], **options: 
 def put_all_shapes(s3: Any, bucket: str, **options: Any) -> list[str]:
     """Returns the keys."""
     options |= HEADERS | {"Tagging": "a%20b=c%2Bd&empty="}
-    sizes = {"empty": 0, ODD_KEY: 10, "medium": MIB + 1, "large": 8 * MIB + 1}
+    sizes = {"empty": 0, "directory/": 0, ODD_KEY: 10, "medium": MIB + 1, "large": 8 * MIB + 1}
     for key, size in sizes.items():
         s3.put_object(Bucket=bucket, Key=key, Body=os.urandom(size), ChecksumAlgorithm="SHA256", **options)
     put_parts(s3, bucket, "one-part", {1: 10}, **options)

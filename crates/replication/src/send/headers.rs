@@ -1,5 +1,7 @@
 //! The headers and documents that describe a version to any kind of destination.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use bytes::Bytes;
 use holdfast_engine::{
     ObjectMeta,
@@ -50,6 +52,12 @@ pub(super) fn checksum(checksum: Option<&Checksum>) -> HeaderList {
 /// A header of a response; empty if it is missing.
 pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Whether a response's object was written after this time, as far as its whole seconds show.
+pub(super) fn is_later(found: &HeaderMap, micros: u64) -> bool {
+    let modified = httpdate::parse_http_date(text(found, "last-modified"));
+    modified.is_ok_and(|time| time > UNIX_EPOCH + Duration::from_micros(micros))
 }
 
 pub(super) fn leaf(name: &str, text: &str) -> XmlElement {

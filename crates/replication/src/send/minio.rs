@@ -3,16 +3,14 @@
 //! MinIO does not order duplicates or late requests. The sender therefore looks before it writes,
 //! and compares with the source afterwards.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationConfig, VersionState};
-use holdfast_types::{HybridTime, replica};
+use holdfast_types::replica;
 use http::{HeaderMap, Method};
 
 use super::{
     body,
     error::{SendError, SendResult, was_stored},
-    headers::{self, text},
+    headers::{self, is_later, text},
     minio_attributes::{self, as_replica, without_time},
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
@@ -81,7 +79,7 @@ async fn look_up(transfer: &ChangeTransfer<'_>) -> SendResult<MinioCopy> {
 async fn put_marker(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
     match look_up(transfer).await? {
         MinioCopy::Marker => return Ok(()),
-        MinioCopy::Object(found) if is_later(&found, state.order) => return Ok(()),
+        MinioCopy::Object(found) if is_later(&found, state.order.micros()) => return Ok(()),
         _ => {}
     }
     let call = as_replica(transfer.version_call(Method::DELETE), state.order);
@@ -103,7 +101,9 @@ async fn put_object(transfer: &ChangeTransfer<'_>, state: &VersionState) -> Send
     let needs_body = match &found {
         MinioCopy::Absent => true,
         MinioCopy::Marker => false,
-        MinioCopy::Object(found) if is_null && is_later(found, state.order) => return Ok(()),
+        MinioCopy::Object(found) if is_null && is_later(found, state.order.micros()) => {
+            return Ok(());
+        }
         MinioCopy::Object(found) => {
             is_null && text(found, "etag").trim_matches('"') != state.meta.etag
         }
@@ -150,7 +150,9 @@ async fn remove(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     let change = transfer.change;
     match look_up(transfer).await? {
         MinioCopy::Absent => return transfer.check_bucket().await,
-        MinioCopy::Object(found) if change.version.is_null() && is_later(&found, change.order) => {
+        MinioCopy::Object(found)
+            if change.version.is_null() && is_later(&found, change.order.micros()) =>
+        {
             return Ok(());
         }
         MinioCopy::Object(found) => minio_attributes::check_removable(transfer, &found)?,
@@ -161,10 +163,4 @@ async fn remove(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         MinioCopy::Absent => Ok(()),
         _ => Err(SendError::invalid("the destination did not delete the version")),
     }
-}
-
-/// Whether MinIO's object was written after `order`, as far as its whole seconds show.
-fn is_later(found: &HeaderMap, order: HybridTime) -> bool {
-    let modified = httpdate::parse_http_date(text(found, "last-modified"));
-    modified.is_ok_and(|time| time > UNIX_EPOCH + Duration::from_micros(order.micros()))
 }

@@ -6,6 +6,7 @@ use holdfast_engine::{
     attributes::ObjectAttributes,
     replication::{ChangeKind, VersionState},
 };
+use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 use http::{HeaderMap, Method};
 
 use super::{
@@ -66,7 +67,10 @@ async fn copy(
     }
     transfer.note_sending(meta)?;
     let attributes = ObjectAttributes::from(meta.clone());
-    let needs_body = change.kind == ChangeKind::Repair
+    // A repair may be about the bytes, but must not send them with every retry of the tags.
+    let is_suspect = change.kind == ChangeKind::Repair
+        && !headers::is_later(&found, change.time_micros + CLOCK_SKEW_MICROS_MAX);
+    let needs_body = is_suspect
         || recorded_order(&found) != Some(state.order)
         || !is_copy_of(&found, meta.size, &meta.etag, &attributes);
     if needs_body {

@@ -22,7 +22,7 @@ const KEPT_MICROS: u64 = 30 * 86_400 * 1_000_000;
 
 /// An open multipart upload at a destination.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct RemoteUpload {
+pub(super) struct DestinationUpload {
     pub(super) destination: String,
     pub(super) id: String,
     /// The order of the version that it is for.
@@ -31,7 +31,7 @@ pub(super) struct RemoteUpload {
 }
 
 /// By a digest of the destination, bucket, key and version.
-type UploadsByName = BTreeMap<String, RemoteUpload>;
+type UploadsByName = BTreeMap<String, DestinationUpload>;
 
 pub(super) struct SavedUploads {
     store: Arc<dyn ObjectStore>,
@@ -45,7 +45,7 @@ impl SavedUploads {
         Self { store, document: CachedDocument::new(DOCUMENT, clock), writing: ().into() }
     }
 
-    pub(super) async fn get(&self, name: &str) -> Result<Option<RemoteUpload>, StoreError> {
+    pub(super) async fn get(&self, name: &str) -> Result<Option<DestinationUpload>, StoreError> {
         Ok(self.document.read(self).await?.content.get(name).cloned())
     }
 
@@ -53,7 +53,7 @@ impl SavedUploads {
     pub(super) async fn set(
         &self,
         name: &str,
-        upload: Option<&RemoteUpload>,
+        upload: Option<&DestinationUpload>,
     ) -> Result<(), StoreError> {
         let edit = |all: &mut Arc<UploadsByName>| {
             let all = Arc::make_mut(all);

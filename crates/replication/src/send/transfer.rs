@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::{
     error::{SendError, SendResult},
     link::DestinationLink,
-    saved_uploads::{RemoteUpload, SavedUploads},
+    saved_uploads::{DestinationUpload, SavedUploads},
 };
 use crate::client::{object_call, object_path};
 
@@ -55,9 +55,9 @@ pub(super) enum Arrival {
 pub(super) struct TransferProgress {
     /// The record that is being sent, for the version's replication status.
     pub(super) meta: Option<ObjectMeta>,
-    pub(super) upload: Option<RemoteUpload>,
+    pub(super) upload: Option<DestinationUpload>,
     /// The entry in [`SavedUploads`].
-    pub(super) saved: Option<RemoteUpload>,
+    pub(super) saved: Option<DestinationUpload>,
 }
 
 pub(super) struct ChangeTransfer<'a> {

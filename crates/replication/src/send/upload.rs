@@ -18,7 +18,7 @@ use super::{
     error::{SendError, SendResult},
     headers::{self, element, leaf},
     parts::{PlannedPart, plan, upload_checksum},
-    saved_uploads::RemoteUpload,
+    saved_uploads::DestinationUpload,
     transfer::ChangeTransfer,
 };
 
@@ -131,7 +131,7 @@ async fn begin(
         return Err(SendError::invalid("the destination returned no upload ID; check the URL"));
     }
     tracing::debug!(rare_path = "large transfer", "a version is sent in parts");
-    transfer.progress.lock().upload = Some(RemoteUpload {
+    transfer.progress.lock().upload = Some(DestinationUpload {
         destination: transfer.destination.id.clone(),
         id: id.clone(),
         order: state.order.0,
