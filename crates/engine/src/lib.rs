@@ -12,7 +12,8 @@
 //! | `site_setting` | a bucket's role in a pair of sites |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`replication`] | which destinations get a write, and the status of a version |
-//! | [`settings_check`], [`shared_settings`] | the rules for changes of those settings; those that two sites share |
+//! | [`settings_check`] | the rules for changes of those settings |
+//! | [`shared_settings`] | the settings that two sites share |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `latest` | values that are rarely replaced |

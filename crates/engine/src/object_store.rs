@@ -19,7 +19,7 @@ use crate::{
     },
     error::StoreError,
     meta::ObjectMeta,
-    replication::{Change, ReplicationStatus, VersionState},
+    replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{BucketSettings, Edit, Terms},
 };
 
@@ -192,13 +192,13 @@ pub trait ObjectStore: Send + Sync + 'static {
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-    ) -> Result<(BucketId, Option<VersionState>), StoreError>;
+    ) -> Result<(BucketId, Option<LocalVersion>), StoreError>;
 
     /// Stores the outcome of sending a version in the state `sent`, unless the version has changed
     /// or is gone. This causes no event and no further change.
     async fn set_replication_status(
         &self,
-        change: &Change,
+        change: &VersionChange,
         destination: &str,
         sent: &ObjectMeta,
         status: ReplicationStatus,

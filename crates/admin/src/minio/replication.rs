@@ -1,6 +1,6 @@
 //! `mc replicate status`, `resync` and `backlog`.
 
-use holdfast_engine::replication::{Change, ChangeKind};
+use holdfast_engine::replication::{ChangeKind, VersionChange};
 use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
 use holdfast_types::view::{DestinationView, JobState};
 use http::Response;
@@ -137,7 +137,7 @@ pub(super) async fn backlog(
 }
 
 /// Has the fields of both calls, because each client ignores those of the other.
-fn backlog_entry(change: &Change, arn: &str, node: &str) -> Value {
+fn backlog_entry(change: &VersionChange, arn: &str, node: &str) -> Value {
     let (field, target_field) = match change.kind {
         ChangeKind::Removed => ("dStatus", "drStatus"),
         _ => ("rStatus", "rStatus"),

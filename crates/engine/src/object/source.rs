@@ -13,7 +13,7 @@ use crate::{
     error::StoreError,
     meta::ObjectMeta,
     replica::register_of,
-    replication::{Change, ReplicationStatus, VersionState, order_of},
+    replication::{LocalVersion, ReplicationStatus, VersionChange, order_of},
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -33,7 +33,7 @@ pub(super) async fn version_state(
     objects: &Objects,
     (bucket, key): (&str, &Bytes),
     id: Option<VersionId>,
-) -> Result<(BucketId, Option<VersionState>), StoreError> {
+) -> Result<(BucketId, Option<LocalVersion>), StoreError> {
     let work = |live: LiveBucket| async move {
         let set = objects.buckets.set_of(&live, key).await?;
         let key = RegisterKey::object(live.stamp.id, key.clone());
@@ -42,14 +42,14 @@ pub(super) async fn version_state(
         };
         let KeyVersion { version, is_delete_marker, meta } = key_version(&found)?;
         let order = order_of(found.version, &found.entry);
-        Ok((live.stamp.id, Some(VersionState { version, order, is_delete_marker, meta })))
+        Ok((live.stamp.id, Some(LocalVersion { version, order, is_delete_marker, meta })))
     };
     objects.buckets.with_live(bucket, work).await
 }
 
 pub(super) async fn set_status(
     objects: &Objects,
-    change: &Change,
+    change: &VersionChange,
     destination: &str,
     sent: &ObjectMeta,
     status: ReplicationStatus,
@@ -88,7 +88,7 @@ pub(super) async fn set_status(
 async fn revise_object(
     objects: &Objects,
     live: LiveBucket,
-    change: &Change,
+    change: &VersionChange,
     edit: &StatusEdit<'_>,
 ) -> Result<(), StoreError> {
     let revise = |old: &ObjectMeta| {
@@ -108,7 +108,7 @@ async fn revise_object(
 async fn revise_marker(
     objects: &Objects,
     (set, live): (&Set, &LiveBucket),
-    change: &Change,
+    change: &VersionChange,
     edit: &StatusEdit<'_>,
 ) -> Result<(), StoreError> {
     let key = RegisterKey::object(live.stamp.id, change.key.clone());

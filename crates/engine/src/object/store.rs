@@ -20,7 +20,7 @@ use crate::{
     meta::ObjectMeta,
     multipart::Uploads,
     object_store::ObjectStore,
-    replication::{Change, ReplicationStatus, VersionState},
+    replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{BucketSettings, Edit, Terms},
 };
 
@@ -276,14 +276,14 @@ impl ObjectStore for Store {
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-    ) -> Result<(BucketId, Option<VersionState>), StoreError> {
+    ) -> Result<(BucketId, Option<LocalVersion>), StoreError> {
         let _under_way = self.admission.operation();
         source::version_state(&self.objects, (bucket, key), version).await
     }
 
     async fn set_replication_status(
         &self,
-        change: &Change,
+        change: &VersionChange,
         destination: &str,
         sent: &ObjectMeta,
         status: ReplicationStatus,

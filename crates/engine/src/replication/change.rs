@@ -25,7 +25,7 @@ pub enum ChangeKind {
 
 /// A change of one version. Unless it is a removal, the sender sends the version's present state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Change {
+pub struct VersionChange {
     /// The bucket's name.
     pub bucket: String,
     /// The bucket's ID, because names are reused.
@@ -50,7 +50,7 @@ pub struct Change {
 
 /// A version or delete marker as a sender reads it.
 #[derive(Clone, Debug)]
-pub struct VersionState {
+pub struct LocalVersion {
     /// The ID that clients know it by.
     pub version: VersionId,
     /// Its rank among the versions of its key.
@@ -90,7 +90,12 @@ pub trait ChangeSink: Send + Sync + 'static {
     fn has_destinations(&self) -> bool;
 
     /// Sends one change. Hundreds of calls overlap, and each may take long but must end.
-    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome;
+    async fn send(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+    ) -> SendOutcome;
 }
 
 /// The changes that wait for one destination, in the whole cluster.
@@ -106,7 +111,7 @@ pub struct ChangeBacklog {
     pub oldest_micros: Option<u64>,
 }
 
-impl Change {
+impl VersionChange {
     /// The bytes that probably have to be sent.
     pub(crate) fn body_bytes(&self) -> u64 {
         if self.kind == ChangeKind::Revised { 0 } else { self.size }
@@ -132,7 +137,7 @@ pub(crate) struct ReplicationNote {
     pub(crate) change: StoredChange,
 }
 
-/// The stored form of a [`Change`] (`docs/format/feed.md`). Never reuse a number.
+/// The stored form of a [`VersionChange`] (`docs/format/feed.md`). Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct StoredChange {
     #[prost(string, tag = "1")]
@@ -157,8 +162,8 @@ pub(crate) struct StoredChange {
     removed: Option<Bytes>,
 }
 
-impl From<Change> for StoredChange {
-    fn from(change: Change) -> Self {
+impl From<VersionChange> for StoredChange {
+    fn from(change: VersionChange) -> Self {
         Self {
             bucket: change.bucket,
             bucket_id: change.bucket_id.to_bytes().to_vec(),
@@ -174,7 +179,7 @@ impl From<Change> for StoredChange {
     }
 }
 
-impl TryFrom<StoredChange> for Change {
+impl TryFrom<StoredChange> for VersionChange {
     type Error = CodecError;
 
     fn try_from(stored: StoredChange) -> Result<Self, CodecError> {

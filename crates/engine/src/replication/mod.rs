@@ -20,8 +20,8 @@ pub use crate::{
 
 pub use self::{
     change::{
-        Change, ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, LARGE_BODY_BYTES, SendOutcome,
-        VersionState,
+        ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, LARGE_BODY_BYTES, LocalVersion,
+        SendOutcome, VersionChange,
     },
     config::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     policy::check_sse_c,

@@ -21,7 +21,7 @@ use crate::{
 };
 
 use super::{
-    change::{Change, ChangeKind, ReplicationNote},
+    change::{ChangeKind, ReplicationNote, VersionChange},
     config::{BucketDestination, MirrorScope, ReplicationConfig},
 };
 
@@ -96,6 +96,7 @@ impl ReplicationPolicy {
         self.config.destinations.iter().any(|destination| {
             meta.status_at(&destination.id).is_some_and(|it| it != ReplicationStatus::Completed)
                 && self.covers(destination, key)
+                && !is_excluded(destination, meta)
         })
     }
 
@@ -116,17 +117,16 @@ impl ReplicatedWrite<'_> {
         key: &[u8],
         change: ObjectChange,
         meta: &mut ObjectMeta,
-        removal: Change,
+        removal: VersionChange,
     ) -> Option<ReplicationNote> {
         let ReplicationPolicy { config, site, .. } = self.policy;
-        let is_sse_c = meta.envelope().is_some_and(|it| it.mode() == Mode::Customer);
         // A mirror or a site may have an object that an excluded one replaces, so both are told.
         let mut destinations: Vec<String> = site.iter().map(|it| it.destination.clone()).collect();
         for destination in config.destinations.iter().filter(|it| self.policy.covers(it, key)) {
-            let BucketDestination { id, mirror, skips_sse_c, .. } = destination;
+            let BucketDestination { id, mirror, .. } = destination;
             if let Some(mirror) = mirror {
                 destinations.extend(self.is_mirrored(mirror, change).then(|| id.clone()));
-            } else if !(is_sse_c && *skips_sse_c) && self.matches_rule(id, key, change, meta) {
+            } else if !is_excluded(destination, meta) && self.matches_rule(id, key, change, meta) {
                 meta.mark_pending(id);
                 destinations.push(id.clone());
             }
@@ -137,7 +137,8 @@ impl ReplicatedWrite<'_> {
             _ => ChangeKind::Revised,
         };
         let Self { bucket, bucket_id, time_micros, .. } = *self;
-        let change = Change { bucket: bucket.to_owned(), bucket_id, time_micros, kind, ..removal };
+        let change =
+            VersionChange { bucket: bucket.to_owned(), bucket_id, time_micros, kind, ..removal };
         (!destinations.is_empty()).then(|| ReplicationNote { destinations, change: change.into() })
     }
 
@@ -175,4 +176,8 @@ impl ReplicatedWrite<'_> {
             _ => false,
         }
     }
+}
+
+fn is_excluded(destination: &BucketDestination, meta: &ObjectMeta) -> bool {
+    destination.skips_sse_c && meta.envelope().is_some_and(|it| it.mode() == Mode::Customer)
 }

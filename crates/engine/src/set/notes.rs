@@ -7,7 +7,7 @@ use prost::Message;
 use crate::{
     events::{ObjectChange, StoredNote},
     meta::ObjectMeta,
-    replication::{Change, ReplicationNote, WriteCause, order_of},
+    replication::{ReplicationNote, VersionChange, WriteCause, order_of},
 };
 
 use super::draft::Draft;
@@ -26,7 +26,7 @@ impl Draft {
         let mut replication = None;
         if let Some(write) = client.replicated_write(cause) {
             let mut meta = ObjectMeta::from_bytes(&self.metadata).expect("this node encoded it");
-            replication = write.note(key, change, &mut meta, Change::default());
+            replication = write.note(key, change, &mut meta, VersionChange::default());
             if meta.replication.is_some() {
                 self.metadata = meta.to_bytes();
             }
@@ -52,12 +52,12 @@ impl Draft {
         let ObjectMeta { lock, times, modified_micros, .. } = meta;
         let origin = meta.origin.clone();
         let last = ObjectMeta { lock, times, modified_micros, origin, ..ObjectMeta::default() };
-        let removal = Change {
+        let removal = VersionChange {
             version,
             order: order_of(found.version, &found.entry),
             is_delete_marker: found.entry.kind == EntryKind::DeleteMarker,
             removed: Some(Box::new(last)),
-            ..Change::default()
+            ..VersionChange::default()
         };
         let mut replication = None;
         if let Some(write) = write {

@@ -9,7 +9,7 @@ use holdfast_engine::{
     ObjectMeta,
     api::{ByteStream, ObjectRead},
     meta::Mode,
-    replication::{ChangeQueue, VersionState},
+    replication::{ChangeQueue, LocalVersion},
 };
 use holdfast_hashes::Md5;
 use holdfast_remote::{
@@ -80,7 +80,7 @@ pub(super) async fn put_small(
 pub(super) async fn put_range(
     transfer: &ChangeTransfer<'_>,
     call: S3Call,
-    state: &VersionState,
+    state: &LocalVersion,
     range: Range<u64>,
     md5: Option<Md5Digest>,
 ) -> SendResult<String> {

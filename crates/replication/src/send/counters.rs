@@ -1,6 +1,6 @@
 //! The statistics of one destination at one node.
 
-use holdfast_engine::replication::Change;
+use holdfast_engine::replication::VersionChange;
 use holdfast_types::view::FailingKeyView;
 
 /// Enough to show what failing keys have in common.
@@ -26,14 +26,19 @@ pub struct SendCounters {
 }
 
 impl SendCounters {
-    pub(super) fn count_success(&mut self, change: &Change) {
+    pub(super) fn count_success(&mut self, change: &VersionChange) {
         self.sent += 1;
         self.error.clear();
         self.forget(change);
     }
 
     /// `change` is `None` if the failure does not depend on the key.
-    pub(super) fn count_failure(&mut self, change: Option<&Change>, error: String, now: u64) {
+    pub(super) fn count_failure(
+        &mut self,
+        change: Option<&VersionChange>,
+        error: String,
+        now: u64,
+    ) {
         self.failed += 1;
         self.error.clone_from(&error);
         self.error_micros = now;
@@ -59,7 +64,7 @@ impl SendCounters {
         self
     }
 
-    fn forget(&mut self, change: &Change) {
+    fn forget(&mut self, change: &VersionChange) {
         self.failing_keys.retain(|failing| {
             change.key != failing.key
                 || change.bucket != failing.bucket
@@ -68,7 +73,7 @@ impl SendCounters {
     }
 }
 
-fn version_text(change: &Change) -> String {
+fn version_text(change: &VersionChange) -> String {
     if change.version.is_null() { String::new() } else { change.version.to_string() }
 }
 
@@ -78,7 +83,10 @@ mod tests {
 
     #[test]
     fn failing_keys_are_bounded_and_end_with_a_success_or_with_time() {
-        let change = |number: u64| Change { key: number.to_string().into(), ..Change::default() };
+        let change = |number: u64| VersionChange {
+            key: number.to_string().into(),
+            ..VersionChange::default()
+        };
         let mut counters = SendCounters::default();
         for number in (0..100).chain([99]) {
             counters.count_failure(Some(&change(number)), "full".to_owned(), number);

@@ -5,7 +5,7 @@
 use holdfast_engine::{
     ObjectMeta,
     api::ObjectRead,
-    replication::{ChangeKind, ChangeQueue, VersionState},
+    replication::{ChangeKind, ChangeQueue, LocalVersion},
 };
 use holdfast_remote::s3::S3Call;
 use holdfast_s3_gateway::{destinations::DestinationKind, identity::site, replica_headers};
@@ -63,7 +63,7 @@ async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
 
 async fn send_state(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     read_micros: u64,
 ) -> SendResult<()> {
     let describe = |method| replica_call(transfer, method, &state.meta, state.order, read_micros);
@@ -102,7 +102,7 @@ async fn put(
 
 async fn put_in_parts(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     create: S3Call,
 ) -> SendResult<()> {
     let filled = Box::pin(upload::fill(transfer, state, create)).await?;

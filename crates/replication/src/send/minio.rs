@@ -3,7 +3,7 @@
 //! MinIO does not order duplicates or late requests. The sender therefore looks before it writes,
 //! and compares with the source afterwards.
 
-use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationConfig, VersionState};
+use holdfast_engine::replication::{ChangeKind, ChangeQueue, LocalVersion, ReplicationConfig};
 use holdfast_types::replica;
 use http::{HeaderMap, Method};
 
@@ -58,7 +58,7 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
 
 async fn replicates_deletes(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
 ) -> SendResult<bool> {
     let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
     let config = ReplicationConfig::of(&settings.texts);
@@ -76,7 +76,7 @@ async fn look_up(transfer: &ChangeTransfer<'_>) -> SendResult<MinioCopy> {
 }
 
 /// MinIO removes a marker that it receives twice.
-async fn put_marker(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+async fn put_marker(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     match look_up(transfer).await? {
         MinioCopy::Marker => return Ok(()),
         MinioCopy::Object(found) if is_later(&found, state.order.micros()) => return Ok(()),
@@ -90,7 +90,7 @@ async fn put_marker(transfer: &ChangeTransfer<'_>, state: &VersionState) -> Send
     }
 }
 
-async fn put_object(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+async fn put_object(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     let is_null = state.version.is_null();
     let is_small = transfer.queue == ChangeQueue::Small;
     let is_new = transfer.change.kind == ChangeKind::Written && !is_null;
@@ -122,7 +122,7 @@ async fn put_object(transfer: &ChangeTransfer<'_>, state: &VersionState) -> Send
     }
 }
 
-async fn put_body(transfer: &ChangeTransfer<'_>, state: &VersionState) -> SendResult<()> {
+async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     let meta = &state.meta;
     let in_parts = body::goes_in_parts(transfer, meta)?;
     let call = match in_parts {

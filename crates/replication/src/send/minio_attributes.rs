@@ -11,7 +11,7 @@ use std::{
 
 use holdfast_engine::{
     attributes::encode_tags,
-    replication::{ChangeKind, VersionState},
+    replication::{ChangeKind, LocalVersion},
 };
 use holdfast_remote::s3::S3Call;
 use holdfast_sigv4::text::decode_query;
@@ -45,7 +45,7 @@ pub(super) fn without_time(call: S3Call) -> S3Call {
 }
 
 /// The headers that give a new version its tags and lock.
-pub(super) fn of_new_version(state: &VersionState, now_micros: u64) -> HeaderList {
+pub(super) fn of_new_version(state: &LocalVersion, now_micros: u64) -> HeaderList {
     let meta = &state.meta;
     let mut list = vec![(replica::ETAG, meta.etag.clone())];
     if !meta.tags.is_empty() {
@@ -64,7 +64,7 @@ pub(super) fn of_new_version(state: &VersionState, now_micros: u64) -> HeaderLis
 /// changed here may have been changed there, so only a repair overwrites it.
 pub(super) async fn update(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     found: &HeaderMap,
 ) -> SendResult<()> {
     let meta = &state.meta;
@@ -118,7 +118,7 @@ pub(super) fn check_removable(transfer: &ChangeTransfer<'_>, found: &HeaderMap) 
 /// Only the copy stores a timestamp, which MinIO sends when these tags are removed there.
 async fn put_tags(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     found: &HeaderMap,
 ) -> SendResult<()> {
     let tags = &state.meta.tags;

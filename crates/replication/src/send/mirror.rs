@@ -4,7 +4,7 @@
 
 use holdfast_engine::{
     attributes::ObjectAttributes,
-    replication::{ChangeKind, VersionState},
+    replication::{ChangeKind, LocalVersion},
 };
 use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 use http::{HeaderMap, Method};
@@ -43,7 +43,7 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     })
 }
 
-fn current_object(state: SourceState) -> Option<VersionState> {
+fn current_object(state: SourceState) -> Option<LocalVersion> {
     match state {
         SourceState::Present(state) if !state.is_delete_marker => Some(state),
         _ => None,
@@ -53,7 +53,7 @@ fn current_object(state: SourceState) -> Option<VersionState> {
 /// Returns whether it wrote anything.
 async fn copy(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     found: Option<HeaderMap>,
 ) -> SendResult<bool> {
     let change = transfer.change;
@@ -96,7 +96,7 @@ async fn copy(
 
 async fn put(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     source: String,
 ) -> SendResult<()> {
     let mut described = headers::content(&state.meta);

@@ -34,7 +34,7 @@ use std::{
 use futures::FutureExt as _;
 use holdfast_engine::{
     ChangeFeed, ObjectStore,
-    replication::{Change, ChangeQueue, ChangeSink, SendOutcome},
+    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
@@ -134,7 +134,7 @@ impl Replicator {
         &self,
         destination: &Arc<Destination>,
         link: &Arc<DestinationLink>,
-        change: &Change,
+        change: &VersionChange,
         queue: ChangeQueue,
     ) -> SendResult<()> {
         let client = self.client(destination).map_err(SendError::invalid)?;
@@ -163,7 +163,12 @@ impl Replicator {
     }
 
     /// Counts and logs a failure, and tells the feed what to do with the change.
-    fn report(&self, destination: &Destination, change: &Change, error: &SendError) -> SendOutcome {
+    fn report(
+        &self,
+        destination: &Destination,
+        change: &VersionChange,
+        error: &SendError,
+    ) -> SendOutcome {
         let now = self.context.clock.wall_micros();
         let is_recent = now < change.time_micros + RACE_MICROS_MAX;
         let outcome = match error {
@@ -200,7 +205,12 @@ impl ChangeSink for Replicator {
         !self.context.registry.all().is_empty()
     }
 
-    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome {
+    async fn send(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+    ) -> SendOutcome {
         let destination = match self.context.registry.find(destination).await {
             Ok(Some(destination)) => destination,
             Ok(None) => return SendOutcome::Done,

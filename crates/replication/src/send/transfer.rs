@@ -8,7 +8,7 @@ use holdfast_engine::{
     ObjectMeta, ObjectStore, StoreError,
     api::{GetObject, KeyAccess, ObjectRead, Wanted},
     meta::Mode,
-    replication::{Change, ChangeKind, ChangeQueue, VersionState},
+    replication::{ChangeKind, ChangeQueue, LocalVersion, VersionChange},
 };
 use holdfast_hashes::Md5;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
@@ -35,7 +35,7 @@ pub(super) struct SenderContext {
 
 /// What the source has now in the place of a change.
 pub(super) enum SourceState {
-    Present(VersionState),
+    Present(LocalVersion),
     Absent,
     /// The bucket was deleted, and another one may have its name.
     BucketGone,
@@ -47,7 +47,7 @@ pub(super) enum Arrival {
     Current,
     /// A state that the source has replaced meanwhile, and that may have overwritten a newer one.
     /// This change corrects it.
-    Overtaken(Box<Change>),
+    Overtaken(Box<VersionChange>),
 }
 
 /// What one attempt leaves for the next, and for the end of the transfer.
@@ -65,7 +65,7 @@ pub(super) struct ChangeTransfer<'a> {
     pub(super) destination: &'a Destination,
     pub(super) link: &'a Arc<DestinationLink>,
     pub(super) client: Arc<PooledClient>,
-    pub(super) change: &'a Change,
+    pub(super) change: &'a VersionChange,
     pub(super) queue: ChangeQueue,
     /// The size of the body that a small change has bandwidth and memory for.
     pub(super) admitted_bytes: u64,
@@ -89,7 +89,7 @@ impl ChangeTransfer<'_> {
     }
 
     pub(super) async fn read_state(&self) -> SendResult<SourceState> {
-        let Change { bucket, key, bucket_id, .. } = self.change;
+        let VersionChange { bucket, key, bucket_id, .. } = self.change;
         match self.context.store.version_state(bucket, key, self.version()).await {
             Ok((id, state)) if id == *bucket_id => {
                 Ok(state.map_or(SourceState::Absent, SourceState::Present))
@@ -122,7 +122,7 @@ impl ChangeTransfer<'_> {
     /// The present record of a version and a range of its bytes, unless it has been replaced.
     pub(super) async fn read(
         &self,
-        state: &VersionState,
+        state: &LocalVersion,
         range: Range<u64>,
     ) -> SendResult<ObjectRead> {
         let mut get = self.source_request(state.version);
@@ -150,14 +150,14 @@ impl ChangeTransfer<'_> {
     }
 
     /// The present record of a version, unless it has been replaced.
-    pub(super) async fn reread(&self, state: &VersionState) -> SendResult<ObjectMeta> {
+    pub(super) async fn reread(&self, state: &LocalVersion) -> SendResult<ObjectMeta> {
         Ok(self.read(state, 0..0).await?.info.meta)
     }
 
     /// Asks for one more change of the same key.
-    pub(super) fn overtaken(&self, kind: ChangeKind, state: &VersionState) -> Arrival {
+    pub(super) fn overtaken(&self, kind: ChangeKind, state: &LocalVersion) -> Arrival {
         let is_removed = kind == ChangeKind::Removed;
-        Arrival::Overtaken(Box::new(Change {
+        Arrival::Overtaken(Box::new(VersionChange {
             kind,
             version: state.version,
             order: state.order,

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use holdfast_engine::replication::{ChangeQueue, VersionState};
+use holdfast_engine::replication::{ChangeQueue, LocalVersion};
 use holdfast_remote::s3::{S3Call, XmlElement, expect_root};
 use holdfast_s3_gateway::destinations::DestinationKind;
 use holdfast_types::{limits::PARTS_MAX, replica};
@@ -57,7 +57,7 @@ pub(super) async fn close(transfer: &ChangeTransfer<'_>, will_resume: bool) {
 /// Sends the parts that the destination lacks. `create` starts the upload if there is none.
 pub(super) async fn fill(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     mut create: S3Call,
 ) -> SendResult<FilledUpload> {
     let meta = transfer.reread(state).await?;
@@ -122,7 +122,7 @@ impl FilledUpload {
 
 async fn begin(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     create: S3Call,
 ) -> SendResult<String> {
     let response = transfer.request(create.query("uploads", "")).await?;
@@ -143,7 +143,7 @@ async fn begin(
 /// The open upload for this version, and its parts.
 async fn resume(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
 ) -> SendResult<Option<(String, ReceivedParts)>> {
     let open = transfer.progress.lock().upload.clone();
     if let Some(upload) = open.filter(|upload| upload.order == state.order.0) {
@@ -185,7 +185,7 @@ async fn list_parts(transfer: &ChangeTransfer<'_>, id: &str) -> SendResult<Recei
 /// Sends a part unless it is there, and returns its element for the completion.
 async fn send_part(
     transfer: &ChangeTransfer<'_>,
-    state: &VersionState,
+    state: &LocalVersion,
     id: &str,
     part: PlannedPart,
     received: &ReceivedParts,

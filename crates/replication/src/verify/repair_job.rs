@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::replication::{Change, ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome};
+use holdfast_engine::replication::{
+    ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome, VersionChange,
+};
 use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::DestinationKind;
@@ -43,12 +45,12 @@ impl JobWork for RepairWork {
         let mut listing = PairListing::new(&pair, &run.job.progress.key);
         while let Some(batch) = listing.next_batch().await? {
             let keys = compare_batch(&pair, batch).await?;
-            let blank = Change {
+            let blank = VersionChange {
                 bucket: bucket.to_owned(),
                 bucket_id,
                 kind: ChangeKind::Repair,
                 time_micros: clock.wall_micros(),
-                ..Change::default()
+                ..VersionChange::default()
             };
             let changes = Box::pin(plan_changes(&pair, &keys, &blank)).await?;
             if !changes.is_empty() {
@@ -80,15 +82,15 @@ impl JobWork for RepairWork {
 async fn plan_changes(
     pair: &BucketPair,
     keys: &[ComparedKey],
-    blank: &Change,
-) -> Result<Vec<Change>, JobError> {
+    blank: &VersionChange,
+) -> Result<Vec<VersionChange>, JobError> {
     let mut changes = Vec::new();
     for ComparedKey { key, versions } in keys {
         for version in versions {
-            let change = || Change { key: key.clone().into(), ..blank.clone() };
+            let change = || VersionChange { key: key.clone().into(), ..blank.clone() };
             match (&version.listed, &version.copy) {
                 _ if !version.differs() => {}
-                (Some(listed), _) => changes.push(Change {
+                (Some(listed), _) => changes.push(VersionChange {
                     version: listed.object.version,
                     size: listed.object.meta.size,
                     order: HybridTime::from_micros(listed.object.meta.modified_micros),
@@ -109,22 +111,25 @@ async fn plan_changes(
 async fn remove_extra(
     pair: &BucketPair,
     copy: &VersionSummary,
-    change: Change,
-) -> Result<Option<Change>, JobError> {
+    change: VersionChange,
+) -> Result<Option<VersionChange>, JobError> {
     let ComparisonContext { store, replicator, .. } = &*pair.context;
     if store.version_state(&pair.bucket, &change.key, Some(copy.id)).await?.1.is_some() {
         return Ok(None);
     }
     let modified = HybridTime::from_micros(copy.modified_millis * 1000);
     let order = copy.id.order().map_or(modified, |order| order.time);
-    let change = Change { version: copy.id, order, is_delete_marker: copy.is_marker, ..change };
+    let change =
+        VersionChange { version: copy.id, order, is_delete_marker: copy.is_marker, ..change };
     if !copy.id.is_null() {
-        return Ok(Some(Change { kind: ChangeKind::Removed, ..change }));
+        return Ok(Some(VersionChange { kind: ChangeKind::Removed, ..change }));
     }
     // The order of a `null` is not listed, so the delete covers all up to now. That may include a
     // write by a node whose clock is behind, so the key's state is sent again afterwards.
-    let removal =
-        Change { order: order.max(HybridTime::from_micros(change.time_micros)), ..change.clone() };
+    let removal = VersionChange {
+        order: order.max(HybridTime::from_micros(change.time_micros)),
+        ..change.clone()
+    };
     match replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {
         SendOutcome::Done | SendOutcome::TooLarge => Ok(Some(change)),
         SendOutcome::Failed | SendOutcome::Unavailable => Err(JobError::Other(format!(

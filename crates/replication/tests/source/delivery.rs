@@ -11,7 +11,8 @@ impl SourceCluster {
 
     async fn repair(&self, keys: impl Iterator<Item = String>) {
         let kind = ChangeKind::Repair;
-        let changes = keys.map(|key| Change { key: key.into(), kind, ..Change::default() });
+        let changes =
+            keys.map(|key| VersionChange { key: key.into(), kind, ..VersionChange::default() });
         self.feed().enqueue("rule", changes.collect()).await.expect("the cluster is healthy");
     }
 
@@ -72,7 +73,7 @@ async fn a_long_transfer_is_sent_once_and_delays_no_small_object() {
     source.put("large").await;
     let acknowledged = source.cluster.clock.wall_micros();
     let [(_, change)] = source.sent(30).await.try_into().unwrap();
-    source.feed().enqueue("rule", vec![Change { size: 1 << 30, ..change }]).await.unwrap();
+    source.feed().enqueue("rule", vec![VersionChange { size: 1 << 30, ..change }]).await.unwrap();
     source.put("small").await;
     assert_eq!(source.sent(1).await.len(), 1);
     assert_eq!(source.sent(800).await, [], "a second transfer began");

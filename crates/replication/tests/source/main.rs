@@ -15,7 +15,7 @@ use std::{
 use holdfast_engine::{
     Engine, Knobs, ObjectStore,
     api::{ObjectInfo, PutObject},
-    replication::{Change, ChangeKind, ChangeQueue, ChangeSink, SendOutcome},
+    replication::{ChangeKind, ChangeQueue, ChangeSink, SendOutcome, VersionChange},
     testing::{Cluster, body},
 };
 use holdfast_macros::dyn_async;
@@ -30,7 +30,7 @@ const ONE_RULE: &str = r#"{"destinations": [{"id": "rule"}], "rules": [
 #[derive(Default)]
 struct ScriptedSink {
     is_down: AtomicBool,
-    calls: Mutex<Vec<(String, Change, SendOutcome)>>,
+    calls: Mutex<Vec<(String, VersionChange, SendOutcome)>>,
 }
 
 #[dyn_async]
@@ -39,7 +39,12 @@ impl ChangeSink for ScriptedSink {
         true
     }
 
-    async fn send(&self, destination: &str, change: &Change, queue: ChangeQueue) -> SendOutcome {
+    async fn send(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+    ) -> SendOutcome {
         let is = |start: &str| change.key.starts_with(start.as_bytes());
         let (outcome, millis) = match queue {
             _ if is("503") || self.is_down.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 1),
@@ -96,7 +101,7 @@ impl SourceCluster {
     }
 
     /// Waits, and returns the successful transfers that have begun since the last call.
-    async fn sent(&self, seconds: u64) -> Vec<(String, Change)> {
+    async fn sent(&self, seconds: u64) -> Vec<(String, VersionChange)> {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let calls = self.sinks.iter().flat_map(|sink| std::mem::take(&mut *sink.calls.lock()));
         calls.filter(|call| call.2 == SendOutcome::Done).map(|call| (call.0, call.1)).collect()

@@ -21,7 +21,7 @@ impl SourceCluster {
         names.join(" ")
     }
 
-    async fn only_change(&self) -> Change {
+    async fn only_change(&self) -> VersionChange {
         let [(_, change)] = self.sent(1).await.try_into().expect("there is one change");
         change
     }
@@ -31,7 +31,7 @@ impl SourceCluster {
         found.expect("the cluster is healthy").1.expect("the version exists").meta
     }
 
-    async fn complete(&self, change: &Change, sent: &ObjectMeta) -> Option<&'static str> {
+    async fn complete(&self, change: &VersionChange, sent: &ObjectMeta) -> Option<&'static str> {
         let status = ReplicationStatus::Completed;
         let stored = self.store().set_replication_status(change, "rule", sent, status).await;
         stored.expect("the cluster is healthy");

@@ -6,7 +6,7 @@ use prost::Message;
 
 use crate::{
     meta::ListedMeta,
-    replication::{Change, ChangeQueue, ReplicationNote, StoredChange, order_of},
+    replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of},
 };
 
 /// In the order in which a change can pass through them.
@@ -46,13 +46,13 @@ struct StoredChanges {
     changes: Vec<StoredChange>,
 }
 
-pub(super) fn encode_changes(changes: &[Change]) -> Vec<u8> {
+pub(super) fn encode_changes(changes: &[VersionChange]) -> Vec<u8> {
     StoredChanges { changes: changes.iter().cloned().map(Into::into).collect() }.encode_to_vec()
 }
 
-pub(super) fn decode_changes(metadata: Bytes) -> Result<Vec<Change>, CodecError> {
+pub(super) fn decode_changes(metadata: Bytes) -> Result<Vec<VersionChange>, CodecError> {
     let stored = StoredChanges::decode(metadata).map_err(|_| CodecError::Unknown("feed record"))?;
-    stored.changes.into_iter().map(Change::try_from).collect()
+    stored.changes.into_iter().map(VersionChange::try_from).collect()
 }
 
 /// The encoded change of an entry, with each of its targets.
@@ -62,7 +62,8 @@ pub(in crate::feed) fn changes_of(
     note: &[u8],
 ) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
     let note = ReplicationNote::decode(note).map_err(|_| CodecError::Unknown("event note"))?;
-    let mut change = Change { key: key.name.clone(), ..Change::try_from(note.change)? };
+    let mut change =
+        VersionChange { key: key.name.clone(), ..VersionChange::try_from(note.change)? };
     if change.removed.is_none() {
         let meta = ListedMeta::from_bytes(&entry.metadata)?;
         change.version = meta.version_id(register);
@@ -85,8 +86,10 @@ mod tests {
     #[test]
     fn records_round_trip_and_damaged_ones_are_read_or_refused() {
         let removed = Some(Box::default());
-        let removal = Change { kind: ChangeKind::Removed, removed, ..Change::default() };
-        let changes = [Change { key: "k".into(), size: 7, ..Change::default() }, removal];
+        let removal =
+            VersionChange { kind: ChangeKind::Removed, removed, ..VersionChange::default() };
+        let changes =
+            [VersionChange { key: "k".into(), size: 7, ..VersionChange::default() }, removal];
         let stored = [encode_changes(&changes[..1]), encode_changes(&changes[1..])].concat();
         assert_eq!(decode_changes(stored.clone().into()).unwrap(), changes);
         let check = |(at, byte): (Index, u8)| {

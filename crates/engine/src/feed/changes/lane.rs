@@ -21,7 +21,7 @@ use crate::{
         format::RecordName,
         records::{FeedRecord, all_of, remove, replace, store},
     },
-    replication::{Change, ChangeQueue, ChangeSink, SendOutcome},
+    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
     set::sets::Sets,
     task,
 };
@@ -80,7 +80,7 @@ pub(super) struct LaneShare {
 /// A record with its changes.
 pub(super) struct ChangeRecord {
     pub(super) stored: FeedRecord,
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<VersionChange>,
     /// Determines its owner, and names it in claims.
     pub(super) id: u64,
 }
@@ -177,7 +177,7 @@ impl ChangeLane {
             .ok()?;
         let id = match (self.queue, changes.first()) {
             // A repair may queue a body that is being sent. Both records then have one ID.
-            (ChangeQueue::Large, Some(Change { key, version, .. })) => {
+            (ChangeQueue::Large, Some(VersionChange { key, version, .. })) => {
                 xxh3_64_with_seed(key, (version.0 ^ (version.0 >> 64)) as u64)
             }
             _ => stored.name.nonce,
@@ -255,7 +255,7 @@ pub(super) async fn store_changes(
     sets: &Sets,
     (queue, destination): (ChangeQueue, &str),
     stored_micros: u64,
-    changes: &[Change],
+    changes: &[VersionChange],
 ) -> Result<(), StoreError> {
     let mut writes = Vec::new();
     for chunk in changes.chunks(queue.record_changes_max()) {

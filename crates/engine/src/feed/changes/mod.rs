@@ -24,7 +24,7 @@ use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 
 use crate::{
     error::{StoreError, damaged},
-    replication::{Change, ChangeBacklog, ChangeSink},
+    replication::{ChangeBacklog, ChangeSink, VersionChange},
     set::{Set, sets::Sets},
 };
 
@@ -80,12 +80,13 @@ impl ChangeFeed {
     pub async fn enqueue(
         &self,
         destination: &str,
-        mut changes: Vec<Change>,
+        mut changes: Vec<VersionChange>,
     ) -> Result<(), StoreError> {
         let sets = &self.sets;
         sets.require_level(ClusterLevel::RECOVERY, "replication").await?;
         for queue in QUEUES {
-            let own: Vec<Change> = changes.extract_if(.., |it| it.queue() == queue).collect();
+            let own: Vec<VersionChange> =
+                changes.extract_if(.., |it| it.queue() == queue).collect();
             Box::pin(store_changes(sets, (queue, destination), sets.now_micros(), &own)).await?;
         }
         Ok(())
@@ -137,7 +138,7 @@ impl ChangeFeed {
         &self,
         destination: &str,
         limit: usize,
-    ) -> Result<Vec<Change>, StoreError> {
+    ) -> Result<Vec<VersionChange>, StoreError> {
         let mut changes = Vec::new();
         for (set, range) in self.ranges(destination) {
             let mut next = Some(range);
@@ -185,13 +186,13 @@ async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, St
         for record in &records {
             let changes = changes_in(record)?;
             backlog.changes += changes.len() as u64;
-            backlog.bytes += changes.iter().map(Change::body_bytes).sum::<u64>();
+            backlog.bytes += changes.iter().map(VersionChange::body_bytes).sum::<u64>();
             backlog.oldest_micros.get_or_insert(record.name.stored_micros);
         }
     }
     Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })
 }
 
-fn changes_in(record: &FeedRecord) -> Result<Vec<Change>, StoreError> {
+fn changes_in(record: &FeedRecord) -> Result<Vec<VersionChange>, StoreError> {
     decode_changes(record.metadata.clone()).map_err(|error| damaged(&record.name.key(), &error))
 }
