@@ -17,7 +17,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 72] = [
+const KNOWN: [&str; 73] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
