@@ -4,6 +4,7 @@ import json
 import re
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
@@ -90,6 +91,20 @@ def test_event_rules_are_added_edited_and_removed(tab, cluster):
         tab.submit("Remove")
         expect(tab.button("Remove rule")).to_have_count(left)
     cluster.adminctl("events", "remove", "rules:webhook")
+
+
+def test_a_job_is_paused_and_cancelled(tab, cluster):
+    tab.open("jobs")
+    rows = tab.scope().get_by_role("row")
+    rows.filter(has_text="rewrap").get_by_role("button", name="Change").click()
+    tab.field("Percent of the time").fill("0")
+    tab.submit("Save")
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(cluster.adminctl, "kms", "rewrap", "docs", check=False)
+        expect(rows.filter(has_text="rewrap of docs")).to_contain_text("paused")
+        tab.click("Cancel job")
+        assert "cancelled" in waiting.result().stderr
+    cluster.adminctl("jobs", "pace", "rewrap", 100)
 
 
 def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):

@@ -54,8 +54,8 @@ pub(super) async fn compare_again(
 
 async fn compare_key(pair: &BucketPair, mut listed: KeyVersions) -> Result<ComparedKey, JobError> {
     let mut mirrored = None;
-    let has_any = !(listed.originals.is_empty() && listed.copies.is_empty());
-    if pair.is(DestinationKind::Mirror) && has_any {
+    let may_be_extra = || !listed.copies.is_empty() && !pair.scope.allows_extra(&listed.key, false);
+    if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra()) {
         mirrored = head(pair, &pair.call(Method::HEAD, &listed.key)).await?;
         let size = |found: &HeaderMap| found.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         let sizes = mirrored.iter().map(|found| size(found).unwrap_or(0));

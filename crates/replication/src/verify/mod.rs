@@ -35,7 +35,7 @@ pub use self::verify_job::SiteCheck;
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::{CONTENT, ComparisonContext, DESTINATION},
-    repair_job::RepairWork,
+    repair_job::{RepairWork, WEEKLY},
     scope::DestinationScope,
     verify_job::VerifyWork,
 };
@@ -276,7 +276,7 @@ impl Verifier {
             match old.map_or(RepairStep::First, |old| old.next_step(&scope, &jobs, now)) {
                 RepairStep::None => continue,
                 RepairStep::First => complete_micros = None,
-                RepairStep::Weekly => {}
+                RepairStep::Weekly => job.arguments.extend([(WEEKLY.into(), "true".into())]),
                 RepairStep::Continue(last) => {
                     let JobView { arguments, started_micros, progress, .. } = last.clone();
                     job = JobView { arguments, started_micros, progress, ..job };

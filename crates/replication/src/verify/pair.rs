@@ -88,12 +88,12 @@ impl BucketPair {
         expect_root(&Box::pin(self.client.fetch(call, Bytes::new())).await?, root)
     }
 
-    /// Rules that the key may not read count as none, so nothing is skipped because of them.
+    /// Rules that the destination does not return count as none, so nothing is skipped because of them.
     async fn read_remote_expiry(&self) -> Result<Option<ExpiryForecast>, CallError> {
         let call = self.call(Method::GET, "").query("lifecycle", "");
         let mut rules = match self.fetch_xml(&call, "LifecycleConfiguration").await {
             Ok(rules) => rules,
-            Err(error) if error.is_transient() => return Err(error),
+            Err(error @ CallError::Unreachable { .. }) => return Err(error),
             Err(_) => return Ok(None),
         };
         rules.children.retain(|child| child.name == "Rule");

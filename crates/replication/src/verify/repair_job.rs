@@ -1,5 +1,5 @@
 //! The job that queues a change for each version that a destination lacks or has in another state.
-//! It removes versions only from a standby (INV-REPAIR-2).
+//! It removes versions only from a standby, and only on request (INV-REPAIR-2).
 
 use std::sync::Arc;
 
@@ -23,6 +23,10 @@ use super::{
     pair::{BucketPair, ComparisonContext, DESTINATION},
 };
 
+/// The argument of a repair that nobody asked for. It removes nothing, because the standby may have
+/// the last copy of what the primary has lost with its drives.
+pub(super) const WEEKLY: &str = "weekly";
+
 pub(super) struct RepairWork {
     pub(super) context: Arc<ComparisonContext>,
     pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
@@ -42,6 +46,7 @@ impl JobWork for RepairWork {
         if pair.scope.idle_reason.is_some() {
             return Ok(());
         }
+        let removes = pair.is(DestinationKind::Site) && run.job.argument(WEEKLY).is_empty();
         let mut listing = PairListing::new(&pair, &run.job.progress.key);
         while let Some(batch) = listing.next_batch().await? {
             let keys = compare_batch(&pair, batch).await?;
@@ -52,12 +57,12 @@ impl JobWork for RepairWork {
                 time_micros: clock.wall_micros(),
                 ..VersionChange::default()
             };
-            let changes = Box::pin(plan_changes(&pair, &keys, &blank)).await?;
+            let changes = Box::pin(plan_changes(&pair, &keys, &blank, removes)).await?;
             if !changes.is_empty() {
                 Box::pin(feed.enqueue(&pair.destination.id, changes)).await?;
             }
             for version in keys.iter().flat_map(|key| &key.versions) {
-                count(run, version, pair.is(DestinationKind::Site));
+                count(run, version, removes);
             }
             run.advance(&listing.position).await;
         }
@@ -83,6 +88,7 @@ async fn plan_changes(
     pair: &BucketPair,
     keys: &[ComparedKey],
     blank: &VersionChange,
+    removes: bool,
 ) -> Result<Vec<VersionChange>, JobError> {
     let mut changes = Vec::new();
     for ComparedKey { key, versions } in keys {
@@ -97,7 +103,7 @@ async fn plan_changes(
                     is_delete_marker: listed.is_delete_marker,
                     ..change()
                 }),
-                (None, Some(copy)) if pair.is(DestinationKind::Site) => {
+                (None, Some(copy)) if removes => {
                     changes.extend(remove_extra(pair, copy, change()).await?);
                 }
                 (None, _) => {}
@@ -140,10 +146,10 @@ async fn remove_extra(
     }
 }
 
-fn count(run: &mut JobRun, version: &ComparedVersion, is_site: bool) {
+fn count(run: &mut JobRun, version: &ComparedVersion, removes: bool) {
     match (&version.verdict, &version.original) {
         (VersionVerdict::Skipped, _) => run.add("skipped", 1),
-        (VersionVerdict::Extra, _) => run.add(if is_site { "removed" } else { "extra" }, 1),
+        (VersionVerdict::Extra, _) => run.add(if removes { "removed" } else { "extra" }, 1),
         (_, None) => {}
         (_, Some(original)) => {
             run.add("source_versions", 1);
