@@ -15,6 +15,7 @@ PAGES = {
     "buckets": {},
     "objects": {"bucket": "docs"},
     "object": {"bucket": "docs", "key": "table.csv"},
+    "models": {},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
     **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "replication", "kms")},

@@ -99,6 +99,7 @@ impl HubBucket {
             let xml = self.get("", &[("uploads", ""), ("prefix", prefix)]).await?;
             let page = expect_root(&xml, "ListMultipartUploadsResult")?;
             for upload in page.children.iter().filter(|child| child.name == "Upload") {
+                note(&format!("aborting an unfinished upload of {}", upload.text_of("Key")));
                 self.abort_upload(upload.text_of("Key"), upload.text_of("UploadId")).await?;
             }
             Ok::<(), CallError>(())

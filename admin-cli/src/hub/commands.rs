@@ -13,6 +13,9 @@ use url::Url;
 
 pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
 
+/// All paths together. With the most files, a commit's list then still fits a node's cache.
+const PATHS_BYTES_MAX: usize = 16 << 20;
+
 const TOKEN_SECONDS_MAX: u64 = 3_650 * 86_400;
 
 #[derive(Subcommand)]
@@ -126,6 +129,8 @@ impl FilePatterns {
         let unused = self.include.iter().find(|it| !files.keys().any(|path| it.matches(path)));
         let problem = if files.len() > COMMIT_FILES_MAX {
             format!("there are more than {COMMIT_FILES_MAX} files; select some with --include")
+        } else if files.keys().map(String::len).sum::<usize>() > PATHS_BYTES_MAX {
+            "the files' paths are too long in total; select some with --include".to_owned()
         } else if let Some(path) = files.keys().find(|path| !is_file_path(path)) {
             format!("the path {path:?} is unsafe or too long; leave it out with --exclude")
         } else if let Some(pattern) = unused {

@@ -71,6 +71,9 @@ pub(super) async fn remove(
     for revision in &revisions {
         remove_revision(bucket, repository, revision).await.map_err(failure)?;
     }
+    // A killed import may have left uploads, but no object.
+    let prefix = revision.as_ref().map_or(repository.prefix(), |it| repository.files_prefix(it));
+    bucket.abort_uploads(&prefix).await;
     let has_forgotten = args.forget && forget(bucket, &args.target).await.map_err(failure)?;
     if revisions.is_empty() && !has_forgotten {
         let name = revision.as_ref().map_or(String::new(), |name| format!("@{name}"));
@@ -100,7 +103,6 @@ async fn remove_revision(
         }
         bucket.delete(&[key]).await?;
     }
-    bucket.abort_uploads(&revision.prefix).await;
     bucket.delete(&bucket.keys_below(&revision.prefix).await?).await
 }
 
