@@ -97,8 +97,9 @@ def test_bad_rules_are_refused_with_their_cause(pair):
         ("<And>", "<Tag/><And>", "more than one Tag"),
         ("</Bucket>", "</Bucket><Metrics/>", "Metrics.* not implemented"),
     ]:
-        with pytest.raises(ClientError, match=cause):
+        with pytest.raises(ClientError) as refused:
             put_xml(s3, bucket, xml.replace(old, new))
+        assert re.search(cause, str(refused.value.response["Error"]))
     [stored] = s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]["Rules"]
     assert stored["Filter"] == {"Prefix": "a&b"}
 
