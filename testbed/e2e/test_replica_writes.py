@@ -197,6 +197,15 @@ def test_a_foreign_id_is_stored_once_whatever_its_time(version):
     assert (version.send("DELETE", order=9000), version.count()) == ("OK", 0)
 
 
+def test_a_change_from_minio_without_a_time_sets_tags_but_removes_nothing(cluster, version):
+    version.send("PUT", tags("a", 1) | hold("ON", 1))
+    copy = {"x-amz-replication-status": "REPLICA", "x-minio-source-mtime": date(WRITTEN)}
+    copy |= REQUEST | {"x-amz-copy-source": version.path}
+    for headers, tag in [({}, "a"), ({"x-amz-tagging": "t=b"}, "b"), (tags("", 1), "")]:
+        assert (send(cluster, "PUT", version.path, copy | headers)[0], version.tag()) == (200, tag)
+    assert version.s3.head_object(**version.at)["ObjectLockLegalHoldStatus"] == "ON"
+
+
 def test_a_marker_from_minio_is_removed_only_by_a_later_time(cluster, version):
     for seconds, count in [(0, 1), (0, 1), (0.0009, 1), (1, 0)]:
         headers = {"x-amz-replication-status": "REPLICA", "x-minio-source-mtime": date(WRITTEN + seconds)}

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 from harness import run, shared, until
-from minio_server import KMS_KEY, MC, MINIO, running_minio
+from minio_server import KMS_KEY, MC, MINIO, find_program, running_minio
 from replication import root_keys, versions, wait_equal
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
@@ -23,9 +23,10 @@ COMPARED = [
 ]
 
 
-@pytest.fixture(scope="module")
-def minio(tmp_path_factory):
-    with running_minio(tmp_path_factory.mktemp("minio"), MINIO_SCANNER_SPEED="fastest") as server:
+@pytest.fixture(scope="module", params=["server", pytest.param("2023", marks=pytest.mark.long("a second MinIO"))])
+def minio(request, tmp_path_factory):
+    program = find_program("minio", f"ci-minio-{request.param}")
+    with running_minio(tmp_path_factory.mktemp("minio"), program=program, MINIO_SCANNER_SPEED="fastest") as server:
         yield server
 
 
@@ -68,6 +69,7 @@ def test_versions_arrive_with_their_ids_and_attributes(minio, cluster, bucket):
     add_rule(minio, cluster, bucket)
     described = {"ContentType": "a/b", "CacheControl": "no-cache", "Metadata": {"colour": "red"}, "Tagging": "a=b"}
     locked = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": LATER, "ChecksumAlgorithm": "SHA256"}
+    described |= {"ChecksumAlgorithm": "CRC32", "ChecksumType": "FULL_OBJECT"}
     for number, options in enumerate([described, locked, {"ServerSideEncryption": "AES256"}]):
         for size in (0, 1000, 9 << 20):
             at = {"Bucket": bucket, "Key": f"é +{number}/{size}"}

@@ -227,6 +227,9 @@ pub struct UploadReplica {
     /// The times of the upload's attributes.
     #[prost(message, required, tag = "2")]
     pub times: AttributeTimes,
+    /// The ETag, which only newer releases repeat in the completion.
+    #[prost(string, optional, tag = "3")]
+    pub etag: Option<String>,
 }
 
 /// PutObject.

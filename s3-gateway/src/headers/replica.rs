@@ -66,11 +66,9 @@ pub(crate) fn described(
     })
 }
 
-/// When the attributes were last changed. MinIO's default is the exact time of its version, which
-/// an imported copy does not have.
+/// When the attributes were last changed.
 pub(crate) fn times(headers: &HeaderMap) -> S3Result<AttributeTimes> {
-    let written = nanos(headers, ORDER)?.unwrap_or(0);
-    let micros = |name| nanos(headers, name).map(|nanos| nanos.unwrap_or(written) / 1000);
+    let micros = |name| nanos(headers, name).map(|nanos| nanos.unwrap_or(0) / 1000);
     Ok(AttributeTimes {
         tags: micros(TAGS_TIME)?,
         acl: micros(ACL_TIME)?,
@@ -129,7 +127,7 @@ fn parsed<T>(
     value.map(Some).ok_or_else(|| invalid("InvalidArgument", format!("{name} must be {expected}")))
 }
 
-fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {
+pub(crate) fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {
     let Some(value) = headers.get(ETAG) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
     let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b'"';

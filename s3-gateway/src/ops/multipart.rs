@@ -46,14 +46,20 @@ pub(crate) async fn create(
     let initiator = gateway.authority.initiator().await.map_err(s3_error)?;
     attributes.headers.extend(initiator.map(|user| (INITIATOR.to_owned(), user)));
     let input = request.input;
-    let composite = composite(algorithm, input.checksum_type.as_ref())?;
+    let replica = replica::of_new_upload(gateway)?;
+    // MinIO sends the object's checksum instead of its algorithm, and calls each one COMPOSITE.
+    let of_minio = replica.as_ref().map(|_| integrity_headers::named(&request.headers));
+    let (algorithm, composite) = match of_minio.transpose()?.flatten() {
+        Some(sum) => (Some(sum.algorithm), sum.value.contains('-') || !sum.algorithm.allows(false)),
+        None => (algorithm, composite(algorithm, input.checksum_type.as_ref())?),
+    };
     let create = api::CreateUpload {
         bucket: input.bucket.clone(),
         key: Bytes::from(input.key.clone()),
         attributes,
         checksum_algorithm: algorithm.map(|algorithm| algorithm.name().to_owned()),
         checksum_composite: composite,
-        replica: replica::of_new_upload(gateway)?,
+        replica,
         encryption: Encrypting(gateway).new_object(&input.bucket, None).await?,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
@@ -147,7 +153,12 @@ pub(crate) async fn complete(
     };
     if is_replica_write(&request.headers) {
         let sent = replica::of_completion(gateway, &input.bucket, begun.as_ref());
-        complete.replica = Some(Box::pin(sent).await?);
+        let sent = Box::pin(sent).await?;
+        // Its checksum type is unreliable; see `create`.
+        if sent.sender.is_minio() {
+            complete.announced.composite = None;
+        }
+        complete.replica = Some(sent);
     }
     let gateway = begun.map_or_else(|| gateway.clone(), |it| as_begun(gateway, &it.attributes));
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;

@@ -50,7 +50,8 @@ pub(super) fn of_new_upload(gateway: &Gateway) -> S3Result<Option<UploadReplica>
         return Ok(None);
     }
     let version = replica::version(&facts.uri)?.to_string();
-    Ok(Some(UploadReplica { version, times: replica::times(&facts.headers)? }))
+    let times = replica::times(&facts.headers)?;
+    Ok(Some(UploadReplica { version, times, etag: replica::etag(&facts.headers)? }))
 }
 
 /// The version that a completion stores. `upload` is `None` if it is no longer open.
@@ -66,8 +67,9 @@ pub(super) async fn of_completion(
     let mut sent = replica::described(VersionId::NULL, sender, &gateway.authority.facts.headers)?;
     if let Some(UploadInfo { attributes, replica: kept, .. }) = upload {
         let unnamed = || invalid("InvalidArgument", "a replica write needs a versionId");
-        let UploadReplica { version, times } = kept.as_ref().ok_or_else(unnamed)?;
+        let UploadReplica { version, times, etag } = kept.as_ref().ok_or_else(unnamed)?;
         let api::ObjectAttributes { tags, acl, lock, .. } = attributes.clone();
+        sent.etag = sent.etag.take().or_else(|| etag.clone());
         sent.version = version.parse().map_err(|_| unnamed())?;
         sent.state = Some(ReplicaState { tags, acl, lock, times: *times });
     }

@@ -51,11 +51,30 @@ pub(crate) fn merged(
         meta.headers.clone_from(&sent.headers);
         meta.user.clone_from(&sent.user);
     }
-    if let Some(sent) = &replica.state {
-        merge_tags_and_acl(&mut meta, sent, replica.sender);
-        merge_lock(&mut meta, sent, replica.sender);
+    if let Some(mut sent) = replica.state.clone() {
+        if replica.sender.is_minio() {
+            fill_missing_times(&mut sent, replica.modified_micros, old);
+        }
+        merge_tags_and_acl(&mut meta, &sent, replica.sender);
+        merge_lock(&mut meta, &sent, replica.sender);
     }
     if meta == *old { Err(IS_THERE) } else { Ok(meta) }
+}
+
+/// MinIO sends no time for an attribute that it never had, and its releases of 2023 send none with
+/// any change. Such a value wins over a change with a time only if it sets tags or adds protection.
+fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta) {
+    let until = |retention: Option<Retention>| retention.map(|it| it.until_micros);
+    let is_longer = until(sent.lock.retention) > until(stored.lock.retention);
+    for (theirs, ours, wins) in [
+        (&mut sent.times.tags, stored.times.tags, !sent.tags.is_empty()),
+        (&mut sent.times.retention, stored.times.retention, is_longer),
+        (&mut sent.times.legal_hold, stored.times.legal_hold, sent.lock.legal_hold == Some(true)),
+    ] {
+        if *theirs == 0 {
+            *theirs = if wins { ours.max(written) } else { written };
+        }
+    }
 }
 
 fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
@@ -64,9 +83,10 @@ fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: Replic
     let wins = |theirs: u64, ours: u64, wins_tie: bool| {
         ours <= written || theirs > ours || (theirs == ours && wins_tie)
     };
-    // MinIO removes tags without raising their time, and has no ACLs.
+    // MinIO has no ACLs, and removes tags without raising their time. A standby gets that removal
+    // from its primary, so an empty set wins every tie.
     let is_minio = sender.is_minio();
-    if wins(sent.times.tags, meta.times.tags, is_minio || sent.tags > meta.tags) {
+    if wins(sent.times.tags, meta.times.tags, is_minio || sent.tags < meta.tags) {
         meta.tags.clone_from(&sent.tags);
         meta.times.tags = sent.times.tags;
     }
