@@ -50,6 +50,7 @@ def forge(source, destination, at, body):
     def as_replica(request, **_):
         request.url += f"?versionId={at['VersionId']}"
         request.headers["x-minio-source-replication-request"] = "true"
+        request.headers["x-amz-replication-status"] = "REPLICA"
         request.headers["x-minio-source-mtime"] = original["LastModified"].strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         request.headers["x-minio-source-etag"] = original["ETag"].strip('"')
 
@@ -96,6 +97,7 @@ def test_every_planted_difference_is_found(pair):
 
 
 @pytest.mark.skipif(not MINIO, reason="MinIO is not installed")
+@pytest.mark.long("CI plants them in Holdfast, and verifies an equal MinIO")
 def test_planted_differences_are_found_and_repaired_at_minio(pair, folder):
     with running_minio(folder) as minio:
         for s3 in (pair.source.s3(), minio.s3):
