@@ -24,7 +24,7 @@ def mirror(source, bucket, url, keys, *arguments):
     wait_replicated(source, bucket)
 
 
-def check_mirror_to(source, bucket, url, keys):
+def check_mirror_to(source, bucket, url, keys, folds_spaces=False):
     s3 = source.s3()
     remote = client(url, *keys)
     s3.create_bucket(Bucket=bucket)
@@ -38,6 +38,8 @@ def check_mirror_to(source, bucket, url, keys):
     for key in names:
         copy, original = (seen(it, bucket, key, "ContentType", "CacheControl", "Metadata") for it in (remote, s3))
         del copy["Metadata"]["holdfast-source"]
+        if folds_spaces:
+            original["Metadata"] = {name: " ".join(value.split()) for name, value in original["Metadata"].items()}
         assert copy == original, key
     source.adminctl("replicate", "verify", bucket, "--content")
 
@@ -45,7 +47,7 @@ def check_mirror_to(source, bucket, url, keys):
 @pytest.mark.skipif(not GARAGE, reason="Garage is not installed")
 def test_a_mirror_to_garage_verifies(pair, folder):
     with running_garage(folder, "garage") as url:
-        check_mirror_to(pair.source, "garage", url, GARAGE_KEYS)
+        check_mirror_to(pair.source, "garage", url, GARAGE_KEYS, folds_spaces=True)
 
 
 @pytest.mark.long("CI mirrors to Garage")

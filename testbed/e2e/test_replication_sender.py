@@ -188,6 +188,17 @@ def test_another_endpoint_takes_over_and_the_bandwidth_limit_covers_all_sizes(pa
         assert any(request.refusal for request in first.requests)
 
 
+def test_a_destination_that_refuses_a_body_early_has_its_cause_shown(pair):
+    """No proxy reads the body here, so the refusal comes while it is being sent."""
+    bucket = pair.replicated_bucket()
+    source = pair.source.s3()
+    pair.source.adminctl("kms", "create", "only-here")
+    encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "only-here"}
+    source.put_object(Bucket=bucket, Key="k", Body=bytes(8 * MIB), **encryption)
+    [failing] = until("the key should fail", lambda: status(pair.source, bucket)["failing_keys"])
+    assert "only-here" in failing["error"]
+
+
 @pytest.mark.long("CI resumes a short transfer on one node")
 def test_a_ten_minute_transfer_survives_restarts_and_is_sent_about_once(pair):
     size = 150 * MIB

@@ -6,7 +6,7 @@ import pytest
 from destination_proxy import lose_first_responses, proxy_to
 from harness import run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MINIO, SECRET_KEY, running_minio
-from replicated_objects import HEADERS, put_all_shapes, seen, set_tags, tags_of
+from replicated_objects import HEADERS, MIB, put_all_shapes, put_parts, seen, set_tags, tags_of
 from replication import add_destination, bucket_numbers, create_versioned, root_keys, status, versions, wait_replicated
 
 pytestmark = pytest.mark.skipif(not MINIO, reason="MinIO is not installed")
@@ -60,6 +60,26 @@ def test_versions_keep_their_ids_and_encryption_also_when_their_tags_change(sour
         assert seen(minio.s3, bucket, key, *fields) == seen(s3, bucket, key, *fields), key
         assert tags_of(minio.s3, Bucket=bucket, Key=key) == tags_of(s3, Bucket=bucket, Key=key), key
     source.adminctl("replicate", "verify", bucket, "--content")
+
+
+def test_a_large_object_is_readable_in_a_bucket_that_minio_encrypts(source, minio):
+    bucket = replicated(source, minio)
+    minio.mc("encrypt", "set", "sse-s3", f"old/{bucket}")
+    source.s3().put_object(Bucket=bucket, Key="k", Body=bytes(9 * MIB))
+    wait_replicated(source, bucket)
+    assert seen(minio.s3, bucket, "k", "ETag") == seen(source.s3(), bucket, "k", "ETag")
+    assert "Uploads" not in minio.s3.list_multipart_uploads(Bucket=bucket, Prefix="k")
+
+
+@pytest.mark.parametrize("options", [{}, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "main"}])
+def test_an_upload_resumes_with_the_parts_that_minio_has(source, minio, options):
+    with proxy_to(minio.url) as proxy:
+        bucket = replicated(source, minio, proxy.url)
+        proxy.intercept = lambda request: setattr(request, "loses_response", request.query.get("partNumber") == "2")
+        put_parts(source.s3(), bucket, "k", {1: 8 * MIB, 2: 1}, **options)
+        wait_replicated(source, bucket)
+        assert sum(request.query.get("partNumber") == "1" for request in proxy.requests) == 1
+    assert seen(minio.s3, bucket, "k", "ETag") == seen(source.s3(), bucket, "k", "ETag")
 
 
 def test_markers_and_deletes_arrive_once_although_responses_are_lost(source, minio):

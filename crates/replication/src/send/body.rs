@@ -84,6 +84,13 @@ pub(super) async fn put_range(
     range: Range<u64>,
     md5: Option<Md5Digest>,
 ) -> SendResult<String> {
+    let _permit = match transfer.queue {
+        ChangeQueue::Large => transfer.link.server.parts.acquire().await.ok(),
+        ChangeQueue::Small => None,
+    };
+    if transfer.context.registry.get(&transfer.destination.id).is_none() {
+        return Err(SendError::invalid("the destination was removed"));
+    }
     let md5 = match md5 {
         Some(md5) => md5,
         None => md5_of(transfer.read(state, range.clone()).await?.body).await?,

@@ -13,7 +13,7 @@ use http::HeaderMap;
 
 pub(super) type HeaderList = Vec<(String, String)>;
 
-const SSE: &str = "x-amz-server-side-encryption";
+pub(super) const SSE: &str = "x-amz-server-side-encryption";
 
 pub(super) fn owned(headers: Vec<(&str, String)>) -> HeaderList {
     headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()

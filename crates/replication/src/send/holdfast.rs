@@ -105,7 +105,8 @@ async fn put_in_parts(
     state: &LocalVersion,
     create: S3Call,
 ) -> SendResult<()> {
-    let filled = Box::pin(upload::fill(transfer, state, create)).await?;
+    let started = Box::pin(upload::start(transfer, state, create)).await?;
+    let filled = Box::pin(upload::fill(transfer, state, started)).await?;
     let read_micros = transfer.now_micros();
     let meta = transfer.reread(state).await?;
     transfer.note_sending(&meta)?;

@@ -3,8 +3,13 @@
 //! MinIO does not order duplicates or late requests. The sender therefore looks before it writes,
 //! and compares with the source afterwards.
 
-use holdfast_engine::replication::{ChangeKind, ChangeQueue, LocalVersion, ReplicationConfig};
-use holdfast_types::replica;
+use bytes::Bytes;
+use holdfast_engine::{
+    ObjectMeta,
+    replication::{ChangeKind, ChangeQueue, LocalVersion, ReplicationConfig},
+};
+use holdfast_remote::s3::{CallBody, S3Call};
+use holdfast_types::{limits::PARTS_MAX, replica};
 use http::{HeaderMap, Method};
 
 use super::{
@@ -124,26 +129,47 @@ async fn put_object(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> Send
 
 async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     let meta = &state.meta;
-    let in_parts = body::goes_in_parts(transfer, meta)?;
-    let call = match in_parts {
-        // MinIO would take the version's time for the upload's, and abort an old one.
-        true => without_time(transfer.version_call(Method::POST)),
-        false => as_replica(transfer.version_call(Method::PUT), state.order),
+    let described = |call: S3Call| {
+        call.headers(minio_attributes::of_new_version(state, transfer.now_micros()))
+            .headers(headers::content(meta))
+            .headers(headers::encryption(meta))
     };
-    let call = call
-        .headers(minio_attributes::of_new_version(state, transfer.now_micros()))
-        .headers(headers::content(meta))
-        .headers(headers::encryption(meta));
-    if !in_parts {
-        let read = transfer.read(state, 0..state.meta.size).await?;
-        let call = call.headers(headers::checksum(read.info.meta.checksum.as_ref()));
-        return body::put_small(transfer, call, read).await;
+    let whole = |meta: &ObjectMeta| {
+        described(as_replica(transfer.version_call(Method::PUT), state.order))
+            .headers(headers::checksum(meta.checksum.as_ref().filter(|sum| !sum.composite)))
+    };
+    if !body::goes_in_parts(transfer, meta)? {
+        let read = transfer.read(state, 0..meta.size).await?;
+        return body::put_small(transfer, whole(&read.info.meta), read).await;
     }
-    let filled = Box::pin(upload::fill(transfer, state, call)).await?;
+    // MinIO would take the version's time for the upload's, and abort an old one.
+    let create = described(without_time(transfer.version_call(Method::POST)));
+    let started = Box::pin(upload::start(transfer, state, create)).await?;
+    // MinIO decrypts an object with the ETag of a single PUT as one stream. It would accept
+    // encrypted parts, and then never be able to read them.
+    if meta.etag.len() == 32
+        && (meta.encryption.is_some() || is_encrypted(transfer, &started.id).await?)
+    {
+        let call = whole(&transfer.reread(state).await?);
+        let sending = body::put_range(transfer, call, state, 0..meta.size, body::stored_md5(meta));
+        return Box::pin(sending).await.map(drop);
+    }
+    let filled = Box::pin(upload::fill(transfer, state, started)).await?;
     transfer.reread(state).await?;
     let complete = as_replica(transfer.key_call(Method::POST), state.order)
         .header("x-minio-replication-actual-object-size", meta.size.to_string());
     filled.complete(transfer, complete).await
+}
+
+/// Whether MinIO's own settings encrypt an upload. Only the response to a part shows that, so this
+/// sends an empty one, which the completion leaves out.
+async fn is_encrypted(transfer: &ChangeTransfer<'_>, upload: &str) -> SendResult<bool> {
+    let call = transfer
+        .key_call(Method::PUT)
+        .query("uploadId", upload)
+        .query("partNumber", PARTS_MAX.to_string());
+    let response = Box::pin(transfer.client.send(&call, CallBody::Whole(Bytes::new()))).await?;
+    Ok(response.headers().contains_key(headers::SSE))
 }
 
 async fn remove(transfer: &ChangeTransfer<'_>) -> SendResult<()> {

@@ -122,7 +122,7 @@ async fn put_tags(
     found: &HeaderMap,
 ) -> SendResult<()> {
     let tags = &state.meta.tags;
-    let is_plain = lock_in(found).is_empty() && !found.contains_key("x-amz-server-side-encryption");
+    let is_plain = lock_in(found).is_empty() && !found.contains_key(headers::SSE);
     if is_plain && !tags.is_empty() && !state.version.is_null() {
         let call = as_replica(transfer.version_call(Method::PUT), state.order)
             .header("x-amz-copy-source", transfer.copy_source())

@@ -102,13 +102,27 @@ async fn put(
     let mut described = headers::content(&state.meta);
     // The source may be a mirror itself.
     described.retain(|(name, _)| name != SOURCE_HEADER);
+    let folded = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+    if described.iter().any(|(_, value)| folded(value) != *value) && refuses_spaces(transfer).await
+    {
+        for (_, value) in &mut described {
+            *value = folded(value);
+        }
+    }
     let call = |method| transfer.key_call(method).headers(described).header(SOURCE_HEADER, source);
     if !body::goes_in_parts(transfer, &state.meta)? {
         let read = transfer.read(state, 0..state.meta.size).await?;
         return body::put_small(transfer, call(Method::PUT), read).await;
     }
-    let filled = Box::pin(upload::fill(transfer, state, call(Method::POST))).await?;
+    let started = Box::pin(upload::start(transfer, state, call(Method::POST))).await?;
+    let filled = Box::pin(upload::fill(transfer, state, started)).await?;
     filled.complete(transfer, transfer.key_call(Method::POST)).await
+}
+
+/// Whether the server miscalculates the signature of a header with repeated spaces, as Garage does.
+async fn refuses_spaces(transfer: &ChangeTransfer<'_>) -> bool {
+    let call = transfer.key_call(Method::HEAD).header("accept", "text/xml,  */*");
+    transfer.head(call).await.is_err_and(|error| error.status() == Some(403))
 }
 
 /// Returns whether it deleted anything.

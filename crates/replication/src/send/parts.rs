@@ -49,7 +49,8 @@ pub(super) fn plan(
     if meta.parts.is_empty() {
         return split(meta, is_cautious);
     }
-    let has_checksums = upload_checksum(meta, kind).is_some();
+    let has_checksums = matches!(kind, DestinationKind::Holdfast | DestinationKind::Site)
+        || upload_checksum(meta, kind).is_some();
     let planned = |(index, part): (usize, &PartMeta)| {
         let start = meta.parts.offset_of(index);
         PlannedPart {

@@ -30,6 +30,13 @@ const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The size and ETag of each part that the destination has, by number.
 type ReceivedParts = BTreeMap<u32, (u64, String)>;
 
+/// An upload that was just created or resumed.
+pub(super) struct StartedUpload {
+    pub(super) id: String,
+    parts: Vec<PlannedPart>,
+    received: ReceivedParts,
+}
+
 /// An upload that has all its parts.
 pub(super) struct FilledUpload {
     id: String,
@@ -54,17 +61,16 @@ pub(super) async fn close(transfer: &ChangeTransfer<'_>, will_resume: bool) {
     }
 }
 
-/// Sends the parts that the destination lacks. `create` starts the upload if there is none.
-pub(super) async fn fill(
+/// Resumes the upload of a version, or else begins one with `create`.
+pub(super) async fn start(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
     mut create: S3Call,
-) -> SendResult<FilledUpload> {
+) -> SendResult<StartedUpload> {
     let meta = transfer.reread(state).await?;
     let kind = transfer.destination.kind;
     let resumed = Box::pin(resume(transfer, state)).await?;
-    let is_narrow = transfer.link.is_narrow();
-    let mut parts = plan(&meta, kind, is_narrow || resumed.is_some());
+    let mut parts = plan(&meta, kind, transfer.link.is_narrow() || resumed.is_some());
     let (id, received) = match (resumed, upload_checksum(&meta, kind)) {
         (Some(resumed), _) => resumed,
         (None, checksum) => {
@@ -80,11 +86,20 @@ pub(super) async fn fill(
     if received.get(&1).is_some_and(|(size, _)| *size == meta.size) {
         parts = plan(&meta, kind, false);
     }
+    Ok(StartedUpload { id, parts, received })
+}
+
+/// Sends the parts that the destination lacks.
+pub(super) async fn fill(
+    transfer: &ChangeTransfer<'_>,
+    state: &LocalVersion,
+    StartedUpload { id, parts, received }: StartedUpload,
+) -> SendResult<FilledUpload> {
     let (finished, has_finished) = tokio::sync::oneshot::channel::<()>();
     let sending = async {
         let _finished = finished;
         let send = |part| send_part(transfer, state, &id, part, &received).boxed();
-        let at_once = if is_narrow { 1 } else { PARTS_AT_ONCE };
+        let at_once = if transfer.link.is_narrow() { 1 } else { PARTS_AT_ONCE };
         stream::iter(parts).map(send).buffered(at_once).boxed().try_collect::<Vec<_>>().await
     };
     let saving = async {
@@ -194,13 +209,6 @@ async fn send_part(
     let etag = match received.get(&number) {
         Some((size, etag)) if *size == range.end - range.start => etag.clone(),
         _ => {
-            let _permit = match transfer.queue {
-                ChangeQueue::Large => transfer.link.server.parts.acquire().await.ok(),
-                ChangeQueue::Small => None,
-            };
-            if transfer.context.registry.get(&transfer.destination.id).is_none() {
-                return Err(SendError::invalid("the destination was removed"));
-            }
             let mut call = transfer
                 .key_call(Method::PUT)
                 .query("uploadId", id)
