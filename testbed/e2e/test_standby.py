@@ -351,6 +351,8 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
         s3.put_bucket_versioning(Bucket="versioned-late", VersioningConfiguration={"Status": "Enabled"})
         s3.delete_object(Bucket="versioned-late", Key="deleted")
         s3.create_bucket(Bucket="only-at-a")
+        s3.create_bucket(Bucket="kept", ObjectLockEnabledForBucket=True)
+        s3.put_object(Bucket="kept", Key="key", ObjectLockLegalHoldStatus="ON")
         s3.put_object(Bucket="only-at-a", Key="key", Body=b"new bucket")
         held = s3.put_object(Bucket="locked", Key="key", Body=b"held", ObjectLockLegalHoldStatus="ON")["VersionId"]
     wait_for(a, "the former primary should ask for a rejoin", lambda it: "site rejoin" in it["problem"])
@@ -375,7 +377,8 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
     assert s3.head_object(Bucket=rescue, Key="plain/null/large")["ServerSideEncryption"] == "AES256"
     assert s3.get_object_tagging(Bucket=rescue, Key="plain/null/tagged")["TagSet"]
     assert "plain/null/same" not in keys_in(a, rescue)
-    assert bucket_names(a) - {rescue} == bucket_names(b)
+    assert bucket_names(a) ^ bucket_names(b) == {rescue, "kept"}
+    s3.put_object_legal_hold(Bucket="kept", Key="key", LegalHold={"Status": "OFF"})
     for bucket in ("plain", "versioned-late"):
         assert versions(s3, bucket) == versions(b.s3(), bucket)
     assert read(s3, "plain", "both") == b"from B"
@@ -386,7 +389,27 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
     assert (verified.returncode, held in verified.stdout) == (1, True)
 
 
-@pytest.mark.parametrize("nodes", [1, pytest.param(4, marks=pytest.mark.long)])
+@pytest.mark.long
+def test_rejoin_compares_listings_of_several_pages(sites):
+    a, b = sites.a, sites.b
+    s3 = a.s3()
+    create_versioned(s3, "data")
+
+    def put(key):
+        return f"data/{s3.put_object(Bucket='data', Key=key)['VersionId']}/{key}"
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(put, [f"key-{number % 150:03}" for number in range(1050)]))
+        sites.add()
+        with sites.partition():
+            b.adminctl("site", "promote", "--force")
+            unsent = set(pool.map(put, [f"key-{number:03}" for number in range(100, 160)]))
+    assert keys_in(a, a.ask("site", "rejoin")["rescue_bucket"]) == unsent
+    assert versions(s3, "data") == versions(b.s3(), "data")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 4])
 def test_switch_loses_nothing_when_it_is_cancelled_and_killed(nodes):
     """INV-SITE-3. Objects are held up on their way, so that the switch cannot finish early."""
     with two_sites(nodes) as sites, ThreadPoolExecutor() as pool:
@@ -409,8 +432,8 @@ def test_switch_loses_nothing_when_it_is_cancelled_and_killed(nodes):
             restart(b)
             assert [status(site)["role"] for site in (a, b)] == ["draining", "standby"]
         assert a.ask("site", "switch")["role"] == "standby"
-        assert {"after-cancel", *acknowledged} <= keys_in(b, "data")
         b.s3().put_object(Bucket="data", Key="after-switch")
+        assert {"after-cancel", *acknowledged} <= keys_in(b, "data")
         b.adminctl("replicate", "verify", "--content")
 
 

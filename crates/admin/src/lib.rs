@@ -29,6 +29,7 @@
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `site` | the standby site: pairing, its users and buckets, and failover |
+//! | `site_progress` | the site's stored recovery point, problem and notes |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -61,6 +62,7 @@ mod routes;
 mod sealed;
 mod service;
 mod site;
+mod site_progress;
 mod users;
 
 pub use cluster::{AdminAction, AdminView};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
-use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_engine::{Feed, ObjectStore, StoreError, keys::KeyRing};
+use holdfast_jobs::Jobs;
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
@@ -19,7 +19,7 @@ use holdfast_s3_gateway::{
 };
 use holdfast_types::{
     seam::{Clock, Random},
-    view::{ClusterView, NodeQuestion, RequestFilter, SizesView, is_status},
+    view::{ClusterView, NodeQuestion, RequestFilter, SiteView, SizesView, is_status},
 };
 
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
     sealed::SealedBodies,
-    site::progress::{self, SiteProgress},
+    site_progress::ProgressDocument,
     users::UserAdmin,
 };
 
@@ -124,7 +124,7 @@ pub struct Admin {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) region: String,
     pub(crate) deployment_id: String,
-    pub(crate) site_progress: JsonDocument<SiteProgress>,
+    pub(crate) site_progress: ProgressDocument,
     /// This node's URL.
     pub(crate) node: String,
     pub(crate) restart_turn: RestartTurn,
@@ -148,8 +148,7 @@ impl Admin {
             clock: config.clock.clone(),
             random: config.random.clone(),
         };
-        let site_progress =
-            JsonDocument::new(progress::DOCUMENT, config.store.clone(), config.clock.clone());
+        let site_progress = ProgressDocument::new(config.store.clone(), config.clock.clone());
         let node = (config.sizes)().node;
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
@@ -197,6 +196,11 @@ impl Admin {
     /// The cluster's role in a pair of sites.
     pub(crate) fn site(&self) -> &SiteDocument {
         &self.users.users.site
+    }
+
+    /// The role with its recovery point.
+    pub(crate) async fn site_status(&self) -> Result<SiteView, StoreError> {
+        Box::pin(self.site_progress.view(self.site())).await
     }
 
     /// The pools.

@@ -29,7 +29,7 @@ use crate::{
     identity::{
         Caller,
         credentials::{ClusterSecrets, CredentialSource, RootCredentials},
-        site::{SiteDocument, access},
+        site::{SiteDocument, parse_link_key},
     },
 };
 
@@ -190,8 +190,8 @@ impl Users {
                 Err(_) => Ok(None),
             };
         }
-        if let Some((cluster, term)) = access::parse_link_key(access_key) {
-            let secret = Box::pin(access::link_secret(self, cluster)).await?;
+        if let Some((cluster, term)) = parse_link_key(access_key) {
+            let secret = Box::pin(self.site.link_secret(cluster, self.keys().await?)).await?;
             return Ok(secret.map(|secret| (Caller::Site { term }, secret)));
         }
         let find = |directory: &Directory| {

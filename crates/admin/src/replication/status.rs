@@ -12,7 +12,7 @@ use holdfast_s3_gateway::{
 use holdfast_types::view::{DestinationView, JobView, NodeQuestion};
 
 use super::{changes, is_bucket_deleted};
-use crate::{operations::Admin, site};
+use crate::operations::Admin;
 
 /// Each destination takes a few scans of every set.
 const MEASURED_AT_ONCE: usize = 8;
@@ -96,7 +96,7 @@ async fn measure(
     let mut point = verifier.recovery_point(id).await;
     if destination.kind == DestinationKind::Site && point.micros().is_some() {
         let unsent = RecoveryPoint::Unknown("users and settings have not been sent yet".to_owned());
-        let with_settings = site::commands::status(admin).await?.recovery_point_micros;
+        let with_settings = admin.site_status().await?.recovery_point_micros;
         point = with_settings.map_or(unsent, RecoveryPoint::At);
     }
     match point {

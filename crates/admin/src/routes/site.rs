@@ -30,7 +30,7 @@ pub(crate) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     let unknown = || not_implemented("this method on an admin API path");
     match *request.method {
-        Method::GET if path == "site" => return Ok(json(&commands::status(admin).await?)),
+        Method::GET if path == "site" => return Ok(json(&admin.site_status().await?)),
         Method::POST if path == "site/link" => {
             let reply = receiving::answer(admin, body).boxed().await?;
             return Ok(Response::new(AdminBody::whole(reply)));
@@ -54,5 +54,5 @@ pub(crate) async fn answer(
         _ => return Err(unknown()),
     };
     command.await?;
-    Ok(json(&commands::status(admin).await?))
+    Ok(json(&admin.site_status().await?))
 }

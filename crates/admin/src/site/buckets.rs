@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::{
     ObjectStore, StoreError,
     meta::ObjectMeta,
@@ -14,10 +15,13 @@ use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{bucket_names, identity::site::SiteState};
 use holdfast_types::{OperationId, view::ClusterRole};
 
-use super::{progress, refused};
+use super::refused;
 use crate::operations::Admin;
 
-pub(super) type SettingTexts = BTreeMap<String, String>;
+/// A failover lasts until the last bucket has its role.
+const CHANGES_AT_ONCE: usize = 16;
+
+pub(super) type BucketTexts = BTreeMap<String, String>;
 
 /// The settings of buckets, by name.
 pub(super) type SiteBuckets = BTreeMap<String, Arc<BucketSettings>>;
@@ -56,38 +60,51 @@ pub(super) async fn assign_roles(admin: &Admin) -> Result<Arc<SiteState>, StoreE
         if buckets.is_empty() {
             return Ok(state);
         }
-        for (name, settings) in &buckets {
-            if is_stray(&settings.texts, &state) {
-                let note = format!(
-                    "bucket {name} was created while this cluster became the standby, and is not \
-                     replicated"
-                );
-                progress::add_notes(admin, state.term, vec![note]).await?;
-            }
-            let identity = OperationId::draw(&*admin.random);
-            let edit = |texts: &mut SettingTexts| {
-                assign_role(texts, &state, identity);
-                Ok(())
-            };
-            unless_deleted(admin.store.configure(name, &edit).await)?;
-        }
+        let changes: Vec<_> =
+            buckets.iter().map(|(name, it)| store_role(admin, &state, name, it)).collect();
+        stream::iter(changes).buffer_unordered(CHANGES_AT_ONCE).try_collect::<()>().await?;
         // Another node may have started the resync before these buckets had their role.
         admin.site().change(&request_resync).await?;
     }
 }
 
-fn is_outdated(texts: &SettingTexts, state: &SiteState) -> bool {
+async fn store_role(
+    admin: &Admin,
+    state: &SiteState,
+    name: &str,
+    settings: &BucketSettings,
+) -> Result<(), StoreError> {
+    if is_stray(&settings.texts, state) {
+        let note = format!(
+            "bucket {name} was created while this cluster became the standby, and is not \
+             replicated"
+        );
+        admin.site_progress.add_notes(state.term, vec![note]).await?;
+    }
+    let identity = OperationId::draw(&*admin.random);
+    let edit = |texts: &mut BucketTexts| {
+        assign_role(texts, state, identity);
+        Ok(())
+    };
+    match admin.store.configure(name, &edit).await {
+        // Another node may be doing the same, and the next listing shows the result.
+        Err(StoreError::ConditionalConflict | StoreError::NoSuchBucket { .. }) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn is_outdated(texts: &BucketTexts, state: &SiteState) -> bool {
     !texts.contains_key(SITE_LOCAL)
         && SiteSetting::of(texts).map_or(state.is_paired(), |it| it.revision < state.revision)
 }
 
 /// A writable bucket at a standby may have objects that the primary never had.
-fn is_stray(texts: &SettingTexts, state: &SiteState) -> bool {
+fn is_stray(texts: &BucketTexts, state: &SiteState) -> bool {
     matches!(state.role, ClusterRole::Standby | ClusterRole::HandingOver)
         && SiteSetting::of(texts).is_none_or(|role| role.accepts_writes())
 }
 
-fn assign_role(texts: &mut SettingTexts, state: &SiteState, identity: OperationId) {
+fn assign_role(texts: &mut BucketTexts, state: &SiteState, identity: OperationId) {
     if !is_outdated(texts, state) {
         return;
     }

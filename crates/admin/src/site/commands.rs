@@ -2,14 +2,9 @@
 
 use holdfast_engine::StoreError;
 use holdfast_s3_gateway::identity::site::SiteState;
-use holdfast_types::view::{ClusterRole, SiteView};
+use holdfast_types::view::ClusterRole;
 
-use super::{
-    link::SitePeer,
-    pairing,
-    progress::{self, SiteProgress},
-    refused, worker, wrong_role,
-};
+use super::{link::SitePeer, pairing, refused, worker, wrong_role};
 use crate::operations::Admin;
 
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
@@ -19,26 +14,6 @@ const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 /// never paired may be an empty reinstallation, so it does not count.
 pub async fn is_primary(admin: &Admin) -> bool {
     admin.site().recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
-}
-
-pub(crate) async fn status(admin: &Admin) -> Result<SiteView, StoreError> {
-    let state = admin.site().read().await?;
-    let progress = match state.role {
-        ClusterRole::None => SiteProgress::default(),
-        _ => progress::read(admin, state.term).await?,
-    };
-    let point = progress.recovery_point_micros.filter(|_| !state.needs_resync);
-    Ok(SiteView {
-        role: state.role,
-        term: state.term,
-        peer: state.link.endpoints.clone(),
-        recovery_point_micros: point,
-        lag_seconds: point.map(|at| admin.clock.wall_micros().saturating_sub(at) / 1_000_000),
-        promoted_from_micros: state.promoted_from_micros,
-        problem: progress.problem,
-        notes: progress.notes.into_iter().collect(),
-        rescue_bucket: progress.rescue_bucket,
-    })
 }
 
 /// Starts a switch, after checking that it can finish.
@@ -52,7 +27,7 @@ pub(crate) async fn switch(admin: &Admin) -> Result<(), StoreError> {
     let peer = SitePeer::new(admin, state.clone()).await?;
     worker::expect_standby(peer.hello(admin).await?)?;
     pairing::check_way_back(admin, &peer).await?;
-    if status(admin).await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
+    if admin.site_status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
         return Err(refused(
             "the standby has not caught up; wait until `adminctl site status` shows a recent \
              recovery point",
@@ -76,7 +51,7 @@ pub(crate) async fn cancel_switch(admin: &Admin) -> Result<(), StoreError> {
 
 /// Makes a standby the primary, without asking the other site.
 pub(crate) async fn promote(admin: &Admin) -> Result<(), StoreError> {
-    let before = status(admin).await?;
+    let before = admin.site_status().await?;
     let promote = |state: &mut SiteState| {
         match state.role {
             ClusterRole::Primary => return Ok(()),
@@ -111,7 +86,7 @@ pub(crate) async fn rejoin(admin: &Admin) -> Result<(), StoreError> {
         Ok(())
     };
     let term = admin.site().change(&rejoin).await?.term;
-    progress::update(admin, term, &|progress| progress.problem.clear()).await
+    admin.site_progress.update(term, &|progress| progress.problem.clear()).await
 }
 
 /// Makes this cluster independent and writable, without asking the other site.

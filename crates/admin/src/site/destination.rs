@@ -6,7 +6,10 @@ use holdfast_engine::StoreError;
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
     destinations::{Destination, DestinationKind},
-    identity::site::{SiteState, link_access_key},
+    identity::{
+        site::{SiteState, link_access_key},
+        users::fill,
+    },
 };
 
 use super::{buckets::unless_deleted, refused};
@@ -36,7 +39,7 @@ pub(super) async fn secret(admin: &Admin, state: &SiteState) -> Result<String, S
     if !is_current {
         let reencrypt = |stored: &mut SiteState| {
             if stored == state {
-                stored.set_secret(&secret, keys, &*admin.random);
+                stored.set_secret(&secret, keys, &mut |nonce| fill(&*admin.random, nonce));
             }
             Ok(())
         };

@@ -16,7 +16,7 @@ use http::Method;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{buckets::SettingTexts, destination, digest, refused};
+use super::{buckets::BucketTexts, destination, digest, refused};
 use crate::operations::Admin;
 
 /// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
@@ -53,7 +53,7 @@ pub(super) enum StandbyRequest {
     DocumentRevision(String),
     PutDocument(DocumentUpdate),
     PutBucket(BucketUpdate),
-    /// Deletes a bucket whose settings have this ID, and returns whether it is gone.
+    /// Deletes a bucket whose settings have this ID.
     RemoveBucket(String, OperationId),
     CreateKey(String),
     RecoveryPoint(Option<u64>),
@@ -93,7 +93,7 @@ pub(super) struct BucketUpdate {
     pub(super) expected: Option<OperationId>,
     pub(super) revision: OperationId,
     pub(super) location: String,
-    pub(super) settings: SettingTexts,
+    pub(super) settings: BucketTexts,
 }
 
 /// The key and version ID after which a listing continues; empty at its start.
@@ -151,8 +151,8 @@ impl SitePeer {
         let context = reply_context(&body);
         let reply = post(&self.client, "link", body).await.map_err(|error| match error {
             _ if error.has_code("InvalidAccessKeyId") => refused(
-                "the cluster at the other site's URL is not paired with this one; the URL is wrong, \
-                 or that site was removed or reinstalled",
+                "the cluster at the other site's URL is not paired with this one; the URL is \
+                 wrong, or that site was removed or reinstalled",
             ),
             error => failure(error),
         })?;

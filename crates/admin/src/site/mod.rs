@@ -14,7 +14,6 @@
 //! | `destination` | the link key, and the destination of each term |
 //! | `documents` | the cluster documents that both sites have |
 //! | `buckets`, `standby_buckets` | the roles of buckets, and the standby's copies |
-//! | `progress` | the stored recovery point, problem and notes of a term |
 
 mod buckets;
 pub(crate) mod commands;
@@ -23,7 +22,6 @@ mod destination;
 mod documents;
 mod link;
 pub(crate) mod pairing;
-pub(crate) mod progress;
 pub(crate) mod receiving;
 mod rescue;
 mod rescue_bucket;

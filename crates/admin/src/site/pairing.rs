@@ -77,7 +77,7 @@ pub(crate) async fn add(admin: &Admin, asked: NewStandby) -> Result<(), StoreErr
         state.needs_resync |= !before.is_paired();
         state.peer_cluster.clone_from(&reply.cluster);
         state.link = link_to(&asked.endpoints);
-        state.set_secret(&request.secret, keys, &*admin.random);
+        state.set_secret(&request.secret, keys, &mut |nonce| fill(&*admin.random, nonce));
         Ok(())
     };
     admin.site().change(&store).await?;
@@ -176,7 +176,7 @@ pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairRepl
         state.enter(role, term);
         state.peer_cluster.clone_from(&asked.cluster);
         state.link = asked.link.clone();
-        state.set_secret(&asked.secret, keys, &*admin.random);
+        state.set_secret(&asked.secret, keys, &mut |nonce| fill(&*admin.random, nonce));
         Ok(())
     };
     let term = admin.site().change(&store).await?.term;

@@ -18,11 +18,9 @@ use super::{
         self, DocumentUpdate, LinkRequest, SitePeer, StandbyBucket, StandbyRequest, StandbySummary,
         to_json,
     },
-    message_of,
-    progress::{self, SiteProgress},
-    refused, rescue, standby_buckets,
+    message_of, refused, rescue, standby_buckets, worker,
 };
-use crate::operations::Admin;
+use crate::{operations::Admin, site_progress::SiteProgress};
 
 /// The reply to a request that was signed with the link key.
 pub(crate) async fn answer(admin: &Admin, body: &[u8]) -> Result<Vec<u8>, StoreError> {
@@ -30,6 +28,10 @@ pub(crate) async fn answer(admin: &Admin, body: &[u8]) -> Result<Vec<u8>, StoreE
     let keys = SealingKeys::of_secret(destination::secret(admin, &paired).await?.as_bytes());
     let message = link::decrypt(&keys, link::REQUEST_CONTEXT, body)?;
     let state = link::observe(admin, &paired, &message).await?;
+    // A switch ends with this reply, so the buckets must accept writes by then.
+    if message.role == ClusterRole::HandingOver || state.revision != paired.revision {
+        Box::pin(worker::apply_role(admin)).await?;
+    }
     let is_from_primary = message.role.sends() && message.term == state.term;
     let content = match link::parse(message.content)? {
         LinkRequest::Hello => Value::Null,
@@ -69,7 +71,7 @@ async fn apply(
             return Ok(to_json(&documents::read(admin, &name).await?.0));
         }
         StandbyRequest::RemoveBucket(name, expected) => {
-            return Ok(standby_buckets::remove(admin, state, &name, expected).await?.into());
+            standby_buckets::remove(admin, state, &name, expected).await?;
         }
         StandbyRequest::PutDocument(update) => put_document(admin, state, keys, update).await?,
         StandbyRequest::PutBucket(update) => standby_buckets::put(admin, state, update).await?,
@@ -78,7 +80,7 @@ async fn apply(
             ring.create(&name).await?;
         }
         StandbyRequest::RecoveryPoint(point) => {
-            progress::update(admin, state.term, &|it| it.recovery_point_micros = point).await?;
+            admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
         }
     }
     Ok(Value::Null)
@@ -88,7 +90,7 @@ async fn summary(admin: &Admin, state: &SiteState) -> Result<StandbySummary, Sto
     let buckets = buckets::list(admin).await?;
     let revisions: Vec<_> = buckets.iter().map(|(name, it)| (name, source_of(it))).collect();
     Ok(StandbySummary {
-        documents: progress::read(admin, state.term).await?.documents,
+        documents: admin.site_progress.read(state.term).await?.documents,
         buckets: link::revisions_digest(&revisions),
         kms_keys: compare::kms_keys(admin).await?,
     })
@@ -122,5 +124,5 @@ async fn put_document(
     let record = |progress: &mut SiteProgress| {
         progress.documents.insert(name.clone(), revision);
     };
-    progress::update(admin, state.term, &record).await
+    admin.site_progress.update(state.term, &record).await
 }

@@ -18,10 +18,10 @@ use holdfast_engine::{
 use holdfast_types::limits::PAGE_KEYS_MAX;
 
 use super::{
-    buckets::{self, SettingTexts},
+    buckets::{self, BucketTexts},
     compare, digest,
     link::{FingerprintPage, LinkRequest, SitePeer, VersionMarker},
-    progress, refused,
+    refused,
     rescue_bucket::{self, RescueBucket},
     standby_buckets::first_page,
 };
@@ -33,7 +33,7 @@ const MOVES_AT_ONCE: usize = 8;
 pub(super) async fn rescue_all(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
     let differences = compare::differences(admin, peer).await?;
     let notes = differences.iter().map(|difference| format!("before the rejoin: {difference}"));
-    progress::add_notes(admin, peer.state.term, notes.collect()).await?;
+    admin.site_progress.add_notes(peer.state.term, notes.collect()).await?;
     for name in buckets::list(admin).await?.into_keys() {
         // This also completes a change of the role that not all drives know of.
         let settings = admin.store.settings(&name).await?;
@@ -51,7 +51,7 @@ async fn rescue(
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
     let term = peer.state.term;
-    let theirs: Option<SettingTexts> =
+    let theirs: Option<BucketTexts> =
         peer.call(admin, LinkRequest::Settings(bucket.to_owned())).await?;
     // Versioning and object lock cannot be turned off, so such a bucket is recreated.
     let is_kept = theirs.is_some_and(|theirs| {
@@ -73,11 +73,11 @@ async fn rescue(
         }
         let notes: Vec<Option<String>> =
             stream::iter(moves).buffer_unordered(MOVES_AT_ONCE).try_collect().await?;
-        progress::add_notes(admin, term, notes.into_iter().flatten().collect()).await?;
+        admin.site_progress.add_notes(term, notes.into_iter().flatten().collect()).await?;
         let Some(next) = page.next else { break };
         (request.list.after, request.after_version) = next;
     }
-    let open = |texts: &mut SettingTexts| {
+    let open = |texts: &mut BucketTexts| {
         SiteSetting { term, ..SiteSetting::of(texts).unwrap_or_default() }.store(texts);
         texts.remove(SITE_SOURCE);
         if !is_kept {

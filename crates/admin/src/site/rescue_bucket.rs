@@ -13,7 +13,7 @@ use holdfast_engine::{
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
 
-use super::{digest, progress, refused};
+use super::{digest, refused};
 use crate::operations::Admin;
 
 /// Larger objects are copied in parts, because one request copies at most 5 GiB.
@@ -89,7 +89,7 @@ impl<'a> RescueBucket<'a> {
         if admin.store.newest_settings(name).await?.get(SITE_LOCAL).is_none() {
             return Err(refused(format!("a client's bucket has the name {name}")));
         }
-        progress::update(admin, *term, &|progress| progress.rescue_bucket.clone_from(name)).await
+        admin.site_progress.update(*term, &|progress| progress.rescue_bucket.clone_from(name)).await
     }
 
     async fn copy_in_parts(&self, copy: CopyObject, size: u64) -> Result<(), StoreError> {

@@ -20,7 +20,7 @@ use super::{
         self, BucketUpdate, DocumentUpdate, LinkRequest::Standby, SitePeer, StandbyBucket,
         StandbyRequest, StandbySummary,
     },
-    message_of, progress, refused,
+    message_of, refused,
 };
 use crate::operations::Admin;
 
@@ -105,15 +105,7 @@ async fn send_bucket(
     }
     if let Some(old) = copy.take_if(|copy| own.is_none() || copy.identity.as_deref() != identity) {
         let request = StandbyRequest::RemoveBucket(name.to_owned(), old.revision);
-        if !peer.call::<bool>(admin, Standby(request)).await? {
-            let note = format!(
-                "the standby keeps its own bucket {name}, which has locked or SSE-C versions"
-            );
-            return match own {
-                Some(_) => Err(refused(note)),
-                None => progress::add_notes(admin, peer.state.term, vec![note]).await,
-            };
-        }
+        peer.call::<()>(admin, Standby(request)).await?;
     }
     let Some(own) = own else { return Ok(()) };
     let update = BucketUpdate {

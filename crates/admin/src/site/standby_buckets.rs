@@ -7,14 +7,14 @@ use holdfast_engine::{
     ObjectStore, StoreError,
     api::{DeleteKey, ListObjects, ListVersions, ListedObject, Revision},
     replication::SiteSetting,
-    settings::BucketSettings,
-    shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared},
+    settings::{BucketSettings, SITE},
+    shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared, local_bucket_settings},
 };
 use holdfast_s3_gateway::identity::site::SiteState;
 use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
 
 use super::{
-    buckets::{SettingTexts, unless_deleted, while_unchanged},
+    buckets::{BucketTexts, unless_deleted, while_unchanged},
     link::BucketUpdate,
     refused,
 };
@@ -37,7 +37,7 @@ pub(super) async fn put(
         state.bucket_role().expect("a standby's buckets have a role").store(&mut settings);
         return admin.store.create_bucket_with(&name, &location, settings).await.map(drop);
     };
-    let edit = |texts: &mut SettingTexts| {
+    let edit = |texts: &mut BucketTexts| {
         texts.retain(|name, _| !is_shared(name));
         texts.extend(settings.clone());
         Ok(())
@@ -45,24 +45,32 @@ pub(super) async fn put(
     while_unchanged(admin, &old).configure(&name, &edit).await
 }
 
-/// Empties and deletes a bucket. Returns `false` for one that a rejoin had to leave versions in.
+/// Empties and deletes a bucket. One in which a rejoin had to leave versions becomes local, so that
+/// an operator can deal with them.
 pub(super) async fn remove(
     admin: &Admin,
     state: &SiteState,
     name: &str,
     expected: OperationId,
-) -> Result<bool, StoreError> {
-    let Some(settings) = find(admin, state, name, Some(expected)).await? else { return Ok(true) };
+) -> Result<(), StoreError> {
+    let Some(settings) = find(admin, state, name, Some(expected)).await? else { return Ok(()) };
     let store = while_unchanged(admin, &settings);
     // Only a bucket with an identity was at the primary, which emptied it before it deleted it.
-    let was_deleted = settings.get(SITE_BUCKET).is_some();
-    if was_deleted {
-        empty(admin, &*store, name).await?;
+    let is_empty = match settings.get(SITE_BUCKET) {
+        Some(_) => empty(admin, &*store, name).await?,
+        None => store.list_versions(first_page(name, 1)).await?.versions.is_empty(),
+    };
+    if is_empty {
+        return store.delete_bucket(name).await;
     }
-    if !store.list_versions(first_page(name, 1)).await?.versions.is_empty() {
-        return Ok(false);
-    }
-    store.delete_bucket(name).await.map(|()| true)
+    let note = format!("bucket {name} has locked or SSE-C versions, so it stays as a local bucket");
+    admin.site_progress.add_notes(state.term, vec![note]).await?;
+    let make_local = |texts: &mut BucketTexts| {
+        texts.remove(SITE);
+        texts.extend(local_bucket_settings());
+        Ok(())
+    };
+    store.configure(name, &make_local).await
 }
 
 /// The first versions of a bucket, with their attributes.
@@ -91,7 +99,9 @@ async fn find(
     Ok(found)
 }
 
-async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<(), StoreError> {
+/// Returns `false` if versions in compliance mode remain.
+async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<bool, StoreError> {
+    let mut is_empty = true;
     let mut deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
     let mut request = first_page(bucket, PAGE_KEYS_MAX);
     while admin.clock.monotonic_micros() < deadline {
@@ -100,11 +110,12 @@ async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<(
             page.versions.iter().map(|version| delete(store, bucket, &version.object)).collect();
         let deleted: Vec<bool> =
             stream::iter(deletes).buffer_unordered(DELETES_AT_ONCE).try_collect().await?;
+        is_empty &= !deleted.contains(&false);
         if !deleted.contains(&true) {
             // The next request would stop at the same versions.
             deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
         }
-        let Some(next) = page.next else { return Ok(()) };
+        let Some(next) = page.next else { return Ok(is_empty) };
         (request.list.after, request.after_version) = next;
     }
     Err(refused(format!("the deleted bucket {bucket} is still being emptied")))

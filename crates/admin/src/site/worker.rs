@@ -9,11 +9,11 @@ use holdfast_s3_gateway::identity::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
 use super::{
-    buckets, commands,
+    buckets,
     compare::SettingsCheck,
     destination,
     link::{LinkRequest, SitePeer, StandbyRequest},
-    message_of, progress, refused, rescue, sending, wrong_role,
+    message_of, refused, rescue, sending, wrong_role,
 };
 use crate::operations::Admin;
 
@@ -70,7 +70,7 @@ impl SiteWorker<'_> {
             return Ok(String::new());
         }
         let problem = self.work().await.err().map(message_of).unwrap_or_default();
-        let mut view = commands::status(admin).await?;
+        let mut view = admin.site_status().await?;
         if view.role == ClusterRole::None {
             return Ok(String::new());
         }
@@ -78,7 +78,7 @@ impl SiteWorker<'_> {
             if !problem.is_empty() {
                 tracing::warn!("site: {problem}");
             }
-            progress::update(admin, view.term, &|it| it.problem.clone_from(&problem)).await?;
+            admin.site_progress.update(view.term, &|it| it.problem.clone_from(&problem)).await?;
             view.problem = problem;
         }
         Ok(view.problem)
@@ -134,7 +134,7 @@ impl SiteWorker<'_> {
         sending::send_all(admin, peer).await?;
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
         peer.call::<()>(admin, request).await?;
-        progress::update(admin, state.term, &|it| it.recovery_point_micros = point).await?;
+        admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
         if state.needs_resync {
             self.verifier.resync(&state.destination_id()).await?;
             let clear = |stored: &mut SiteState| {

@@ -114,8 +114,8 @@ impl Directory {
         stored::write(self, keys, random)
     }
 
-    /// Each record under a name such as `user alice`, for comparing two directories. Secrets are not
-    /// encrypted. The records that sign-ins of LDAP and OpenID users write are left out.
+    /// Each record under a name such as `user alice`, for comparing two directories. Secrets are
+    /// not encrypted. The records that sign-ins of LDAP and OpenID users write are left out.
     #[must_use]
     pub fn records(&self) -> Vec<(String, Vec<u8>)> {
         stored::records(self)

@@ -12,9 +12,8 @@ use holdfast_engine::{
 use holdfast_iam::Effect;
 use http::HeaderMap;
 
-use super::state::LINK_KEY_PREFIX;
 use crate::identity::{
-    Authority, Caller, Users,
+    Authority, Caller,
     asks::AskedAction,
     verdict::{AccessVerdict, Why},
 };
@@ -33,25 +32,6 @@ const LINK_ACTIONS: [&str; 5] =
 #[must_use]
 pub fn revision_header(settings: &BucketSettings) -> (&'static str, String) {
     (REVISION_HEADER, settings.id.to_string())
-}
-
-/// The cluster ID and term in an access key, if it has the form of a link key.
-pub(crate) fn parse_link_key(access_key: &str) -> Option<(&str, u64)> {
-    let (cluster, term) = access_key.strip_prefix(LINK_KEY_PREFIX)?.rsplit_once('.')?;
-    Some((cluster, term.parse().ok().filter(|term| *term > 0)?))
-}
-
-/// The secret of the link key, if `cluster` is the other site.
-pub(crate) async fn link_secret(
-    users: &Users,
-    cluster: &str,
-) -> Result<Option<String>, StoreError> {
-    let mut state = users.site.recent().await?;
-    if state.peer_cluster != cluster {
-        state = users.site.read().await?;
-    }
-    let secret = state.secret(users.keys().await?).filter(|_| state.peer_cluster == cluster);
-    Ok(secret.map(|(secret, _)| secret))
 }
 
 /// The decision about one action of the other site.

@@ -12,12 +12,14 @@ use holdfast_engine::{
     cached_document::{CachedDocument, DocumentOwner},
     shared_settings::SITE_BUCKET,
 };
+use holdfast_iam::directory::SealingKeys;
 use holdfast_types::{
     ClusterLevel, OperationId,
     seam::{Clock, Random},
     view::ClusterRole,
 };
 
+pub(super) use self::state::parse_link_key;
 pub use self::{
     access::revision_header,
     state::{SiteLink, SiteState, link_access_key},
@@ -61,6 +63,19 @@ impl SiteDocument {
     pub async fn recent(&self) -> Result<Arc<SiteState>, StoreError> {
         let since = self.clock.boottime_micros().saturating_sub(RECENT_MICROS);
         Ok(self.document.read_since(self, since).await?.content)
+    }
+
+    /// The secret of the link key, if `cluster` is the other site.
+    pub(super) async fn link_secret(
+        &self,
+        cluster: &str,
+        keys: &SealingKeys,
+    ) -> Result<Option<String>, StoreError> {
+        let mut state = self.recent().await?;
+        if state.peer_cluster != cluster {
+            state = self.read().await?;
+        }
+        Ok(state.secret(keys).filter(|_| state.peer_cluster == cluster).map(|(secret, _)| secret))
     }
 
     /// Changes the state, and returns the result. `edit` may be called several times.

@@ -12,14 +12,12 @@
 //! clusters therefore own alternate terms, and no term has two primaries (INV-SITE-1).
 
 use holdfast_engine::replication::{SiteRole, SiteSetting};
-use holdfast_iam::directory::SealingKeys;
-use holdfast_types::{seam::Random, view::ClusterRole};
+use holdfast_iam::directory::{SealingKeys, sealing::FillRandom};
+use holdfast_types::view::ClusterRole;
 use serde::{Deserialize, Serialize};
 
-use crate::identity::users::fill;
-
 /// No user's access key contains `=`.
-pub(super) const LINK_KEY_PREFIX: &str = "site=";
+const LINK_KEY_PREFIX: &str = "site=";
 
 const SECRET_CONTEXT: &str = "site link";
 
@@ -61,6 +59,12 @@ pub struct SiteLink {
 #[must_use]
 pub fn link_access_key(cluster: &str, term: u64) -> String {
     format!("{LINK_KEY_PREFIX}{cluster}.{term}")
+}
+
+/// The cluster ID and term in an access key, if it has the form of a link key.
+pub(crate) fn parse_link_key(access_key: &str) -> Option<(&str, u64)> {
+    let (cluster, term) = access_key.strip_prefix(LINK_KEY_PREFIX)?.rsplit_once('.')?;
+    Some((cluster, term.parse().ok().filter(|term| *term > 0)?))
 }
 
 impl SiteState {
@@ -131,8 +135,7 @@ impl SiteState {
     }
 
     /// Replaces the secret of the link key.
-    pub fn set_secret(&mut self, secret: &str, keys: &SealingKeys, random: &dyn Random) {
-        let random = &mut |buffer: &mut [u8]| fill(random, buffer);
+    pub fn set_secret(&mut self, secret: &str, keys: &SealingKeys, random: FillRandom<'_>) {
         let sealed = keys.seal_value(SECRET_CONTEXT, secret.as_bytes(), random);
         self.sealed_secret = hex::encode(sealed);
     }

@@ -1,0 +1,112 @@
+//! What a cluster has achieved in one term. It is apart from the role because it changes often.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_jobs::JsonDocument;
+use holdfast_s3_gateway::identity::site::SiteDocument;
+use holdfast_types::{
+    OperationId,
+    seam::Clock,
+    view::{ClusterRole, SiteView},
+};
+use serde::{Deserialize, Serialize};
+
+const DOCUMENT: &str = "site-progress";
+
+/// Further notes are only logged.
+const NOTES_MAX: usize = 500;
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SiteProgress {
+    term: u64,
+    pub(crate) recovery_point_micros: Option<u64>,
+    /// At the standby: the primary's revision of each document that has arrived.
+    pub(crate) documents: BTreeMap<String, OperationId>,
+    /// Why the worker's last round failed.
+    pub(crate) problem: String,
+    pub(crate) notes: BTreeSet<String>,
+    pub(crate) rescue_bucket: String,
+}
+
+pub(crate) struct ProgressDocument {
+    document: JsonDocument<SiteProgress>,
+    clock: Arc<dyn Clock>,
+}
+
+impl ProgressDocument {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
+        Self { document: JsonDocument::new(DOCUMENT, store, clock.clone()), clock }
+    }
+
+    /// What operators see of a site.
+    pub(crate) async fn view(&self, site: &SiteDocument) -> Result<SiteView, StoreError> {
+        let state = site.read().await?;
+        let progress = match state.role {
+            ClusterRole::None => SiteProgress::default(),
+            _ => self.read(state.term).await?,
+        };
+        let point = progress.recovery_point_micros.filter(|_| !state.needs_resync);
+        Ok(SiteView {
+            role: state.role,
+            term: state.term,
+            peer: state.link.endpoints.clone(),
+            recovery_point_micros: point,
+            lag_seconds: point.map(|at| self.clock.wall_micros().saturating_sub(at) / 1_000_000),
+            promoted_from_micros: state.promoted_from_micros,
+            problem: progress.problem,
+            notes: progress.notes.into_iter().collect(),
+            rescue_bucket: progress.rescue_bucket,
+        })
+    }
+
+    pub(crate) async fn read(&self, term: u64) -> Result<SiteProgress, StoreError> {
+        let stored = self.document.read().await?;
+        Ok(if stored.term == term { SiteProgress::clone(&stored) } else { SiteProgress::default() })
+    }
+
+    /// Applies `edit`, unless a later term has begun.
+    pub(crate) async fn update(
+        &self,
+        term: u64,
+        edit: &(dyn Fn(&mut SiteProgress) + Send + Sync),
+    ) -> Result<(), StoreError> {
+        let edit_term = |progress: &mut SiteProgress| {
+            if progress.term < term {
+                *progress = SiteProgress { term, ..SiteProgress::default() };
+            }
+            if progress.term == term {
+                edit(progress);
+            }
+        };
+        Box::pin(self.document.change(&edit_term)).await.map(drop)
+    }
+
+    /// Logs notes for the operator, and keeps them for `adminctl site status`.
+    pub(crate) async fn add_notes(
+        &self,
+        term: u64,
+        mut notes: Vec<String>,
+    ) -> Result<(), StoreError> {
+        if notes.is_empty() {
+            return Ok(());
+        }
+        let known = self.read(term).await?.notes;
+        notes.retain(|note| !known.contains(note));
+        for note in &notes {
+            tracing::warn!("site: {note}");
+        }
+        let add = |progress: &mut SiteProgress| {
+            for note in &notes {
+                let is_full = progress.notes.len() >= NOTES_MAX;
+                let note = if is_full { "more notes are in the nodes' logs" } else { note };
+                progress.notes.insert(note.to_owned());
+            }
+        };
+        self.update(term, &add).await
+    }
+}
