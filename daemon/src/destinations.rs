@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{Admin, watch_destinations};
 use holdfast_replication::Replicator;
-use holdfast_s3_gateway::destinations::{Destination, DestinationRegistry};
+use holdfast_s3_gateway::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::{seam::Clock, view::DestinationView};
 use parking_lot::Mutex;
 
@@ -60,7 +60,7 @@ impl DestinationMonitor {
 
     /// This node's counters of each destination.
     pub(crate) fn counters(&self, replicator: &Replicator) -> Vec<DestinationView> {
-        let view = |destination: &Arc<Destination>| {
+        let view = |destination: &Arc<RemoteDestination>| {
             let counters = replicator.counters(&destination.id);
             DestinationView {
                 id: destination.id.clone(),

@@ -1,6 +1,7 @@
 """Adding, watching and removing the destinations of replication, with adminctl and the console."""
 
 import json
+import os
 import re
 import socket
 import threading
@@ -8,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from console import add_user, allow, console_url, expect
-from harness import ROOT, shared, until
+from harness import BIN, ROOT, client, free_port, run, shared, until, wait_ready
 from replication import (
     Pair,
     add_destination,
@@ -20,7 +21,7 @@ from replication import (
     wait_replicated,
     with_keys,
 )
-from test_metrics import samples, scrape
+from test_metrics import scrape
 
 
 def refusal(source, bucket, url, keys, *arguments, command="add"):
@@ -137,6 +138,7 @@ def test_only_operators_manage_destinations(pair):
         assert "AccessDenied" in with_keys(pair.source, root_keys(pair.destination), *arguments, check=False).stderr
 
 
+@pytest.mark.long("it waits for retries; CI repeats add with the same key")
 def test_repeating_add_changes_the_key_and_keeps_the_rest(pair):
     source, destination = pair
     bucket = pair.replicated_bucket("--prefix", "public/", "--bandwidth", "5MiB")
@@ -169,6 +171,7 @@ def test_adding_a_recreated_destination_again_refills_it(pair):
     assert versions(destination.s3(), bucket) == versions(source.s3(), bucket)
 
 
+@pytest.mark.long("it waits for retries; CI removes destinations by command")
 def test_a_deleted_bucket_sends_its_last_deletes_and_its_successor_nothing(pair):
     source, destination = pair
     bucket = pair.replicated_bucket()
@@ -205,7 +208,7 @@ def test_a_dead_destination_is_reported_by_every_node_and_can_be_removed():
             return scrape(source)[1] + scrape(source, node=2)[1]
 
         label = f'{{destination="{view["id"]}"}}'
-        assert samples(metrics())[f"holdfast_replication_waiting{label}"] >= 1
+        assert re.search(re.escape(f"holdfast_replication_waiting{label}") + " [1-9]", metrics())
         assert metrics().count(f"holdfast_replication_lag_seconds{label}") == 1 and bucket not in metrics()
 
         assert "--yes" in source.adminctl("replicate", "remove", bucket, check=False).stderr
@@ -221,10 +224,59 @@ def test_the_console_shows_failures_and_removes_a_destination(pair, tabs):
     tab.open("replication")
     row = tab.page.get_by_role("row").filter(has_text=f"/{bucket} (holdfast)")
     expect(row).to_contain_text("OK")
-    block(pair, bucket)
-    pair.source.s3().put_object(Bucket=bucket, Key="a")
+    pair.source.adminctl("kms", "create", "only-here")
+    pair.source.s3().put_object(Bucket=bucket, Key="a", ServerSideEncryption="aws:kms", SSEKMSKeyId="only-here")
     expect(row).to_contain_text("Failing")
+    expect(tab.page.get_by_role("row").filter(has_text=f"{bucket}/a")).to_contain_text("only-here")
+    assert f"{bucket}/a: " in pair.source.adminctl("replicate", "status").stdout
     tab.check_accessibility()
     row.get_by_role("button", name="Remove").click()
     tab.submit("Remove")
     assert pair.source.ask("replicate", "list", bucket) == []
+
+
+@pytest.mark.long("CI shows the page without a site")
+def test_the_console_shows_both_sites_and_a_standbys_destinations_are_unused(own_pair, pair, tabs):
+    primary, standby = own_pair
+    bucket = Pair(primary, pair.destination).new_bucket()
+    with_keys(primary, root_keys(standby), "site", "add", standby.endpoints[0], "--primary-url", primary.endpoints[0])
+    until("the standby should catch up", lambda: standby.ask("status")["site"]["recovery_point_micros"])
+    view = replicate(standby, pair.destination, bucket)
+    assert (view["is_used"], view["unknown_reason"]) == (False, "this site is the standby")
+    for cluster, text in ((primary, "All buckets"), (standby, "Standby")):
+        tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
+        tab.open("replication")
+        expect(tab.page.get_by_role("main")).to_contain_text(text)
+        tab.check_accessibility()
+    standby.adminctl("replicate", "remove", bucket, "--yes")
+
+
+@pytest.mark.long("it starts a node four times; CI rotates the secret of notification targets")
+def test_a_destinations_key_survives_a_rotation_of_the_cluster_secret(pair, start, folder):
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    root = {"HOLDFAST_ROOT_USER": "root", "HOLDFAST_ROOT_PASSWORD": "root-password"}
+    keys = dict(zip(("DESTINATION_ACCESS_KEY", "DESTINATION_SECRET_KEY"), root_keys(pair.destination), strict=True))
+    bucket = pair.new_bucket()
+    (folder / "drive").mkdir()
+
+    def run_node(secret, **more):
+        env = root | {"HOLDFAST_CLUSTER_SECRET": secret * 32} | more
+        daemon = start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", folder / "drive", env=env)
+        wait_ready(daemon, port)
+        return daemon
+
+    def command(*args):
+        return run(BIN / "adminctl", "--endpoint", url, "replicate", *args, env=os.environ | root | keys).stdout
+
+    daemon = run_node("a")
+    client(url, *root.values()).create_bucket(Bucket=bucket)
+    command("mirror", bucket, f"{pair.destination.endpoints[0]}/{bucket}")
+    for old in ({}, {"HOLDFAST_CLUSTER_SECRET_OLD": "a" * 32}):
+        daemon.stop()
+        daemon = run_node("b", **old)
+        assert ("last error: the destination's key" in command("status")) == (not old)
+    daemon.stop()
+    run_node("b")
+    client(url, *root.values()).put_object(Bucket=bucket, Key="a")
+    until("the object should arrive", lambda: versions(pair.destination.s3(), bucket))

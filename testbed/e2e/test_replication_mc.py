@@ -7,7 +7,7 @@ import pytest
 from console import add_user, allow
 from harness import run, until
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
-from replication import add_destination, create_versioned, root_keys, status, wait_equal, wait_replicated
+from replication import add_destination, create_versioned, root_keys, status, versions, wait_equal, wait_replicated
 
 pytestmark = pytest.mark.skipif(not (MC and MINIO), reason="MinIO is not installed")
 
@@ -93,6 +93,7 @@ def test_status_backlog_and_resync_report_what_has_not_arrived(pair, mc):
         assert "Denied" in mc(*command, own, keys=keys, fails=True)
 
 
+@pytest.mark.long("CI replicates to MinIO without an import")
 def test_an_imported_bucket_is_replicated_back_to_minio(pair, folder):
     source = pair.source
     with running_minio(folder) as old:
@@ -108,5 +109,7 @@ def test_an_imported_bucket_is_replicated_back_to_minio(pair, folder):
         assert status(source, "imported")["sent_bytes"] == 0
         source.s3().put_object(Bucket="imported", Key="a", Body=b"3")
         source.s3().delete_object(Bucket="imported", Key="a", VersionId=first)
-        wait_equal(source.s3(), old.s3, "imported")
+        wait_replicated(source, "imported")
+        assert [it[:2] for it in versions(old.s3, "imported")] == [it[:2] for it in versions(source.s3(), "imported")]
+        assert old.s3.get_object(Bucket="imported", Key="a")["Body"].read() == b"3"
         source.adminctl("replicate", "verify", "imported", "--content")

@@ -6,7 +6,7 @@ use holdfast_remote::{
     HttpClient,
     s3::{PooledClient, S3Call, S3Endpoint, ServerRole},
 };
-use holdfast_s3_gateway::destinations::{Destination, DestinationKind, DestinationRegistry};
+use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::sign::Credentials;
 use holdfast_types::seam::Clock;
 use http::Method;
@@ -20,7 +20,7 @@ const MINIO_PROXY: &str = "x-minio-source-proxy-request";
 /// Why the destination's settings cannot be used.
 pub fn connect(
     registry: &DestinationRegistry,
-    destination: &Destination,
+    destination: &RemoteDestination,
     clock: &Arc<dyn Clock>,
 ) -> Result<PooledClient, String> {
     let http = HttpClient::new(registry.connector(destination)?);
@@ -44,7 +44,7 @@ pub fn connect(
 
 /// A request about the copy of an object, or about its bucket if `key` is empty.
 pub(crate) fn object_call(
-    destination: &Destination,
+    destination: &RemoteDestination,
     method: Method,
     source_bucket: &str,
     key: &str,
@@ -57,7 +57,11 @@ pub(crate) fn object_call(
 }
 
 /// The path of such a request, not escaped yet.
-pub(crate) fn object_path(destination: &Destination, source_bucket: &str, key: &str) -> String {
+pub(crate) fn object_path(
+    destination: &RemoteDestination,
+    source_bucket: &str,
+    key: &str,
+) -> String {
     let bucket = match destination.kind {
         DestinationKind::Site => source_bucket,
         _ => &destination.remote_bucket,

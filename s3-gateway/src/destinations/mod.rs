@@ -38,7 +38,7 @@ impl DestinationKind {
 /// A bucket or cluster that changes are sent to.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Destination {
+pub struct RemoteDestination {
     /// Never reused.
     pub id: String,
     /// The protocol.
@@ -73,7 +73,7 @@ pub struct Destination {
     pub created_micros: u64,
 }
 
-impl Destination {
+impl RemoteDestination {
     /// The ARN by which rules name it, in the form that `mc` expects.
     #[must_use]
     pub fn arn(&self) -> String {

@@ -15,7 +15,7 @@ use holdfast_remote::Connector;
 use holdfast_types::{ClusterLevel, OperationId, seam::Random};
 use parking_lot::RwLock;
 
-use super::Destination;
+use super::RemoteDestination;
 use crate::{
     config::GatewayConfig,
     identity::{Users, users::fill},
@@ -29,7 +29,7 @@ const DESTINATIONS_MAX: usize = 250;
 /// The size of one stored destination, which keeps the document small.
 const DESTINATION_BYTES_MAX: usize = 4 << 10;
 
-type SealedDestinations = Arc<BTreeMap<String, Destination>>;
+type SealedDestinations = Arc<BTreeMap<String, RemoteDestination>>;
 
 /// The destinations as this node knows them.
 pub struct DestinationRegistry {
@@ -37,7 +37,7 @@ pub struct DestinationRegistry {
     users: Arc<Users>,
     random: Arc<dyn Random>,
     connector: Connector,
-    opened: RwLock<BTreeMap<String, Arc<Destination>>>,
+    opened: RwLock<BTreeMap<String, Arc<RemoteDestination>>>,
     document: CachedDocument<SealedDestinations>,
     /// The version of the document that `opened` follows.
     known: tokio::sync::Mutex<OperationId>,
@@ -62,13 +62,13 @@ impl DestinationRegistry {
 
     /// This node's copy of a destination. It stays the same `Arc` until the destination changes.
     #[must_use]
-    pub fn get(&self, id: &str) -> Option<Arc<Destination>> {
+    pub fn get(&self, id: &str) -> Option<Arc<RemoteDestination>> {
         self.opened.read().get(id).cloned()
     }
 
     /// This node's copies of all destinations, by ID.
     #[must_use]
-    pub fn all(&self) -> Vec<Arc<Destination>> {
+    pub fn all(&self) -> Vec<Arc<RemoteDestination>> {
         self.opened.read().values().cloned().collect()
     }
 
@@ -76,7 +76,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the store does not respond.
-    pub async fn find(&self, id: &str) -> Result<Option<Arc<Destination>>, StoreError> {
+    pub async fn find(&self, id: &str) -> Result<Option<Arc<RemoteDestination>>, StoreError> {
         if self.get(id).is_none() {
             self.refresh().await?;
         }
@@ -99,7 +99,7 @@ impl DestinationRegistry {
         let mut opened = BTreeMap::new();
         for (id, sealed) in &*stored {
             let (secret_key, is_current) = open(keys, sealed).unwrap_or((String::new(), true));
-            let destination = Destination { secret_key, ..sealed.clone() };
+            let destination = RemoteDestination { secret_key, ..sealed.clone() };
             if !is_current {
                 Arc::make_mut(&mut resealed).insert(id.clone(), self.seal(keys, &destination));
             }
@@ -124,7 +124,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the cluster level is too low, a limit is reached, or the store does not respond.
-    pub async fn insert(&self, destination: &Destination) -> Result<(), StoreError> {
+    pub async fn insert(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
         let sealed = self.seal(self.users.keys().await?, destination);
         if serde_json::to_vec(&sealed).expect("plain values").len() > DESTINATION_BYTES_MAX {
@@ -132,8 +132,9 @@ impl DestinationRegistry {
             return Err(StoreError::InvalidArgument { message });
         }
         let edit = |stored: &mut SealedDestinations| {
-            let is_twin = |it: &Destination| it.id != sealed.id && it.has_same_buckets(&sealed);
-            if let Some(Destination { id, .. }) = stored.values().find(|it| is_twin(it)) {
+            let is_twin =
+                |it: &RemoteDestination| it.id != sealed.id && it.has_same_buckets(&sealed);
+            if let Some(RemoteDestination { id, .. }) = stored.values().find(|it| is_twin(it)) {
                 let message = format!("destination {id} connects these two buckets already");
                 return Err(StoreError::InvalidArgument { message });
             }
@@ -168,7 +169,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When its secret key could not be decrypted.
-    pub fn connector(&self, destination: &Destination) -> Result<Connector, String> {
+    pub fn connector(&self, destination: &RemoteDestination) -> Result<Connector, String> {
         if destination.secret_key.is_empty() {
             let why = "the destination's key was encrypted with another cluster secret; add the \
                        destination again";
@@ -177,11 +178,11 @@ impl DestinationRegistry {
         Ok(self.connector.clone())
     }
 
-    fn seal(&self, keys: &SealingKeys, destination: &Destination) -> Destination {
+    fn seal(&self, keys: &SealingKeys, destination: &RemoteDestination) -> RemoteDestination {
         let random = &mut |buffer: &mut [u8]| fill(&*self.random, buffer);
         let context = format!("{DOCUMENT} {}", destination.id);
         let sealed = keys.seal_value(&context, destination.secret_key.as_bytes(), random);
-        Destination { secret_key: hex::encode(sealed), ..destination.clone() }
+        RemoteDestination { secret_key: hex::encode(sealed), ..destination.clone() }
     }
 }
 
@@ -203,7 +204,7 @@ impl DocumentOwner<SealedDestinations> for DestinationRegistry {
 }
 
 /// A destination's secret key, and whether the current cluster secret encrypted it.
-fn open(keys: &SealingKeys, sealed: &Destination) -> Option<(String, bool)> {
+fn open(keys: &SealingKeys, sealed: &RemoteDestination) -> Option<(String, bool)> {
     let bytes = hex::decode(&sealed.secret_key).ok()?;
     let (plain, is_current) = keys.open_value(&format!("{DOCUMENT} {}", sealed.id), &bytes)?;
     Some((String::from_utf8_lossy(&plain).into_owned(), is_current))

@@ -95,8 +95,8 @@ async fn resync_status(admin: &Admin, bucket: &str, arn: Option<&str>) -> AdminR
         let has_arrived = verifier.recovery_point(&destination.id).await.micros().is_some();
         let state = match job.state {
             JobState::Done if has_arrived => "Completed",
-            JobState::Failed => "Failed",
             JobState::Cancelled => "Canceled",
+            // A job that failed is continued.
             _ => "Ongoing",
         };
         let mut count = job.count("queued");

@@ -8,7 +8,7 @@ use holdfast_engine::{
 };
 use holdfast_s3_gateway::{
     admin::error::AdminResult,
-    destinations::{Destination, DestinationKind},
+    destinations::{DestinationKind, RemoteDestination},
 };
 use holdfast_types::{ClusterLevel, view::NodeQuestion};
 use serde::Deserialize;
@@ -48,7 +48,10 @@ pub(crate) struct DestinationRequest {
 }
 
 /// Checks that the destination works, and stores it.
-pub(crate) async fn add(admin: &Admin, request: &DestinationRequest) -> AdminResult<Destination> {
+pub(crate) async fn add(
+    admin: &Admin,
+    request: &DestinationRequest,
+) -> AdminResult<RemoteDestination> {
     admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
     request.validate().map_err(unusable)?;
     let bucket = &request.bucket;
@@ -92,8 +95,8 @@ async fn describe(
     admin: &Admin,
     request: &DestinationRequest,
     needs_lock: bool,
-) -> AdminResult<(Option<Destination>, Destination)> {
-    let fresh = request.applied_to(&Destination {
+) -> AdminResult<(Option<RemoteDestination>, RemoteDestination)> {
+    let fresh = request.applied_to(&RemoteDestination {
         id: admin.destinations.new_id(),
         kind: if request.mirror { DestinationKind::Mirror } else { DestinationKind::Holdfast },
         bucket: request.bucket.clone(),
@@ -101,7 +104,7 @@ async fn describe(
         remote_bucket: request.remote_bucket.clone(),
         region: "us-east-1".to_owned(),
         created_micros: admin.clock.wall_micros(),
-        ..Destination::default()
+        ..RemoteDestination::default()
     });
     admin.destinations.refresh().await?;
     let mut stored = admin.destinations.all();
@@ -124,11 +127,13 @@ async fn describe(
     if old.is_none() {
         old = stored.iter().find(|it| it.has_same_buckets(&new));
         if let Some(old) = old {
-            new =
-                Destination { is_virtual_hosted: new.is_virtual_hosted, ..request.applied_to(old) };
+            new = RemoteDestination {
+                is_virtual_hosted: new.is_virtual_hosted,
+                ..request.applied_to(old)
+            };
         }
     }
-    Ok((old.map(|old| Destination::clone(old)), new))
+    Ok((old.map(|old| RemoteDestination::clone(old)), new))
 }
 
 impl DestinationRequest {
@@ -159,13 +164,13 @@ impl DestinationRequest {
         Ok(())
     }
 
-    fn applied_to(&self, old: &Destination) -> Destination {
+    fn applied_to(&self, old: &RemoteDestination) -> RemoteDestination {
         let mut endpoints: Vec<String> = self.endpoints.iter().map(|url| normalized(url)).collect();
         // `mc` can name only one endpoint.
         if self.leaves_rules && endpoints.iter().all(|url| old.endpoints.contains(url)) {
             endpoints.clone_from(&old.endpoints);
         }
-        Destination {
+        RemoteDestination {
             endpoints,
             access_key: self.access_key.clone(),
             secret_key: self.secret_key.clone(),
@@ -178,7 +183,7 @@ impl DestinationRequest {
         }
     }
 
-    fn configure(&self, config: &mut ReplicationConfig, destination: &Destination) {
+    fn configure(&self, config: &mut ReplicationConfig, destination: &RemoteDestination) {
         let id = &destination.id;
         if config.destination(id).is_none() {
             let bucket = destination.remote_bucket.clone();

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
 use holdfast_s3_gateway::{
     admin::error::{AdminError, AdminResult, coded, invalid, not_implemented},
-    destinations::{Destination, DestinationKind},
+    destinations::{DestinationKind, RemoteDestination},
 };
 use holdfast_types::view::{DestinationView, NodeQuestion};
 use http::StatusCode;
@@ -40,7 +40,7 @@ pub async fn watch_destinations(admin: &Admin) -> AdminResult<Vec<DestinationVie
     for view in views.iter().filter(|view| !view.is_used && view.waiting == 0) {
         if let Some(destination) = admin.destinations.get(&view.id)
             && let Ok(true) = is_bucket_deleted(admin, &destination).await
-            && changes(admin)?.backlog(&view.id).await.is_ok_and(|it| it.changes == 0)
+            && let Ok(true) = is_drained(admin, &view.id).await
         {
             discard(admin, &destination).await?;
         }
@@ -53,7 +53,7 @@ pub(crate) async fn select(
     admin: &Admin,
     bucket: &str,
     which: Option<&str>,
-) -> AdminResult<Vec<Arc<Destination>>> {
+) -> AdminResult<Vec<Arc<RemoteDestination>>> {
     admin.destinations.refresh().await?;
     let mut found = admin.destinations.all();
     found.retain(|it| it.kind != DestinationKind::Site && it.bucket == bucket);
@@ -71,8 +71,8 @@ pub(crate) async fn select(
 
 /// Removes a destination with its rules, and returns how many waiting changes were discarded. It
 /// sends nothing to the destination, which may be gone.
-pub(crate) async fn discard(admin: &Admin, destination: &Destination) -> AdminResult<u64> {
-    let Destination { id, bucket, .. } = destination;
+pub(crate) async fn discard(admin: &Admin, destination: &RemoteDestination) -> AdminResult<u64> {
+    let RemoteDestination { id, bucket, .. } = destination;
     if destination.kind != DestinationKind::Site {
         let edit = |texts: &mut BTreeMap<String, String>| {
             let mut config = ReplicationConfig::of(texts);
@@ -106,13 +106,22 @@ pub(crate) fn unusable(why: impl Into<String>) -> AdminError {
     invalid("InvalidDestination", why)
 }
 
+/// Unlike a count of the backlog, this misses no record that is being moved.
+async fn is_drained(admin: &Admin, id: &str) -> AdminResult<bool> {
+    let now = admin.clock.wall_micros();
+    Ok(changes(admin)?.delivered_before(id).await? >= now)
+}
+
 async fn bucket_id(admin: &Admin, bucket: &str) -> Result<String, StoreError> {
     let any_key = Bytes::from_static(b"key");
     let (id, _) = admin.store.version_state(bucket, &any_key, None).await?;
     Ok(id.to_string())
 }
 
-async fn is_bucket_deleted(admin: &Admin, destination: &Destination) -> Result<bool, StoreError> {
+async fn is_bucket_deleted(
+    admin: &Admin,
+    destination: &RemoteDestination,
+) -> Result<bool, StoreError> {
     if destination.kind == DestinationKind::Site {
         return Ok(false);
     }

@@ -8,7 +8,7 @@ use holdfast_engine::api::ListUploads;
 use holdfast_remote::s3::{
     CallBody, CallError, ErrorDocument, PooledClient, S3Call, XmlElement, expect_root,
 };
-use holdfast_s3_gateway::destinations::{Destination, DestinationKind};
+use holdfast_s3_gateway::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::replica;
 use http::{HeaderMap, Method, StatusCode};
 
@@ -27,18 +27,23 @@ const NO_REPLICAS: &str = "the server does not accept replicas, as only MinIO an
 /// Returns the destination with its kind and remote IDs, or the cause and fix of its failure.
 pub(super) async fn probe(
     admin: &Admin,
-    destination: Destination,
+    destination: RemoteDestination,
     needs_lock: bool,
-) -> Result<Destination, String> {
+) -> Result<RemoteDestination, String> {
     let checks = destination.endpoints.iter().map(|endpoint| {
-        let single = Destination { endpoints: vec![endpoint.clone()], ..destination.clone() };
+        let single = RemoteDestination { endpoints: vec![endpoint.clone()], ..destination.clone() };
         probe_endpoint(admin, single, needs_lock)
     });
     let mut found = try_join_all(checks.collect::<Vec<_>>()).await?;
     found.dedup();
     let [RemoteIdentity { kind, cluster, bucket_id }] = <[_; 1]>::try_from(found)
         .map_err(|_| "the endpoints belong to different clusters; add each on its own")?;
-    Ok(Destination { kind, remote_cluster: cluster, remote_bucket_id: bucket_id, ..destination })
+    Ok(RemoteDestination {
+        kind,
+        remote_cluster: cluster,
+        remote_bucket_id: bucket_id,
+        ..destination
+    })
 }
 
 #[derive(Default, PartialEq)]
@@ -50,7 +55,7 @@ struct RemoteIdentity {
 
 async fn probe_endpoint(
     admin: &Admin,
-    destination: Destination,
+    destination: RemoteDestination,
     needs_lock: bool,
 ) -> Result<RemoteIdentity, String> {
     let url = destination.url();
@@ -71,7 +76,7 @@ async fn probe_endpoint(
 
 struct EndpointProbe {
     client: PooledClient,
-    destination: Destination,
+    destination: RemoteDestination,
     /// Makes a key and a version that do not exist.
     nonce: String,
 }

@@ -3,13 +3,16 @@
 use std::cmp::Reverse;
 
 use futures::future::join_all;
-use holdfast_engine::{StoreError, replication::ReplicationConfig};
+use holdfast_engine::{
+    StoreError,
+    replication::{ReplicationConfig, SiteRole, SiteSetting},
+};
 use holdfast_replication::verify::RecoveryPoint;
 use holdfast_s3_gateway::{
     admin::error::AdminResult,
-    destinations::{Destination, DestinationKind},
+    destinations::{DestinationKind, RemoteDestination},
 };
-use holdfast_types::view::{DestinationView, JobView, NodeQuestion};
+use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuestion};
 
 use super::{changes, is_bucket_deleted};
 use crate::operations::Admin;
@@ -49,7 +52,7 @@ pub(crate) async fn status(
     Ok(views)
 }
 
-async fn view_of(admin: &Admin, destination: &Destination) -> DestinationView {
+async fn view_of(admin: &Admin, destination: &RemoteDestination) -> DestinationView {
     let mut view = DestinationView {
         id: destination.id.clone(),
         arn: destination.arn(),
@@ -72,7 +75,7 @@ async fn view_of(admin: &Admin, destination: &Destination) -> DestinationView {
 
 async fn measure(
     admin: &Admin,
-    destination: &Destination,
+    destination: &RemoteDestination,
     view: &mut DestinationView,
 ) -> AdminResult<()> {
     let id = &destination.id;
@@ -81,16 +84,14 @@ async fn measure(
     view.waiting = backlog.changes;
     view.has_more_waiting = backlog.is_lower_bound;
     view.oldest_seconds = backlog.oldest_micros.map_or(0, age);
-    view.is_used = is_used(admin, destination).await?;
-    if !view.is_used {
-        view.unknown_reason = match is_bucket_deleted(admin, destination).await? {
-            true => "its source bucket was deleted".to_owned(),
-            false => "no enabled rule uses it".to_owned(),
-        };
+    if let Some(why) = unused_reason(admin, destination).await? {
+        view.is_used = false;
+        why.clone_into(&mut view.unknown_reason);
         return Ok(());
     }
     let verifier = admin.verifier()?;
-    if let Some(job) = verifier.last_repair(id).await?.filter(|job| !job.has_ended()) {
+    let is_unfinished = |job: &JobView| !matches!(job.state, JobState::Done | JobState::Cancelled);
+    if let Some(job) = verifier.last_repair(id).await?.filter(is_unfinished) {
         view.resync = progress(&job);
     }
     let mut point = verifier.recovery_point(id).await;
@@ -109,17 +110,26 @@ async fn measure(
     Ok(())
 }
 
-async fn is_used(admin: &Admin, destination: &Destination) -> Result<bool, StoreError> {
-    if destination.kind == DestinationKind::Site {
-        return Ok(true);
+/// Why no new write is sent to a destination.
+async fn unused_reason(
+    admin: &Admin,
+    destination: &RemoteDestination,
+) -> Result<Option<&'static str>, StoreError> {
+    let RemoteDestination { id, kind, bucket, .. } = destination;
+    if *kind == DestinationKind::Site {
+        return Ok(None);
     }
-    let config = match admin.store.settings(&destination.bucket).await {
-        Err(StoreError::NoSuchBucket { .. }) => return Ok(false),
-        settings => ReplicationConfig::of(&settings?.texts),
-    };
-    let id = &destination.id;
-    let has_rule = config.rules.iter().any(|rule| rule.is_enabled && rule.destination == *id);
-    Ok(has_rule || config.destination(id).is_some_and(|it| it.mirror.is_some()))
+    if is_bucket_deleted(admin, destination).await? {
+        return Ok(Some("its source bucket was deleted"));
+    }
+    let settings = admin.store.settings(bucket).await?;
+    if SiteSetting::of(&settings.texts).is_some_and(|site| site.role == SiteRole::Standby) {
+        return Ok(Some("this site is the standby"));
+    }
+    let config = ReplicationConfig::of(&settings.texts);
+    let is_used = config.rules.iter().any(|rule| rule.is_enabled && rule.destination == *id)
+        || config.destination(id).is_some_and(|it| it.mirror.is_some());
+    Ok((!is_used).then_some("no enabled rule uses it"))
 }
 
 fn progress(job: &JobView) -> String {

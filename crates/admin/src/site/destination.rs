@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_engine::StoreError;
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
-    destinations::{Destination, DestinationKind},
+    destinations::{DestinationKind, RemoteDestination},
     identity::{
         site::{SiteState, link_access_key},
         users::fill,
@@ -16,8 +16,8 @@ use super::{buckets::unless_deleted, refused};
 use crate::{operations::Admin, replication};
 
 /// The other site, with the link key of this term.
-pub(super) async fn of(admin: &Admin, state: &SiteState) -> Result<Destination, StoreError> {
-    Ok(Destination {
+pub(super) async fn of(admin: &Admin, state: &SiteState) -> Result<RemoteDestination, StoreError> {
+    Ok(RemoteDestination {
         id: state.destination_id(),
         kind: DestinationKind::Site,
         endpoints: state.link.endpoints.clone(),
@@ -26,7 +26,7 @@ pub(super) async fn of(admin: &Admin, state: &SiteState) -> Result<Destination, 
         region: admin.region.clone(),
         bandwidth: state.link.bandwidth,
         excludes_sse_c: state.link.excludes_sse_c,
-        ..Destination::default()
+        ..RemoteDestination::default()
     })
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn secret(admin: &Admin, state: &SiteState) -> Result<String, S
 pub(super) async fn store(admin: &Admin, state: &SiteState) -> Result<(), StoreError> {
     let old = admin.destinations.find(&state.destination_id()).await?;
     let created_micros = old.as_ref().map_or(admin.clock.wall_micros(), |old| old.created_micros);
-    let new = Destination { created_micros, ..of(admin, state).await? };
+    let new = RemoteDestination { created_micros, ..of(admin, state).await? };
     if old.is_none() && state.term > 1 {
         // The destinations of buckets have missed what this cluster received as a standby.
         for other in admin.destinations.all() {
@@ -80,7 +80,7 @@ fn verifier(admin: &Admin) -> Result<&Arc<Verifier>, StoreError> {
 /// Removes the destinations of earlier terms, with their backlogs.
 pub(super) async fn discard_old(admin: &Admin, state: &SiteState) -> Result<(), StoreError> {
     let current = state.destination_id();
-    let is_old = |it: &Arc<Destination>| {
+    let is_old = |it: &Arc<RemoteDestination>| {
         it.kind == DestinationKind::Site
             && (it.id < current || (it.id == current && !state.is_paired()))
     };

@@ -8,7 +8,7 @@ use holdfast_engine::StoreError;
 use holdfast_iam::directory::SealingKeys;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
 use holdfast_s3_gateway::{
-    destinations::Destination,
+    destinations::RemoteDestination,
     identity::{site::SiteState, users::fill},
 };
 use holdfast_types::{OperationId, view::ClusterRole};
@@ -181,7 +181,10 @@ pub(super) async fn observe(
     admin.site().change(&follow).await
 }
 
-pub(super) fn connect(admin: &Admin, other: &Destination) -> Result<PooledClient, StoreError> {
+pub(super) fn connect(
+    admin: &Admin,
+    other: &RemoteDestination,
+) -> Result<PooledClient, StoreError> {
     holdfast_replication::connect(&admin.destinations, other, &admin.clock).map_err(refused)
 }
 

@@ -6,7 +6,7 @@
 use holdfast_engine::StoreError;
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_s3_gateway::{
-    destinations::Destination,
+    destinations::RemoteDestination,
     identity::{
         site::{SiteLink, SiteState},
         users::fill,
@@ -114,12 +114,12 @@ async fn send(
         if !(1..=ENDPOINTS_MAX).contains(&endpoints.len()) {
             return Err(refused(format!("each site needs 1 to {ENDPOINTS_MAX} URLs")));
         }
-        let destination = Destination {
+        let destination = RemoteDestination {
             endpoints: endpoints.to_vec(),
             access_key: asked.access_key.clone(),
             secret_key: asked.secret_key.clone(),
             region: admin.region.clone(),
-            ..Destination::default()
+            ..RemoteDestination::default()
         };
         link::connect(admin, &destination)
     };

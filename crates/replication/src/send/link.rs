@@ -11,7 +11,7 @@ use std::{
 
 use holdfast_engine::replication::{ChangeQueue, LARGE_BODY_BYTES};
 use holdfast_remote::s3::PooledClient;
-use holdfast_s3_gateway::destinations::Destination;
+use holdfast_s3_gateway::destinations::RemoteDestination;
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit};
@@ -65,7 +65,7 @@ pub(super) struct DestinationLink {
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
     /// With the settings that it was built from.
-    pub(super) client: Mutex<Option<(Arc<Destination>, Arc<PooledClient>)>>,
+    pub(super) client: Mutex<Option<(Arc<RemoteDestination>, Arc<PooledClient>)>>,
     clock: Arc<dyn Clock>,
     key_locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     slow_until: AtomicU64,

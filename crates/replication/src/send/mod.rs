@@ -38,7 +38,7 @@ use holdfast_engine::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
-use holdfast_s3_gateway::destinations::{Destination, DestinationRegistry};
+use holdfast_s3_gateway::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
@@ -95,7 +95,10 @@ impl Replicator {
     ///
     /// # Errors
     /// Why the destination's settings cannot be used.
-    pub fn client(&self, destination: &Arc<Destination>) -> Result<Arc<PooledClient>, String> {
+    pub fn client(
+        &self,
+        destination: &Arc<RemoteDestination>,
+    ) -> Result<Arc<PooledClient>, String> {
         let link = self.link(destination);
         let mut cached = link.client.lock();
         if let Some((_, client)) = cached.as_ref().filter(|(known, _)| known == destination) {
@@ -106,7 +109,7 @@ impl Replicator {
         Ok(client)
     }
 
-    fn link(&self, destination: &Destination) -> Arc<DestinationLink> {
+    fn link(&self, destination: &RemoteDestination) -> Arc<DestinationLink> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(&destination.id) {
             return link.clone();
@@ -132,7 +135,7 @@ impl Replicator {
     /// Delivers a change, and a correction if another change of the key overtook it.
     async fn deliver(
         &self,
-        destination: &Arc<Destination>,
+        destination: &Arc<RemoteDestination>,
         link: &Arc<DestinationLink>,
         change: &VersionChange,
         queue: ChangeQueue,
@@ -165,7 +168,7 @@ impl Replicator {
     /// Counts and logs a failure, and tells the feed what to do with the change.
     fn report(
         &self,
-        destination: &Destination,
+        destination: &RemoteDestination,
         change: &VersionChange,
         error: &SendError,
     ) -> SendOutcome {

@@ -12,7 +12,7 @@ use holdfast_engine::{
 };
 use holdfast_hashes::Md5;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
-use holdfast_s3_gateway::destinations::{Destination, DestinationKind, DestinationRegistry};
+use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::sign::{escape_path, sha256_hex};
 use holdfast_types::{VersionId, seam::Clock};
 use http::{HeaderMap, Method};
@@ -62,7 +62,7 @@ pub(super) struct TransferProgress {
 
 pub(super) struct ChangeTransfer<'a> {
     pub(super) context: &'a SenderContext,
-    pub(super) destination: &'a Destination,
+    pub(super) destination: &'a RemoteDestination,
     pub(super) link: &'a Arc<DestinationLink>,
     pub(super) client: Arc<PooledClient>,
     pub(super) change: &'a VersionChange,

@@ -28,7 +28,7 @@ use std::{
 
 use holdfast_engine::{ChangeFeed, StoreError};
 use holdfast_jobs::{Jobs, JsonDocument};
-use holdfast_s3_gateway::destinations::{Destination, DestinationKind, DestinationRegistry};
+use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobState, JobView};
 
 pub use self::verify_job::SiteCheck;
@@ -214,7 +214,7 @@ impl Verifier {
     /// `None` for a site, whose scope never changes.
     async fn scope_of(
         &self,
-        destination: &Destination,
+        destination: &RemoteDestination,
     ) -> Result<Option<DestinationScope>, StoreError> {
         if destination.kind == DestinationKind::Site {
             return Ok(None);
@@ -223,7 +223,7 @@ impl Verifier {
         Ok(Some(DestinationScope::of(destination, &settings, self.context.day)))
     }
 
-    fn draft(&self, kind: &str, destination: &Destination, content: bool) -> JobView {
+    fn draft(&self, kind: &str, destination: &RemoteDestination, content: bool) -> JobView {
         let url = destination.url();
         let content = content.to_string();
         let arguments =

@@ -7,7 +7,7 @@ use holdfast_engine::{ChangeFeed, ObjectStore, StoreError};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, XmlElement, expect_root};
 use holdfast_s3_gateway::{
-    destinations::{Destination, DestinationKind, DestinationRegistry},
+    destinations::{DestinationKind, DestinationRegistry, RemoteDestination},
     lifecycle::ExpiryForecast,
 };
 use holdfast_types::{seam::Clock, view::JobView};
@@ -31,7 +31,7 @@ pub(super) struct ComparisonContext {
 }
 
 impl ComparisonContext {
-    pub(super) async fn destination(&self, id: &str) -> Result<Arc<Destination>, StoreError> {
+    pub(super) async fn destination(&self, id: &str) -> Result<Arc<RemoteDestination>, StoreError> {
         Box::pin(self.registry.find(id)).await?.ok_or_else(|| StoreError::InvalidArgument {
             message: format!("replication destination {id} was removed"),
         })
@@ -40,7 +40,7 @@ impl ComparisonContext {
 
 pub(super) struct BucketPair {
     pub(super) context: Arc<ComparisonContext>,
-    pub(super) destination: Arc<Destination>,
+    pub(super) destination: Arc<RemoteDestination>,
     pub(super) client: Arc<PooledClient>,
     pub(super) bucket: String,
     pub(super) scope: DestinationScope,

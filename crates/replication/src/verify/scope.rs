@@ -10,7 +10,7 @@ use holdfast_engine::{
     settings::BucketSettings,
 };
 use holdfast_s3_gateway::{
-    destinations::{Destination, DestinationKind},
+    destinations::{DestinationKind, RemoteDestination},
     lifecycle::ExpiryForecast,
 };
 
@@ -32,7 +32,11 @@ pub(super) struct DestinationScope {
 }
 
 impl DestinationScope {
-    pub(super) fn of(destination: &Destination, settings: &BucketSettings, day: Duration) -> Self {
+    pub(super) fn of(
+        destination: &RemoteDestination,
+        settings: &BucketSettings,
+        day: Duration,
+    ) -> Self {
         let kind = destination.kind;
         let id = destination.id.clone();
         let site = SiteSetting::of(&settings.texts).unwrap_or_default();
