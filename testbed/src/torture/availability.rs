@@ -15,6 +15,9 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
+/// The error of a write that was decided under older settings of its bucket.
+const SETTINGS_CHANGED: &str = "the bucket's settings changed during the write";
+
 /// How the failure of a request without a complete response begins.
 pub(super) const NO_RESPONSE: &str = "no response";
 
@@ -82,6 +85,8 @@ pub(crate) struct Availability {
     requests: Vec<Request>,
     /// When the first pool was reported as retired. No later request may depend on it.
     retired_at: Option<u64>,
+    /// Whether settings that affect writes have been changed while clients write.
+    pub has_changed_settings: bool,
 }
 
 /// How many failed requests each cause or exception explains.
@@ -171,6 +176,9 @@ impl Availability {
             || message.is_empty()
             || message.starts_with(NO_RESPONSE);
         match request.purpose {
+            _ if self.has_changed_settings && message.contains(SETTINGS_CHANGED) => {
+                Some("exception: changed settings")
+            }
             Purpose::BucketRace if self.concurrent(request).next().is_some() => {
                 Some("exception: bucket race")
             }

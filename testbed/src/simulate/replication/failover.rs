@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::{
     history::{Field, MARKER, VersionName},
     operator::{post, recovery_point, site_status},
-    pair::{Pair, wait_for},
+    pair::{Pair, bucket_tag, wait_for},
     plan::WanFault,
     snapshot::{Snapshot, get},
 };
@@ -68,7 +68,7 @@ pub(super) async fn promote(pair: &Pair) -> Result<Unsent> {
     for version in old.versions {
         let content = &version.values[&Field::Content];
         let arrived = new.find(&version.name).map(|copy| &copy.values[&Field::Content]);
-        if content != MARKER && arrived != Some(content) {
+        if version.name != bucket_tag() && content != MARKER && arrived != Some(content) {
             unsent.push((version.name, content.parse()?));
         }
     }

@@ -10,7 +10,11 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use tokio::sync::RwLock;
 
-use super::{history::History, plan::PairPlan, wan::Wan};
+use super::{
+    history::{History, NULL, VersionName},
+    plan::PairPlan,
+    wan::Wan,
+};
 use crate::{
     bench::ask::Answer,
     simulate::{
@@ -111,6 +115,11 @@ impl Pair {
     pub(super) fn body(&self, size: u64) -> Bytes {
         self.sides[0].shared.content.of(&size.to_string(), size).into_vec().into()
     }
+}
+
+/// A bucket's tag stands for the settings of a site. It is checked like an object without a key.
+pub(super) fn bucket_tag() -> VersionName {
+    VersionName { bucket: PLAIN, key: String::new(), id: NULL.to_owned() }
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -7,7 +7,7 @@ use http::Method;
 
 use super::{
     history::{Field, Horizons, MARKER, NULL, Values, VersionName},
-    pair::{Pair, require_success},
+    pair::{Pair, bucket_tag, require_success},
 };
 use crate::{
     bench::{
@@ -15,7 +15,7 @@ use crate::{
         client::{Payload, texts},
     },
     simulate::selection::Replication,
-    torture::Worker,
+    torture::{Worker, outcome::Outcome},
 };
 
 /// The headers that a replica has in common with its source, besides those of the fields.
@@ -56,6 +56,9 @@ impl Snapshot {
                 }
                 versions.push(version);
             }
+        }
+        if pair.is_site() {
+            versions.extend(read_bucket_tag(pair, side).await?);
         }
         Ok(Self { side, versions })
     }
@@ -121,6 +124,18 @@ fn parse_listing(bucket: &'static str, page: &Answer) -> Vec<Version> {
         }
     };
     xml.split("<Version>").skip(1).map(parse).collect()
+}
+
+async fn read_bucket_tag(pair: &Pair, side: usize) -> Result<Option<Version>> {
+    let name = bucket_tag();
+    let mut client = pair.client(side, name.bucket);
+    let tag = match client.ask(None, Method::GET, "", &[("tagging", "")], &[], Payload::EMPTY).await
+    {
+        Outcome::Answered { answer, .. } if answer.code == "NoSuchTagSet" => return Ok(None),
+        outcome => require_success(outcome)?.texts("Value").concat(),
+    };
+    let values = Values::from([(Field::Content, tag)]);
+    Ok(Some(Version { name, values, metadata: Vec::new(), replication_status: String::new() }))
 }
 
 async fn read_details(pair: &Pair, client: &mut Worker, version: &mut Version) -> Result<()> {

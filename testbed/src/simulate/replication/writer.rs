@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::{
     history::{ABSENT, Change, Field, MARKER, NULL, Values, VersionName},
-    pair::{PLAIN, Pair, VERSIONED},
+    pair::{PLAIN, Pair, VERSIONED, bucket_tag},
 };
 use crate::{
     bench::{ask::Answer, client::Payload},
@@ -30,6 +30,10 @@ const VERSIONED_KEYS: u32 = 3;
 
 /// With more keys, a later write seldom hides what a late request did.
 const PLAIN_KEYS: u32 = 12;
+
+/// The first bodies stay, and have legal holds. Both sides then have locked versions to work on,
+/// even if nothing arrives during the faults.
+const STOCK_BODIES: u64 = 8;
 
 /// The number of the body that is large, if the plan has one. It is written during the faults.
 const LARGE_BODY_NUMBER: u64 = 25;
@@ -84,17 +88,33 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn operate(&mut self) {
         self.side = self.pick(&self.pair.sources());
+        if self.pair.is_site() && self.random.random_ratio(1, 25) {
+            return self.tag_bucket().await;
+        }
         if self.pick(self.pair.buckets()) == PLAIN {
             return self.change_plain_key().await;
         }
         let known = self.catalog.versions.borrow().choose(&mut self.random).cloned();
-        match known.filter(|_| self.random.random_ratio(45, 100)) {
+        match known.filter(|_| !self.is_stocking() && self.random.random()) {
             // Deleting a version that has not arrived succeeds, and does nothing.
             Some((name, origin)) if origin == self.side || self.has(&name).await => {
                 self.change_version(&name).await;
             }
             _ => self.add_version().await,
         }
+    }
+
+    fn is_stocking(&self) -> bool {
+        self.catalog.bodies.get() < STOCK_BODIES
+    }
+
+    async fn tag_bucket(&mut self) {
+        let value = self.draw_value(Field::Tag);
+        let (subresource, xml) = document_of(Field::Tag, &value);
+        let headers = vec![checksum(xml.as_bytes())];
+        let call =
+            Call { method: Method::PUT, query: vec![(subresource, "")], headers, body: xml.into() };
+        self.change(&bucket_tag(), Values::from([(Field::Content, value)]), call).await;
     }
 
     async fn change_plain_key(&mut self) {
@@ -120,7 +140,7 @@ impl Writer<'_> {
         let written = if is_marker { self.put_marker(&new).await } else { self.put(&new).await };
         let Some(name) = written else { return };
         self.catalog.versions.borrow_mut().push((name.clone(), self.side));
-        if self.random.random_ratio(1, 2) {
+        if !self.is_stocking() && self.random.random() {
             sleep(PAUSE).await;
             self.delete(&name).await;
         }
@@ -129,7 +149,7 @@ impl Writer<'_> {
     async fn change_version(&mut self, name: &VersionName) {
         let field = self.pick(&[Field::Tag, Field::Tag, Field::Hold, Field::Retention]);
         let field = if self.uses_locks(name) { field } else { Field::Tag };
-        if self.random.random_ratio(2, 5) {
+        if self.random.random_ratio(1, 3) {
             self.revise(name, field).await;
         } else {
             if self.uses_locks(name) && self.random.random_ratio(4, 5) {
@@ -139,6 +159,7 @@ impl Writer<'_> {
         }
         if self.pair.plan.mode == Replication::TwoWay && self.random.random_ratio(3, 4) {
             self.side = 1 - self.side;
+            let field = self.pick(&[field, Field::Tag]);
             self.revise(name, field).await;
         }
     }
@@ -160,7 +181,8 @@ impl Writer<'_> {
             (Field::Hold, self.uses_locks(name)),
             (Field::Retention, self.uses_locks(name)),
         ] {
-            let is_set = is_possible && self.random.random_ratio(1, 4);
+            let is_certain = field == Field::Hold && self.is_stocking();
+            let is_set = is_possible && (is_certain || self.random.random_ratio(1, 4));
             let value = if is_set { self.draw_value(field) } else { String::new() };
             headers.extend(headers_of(field, &value));
             values.insert(field, value);
