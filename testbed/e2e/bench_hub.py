@@ -1,5 +1,6 @@
 """Measures the nodes' CPU time for the model hub. Exits with 1 if a download costs more than 1.05 times the same
-S3 GET, or if a HEAD costs over a quarter more in a large repository than in one of 10 files.
+S3 GET, or if a HEAD costs over a quarter more in a large repository than in one of 10 files. The figures are
+medians with warm caches: they leave out the first read of a commit's list, and the periodic listing of a directory.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_hub.py
 """
@@ -81,7 +82,7 @@ def fill(cluster: Cluster, count: int) -> dict[str, str]:
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda key: s3.put_object(Bucket="hub", Key=key, Body=b"x"), keys))
     revisions = {"commit": commit, "tag": "main", "directory": "plain"}
-    return {kind: f"/_hub/bench/{count}/resolve/{revision}/5" for kind, revision in revisions.items()}
+    return {kind: f"/_hub/bench/{count}/resolve/{revision}/9" for kind, revision in revisions.items()}
 
 
 def main() -> int:

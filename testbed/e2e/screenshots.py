@@ -26,6 +26,7 @@ PAGES: dict[str, dict[str, str]] = {
     "objects": {"bucket": "models", "prefix": "encoder-v3/"},
     "object": {"bucket": "models", "key": "encoder-v3/model.safetensors"},
     "object.versions": {"bucket": "backups", "key": "db/schema.sql"},
+    "models": {},
     "deleted": {"bucket": "backups"},
     "settings": {"bucket": "models"},
     "settings.locked": {"bucket": "backups"},

@@ -183,17 +183,18 @@ def test_a_token_ends_with_its_time_its_secret_and_its_user(cluster, hub):
     assert "SignatureDoesNotMatch" in cluster.adminctl("--password", "wrong", "hub", "token", check=False).stderr
 
 
-def test_downloads_and_wrong_tokens_are_audited(cluster, hub, folder):
+def test_downloads_and_wrong_tokens_are_audited(cluster, folder):
+    """Uses node 2, because the log only counts refusals after as many as other tests cause at node 1."""
     commit = push(cluster, folder, "o/audited", {"w": b"1"})
-    user = hub_client(cluster, add_user(cluster, "watched", READ))
+    user = hub_client(cluster, add_user(cluster, "watched", READ), node=2)
     request_id = user.get("o/audited/resolve/main/w").headers["x-amz-request-id"]
-    assert HubClient(hub.node, user.token + "78").get("api/models/o/audited").status == 401
-    log = Path(cluster.facts["nodes"][0]["dir"]) / "audit.jsonl"
+    assert HubClient(user.node, user.token + "78").get("api/models/o/audited").status == 401
+    log = Path(cluster.facts["nodes"][1]["dir"]) / "audit.jsonl"
     until("both should be logged", lambda: all(it in log.read_text() for it in (request_id, "InvalidAccessKeyId")))
     line = json.loads(next(line for line in log.read_text().splitlines() if request_id in line))
     assert (line["user"], line["action"]) == ("watched", "s3:GetObject")
     assert line["resource"].endswith(f"hub/models/o/audited/{commit}/w")
-    assert user.token not in log.read_text() + cluster.log(1)
+    assert user.token not in log.read_text() + cluster.log(2)
 
 
 def test_the_console_lists_models_and_issues_tokens(tabs, cluster, hub, folder):
@@ -235,7 +236,8 @@ def embed(directory, sentence):
     import onnxruntime
     from tokenizers import Tokenizer
 
-    ids = [int(it) for it in Tokenizer.from_file(f"{directory}/tokenizer.json").encode(sentence).ids if it]
+    tokenizer = Tokenizer.from_file(f"{directory}/tokenizer.json").compile()
+    ids = [int(it) for it in tokenizer.encode(sentence).ids if it]
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1
     model = onnxruntime.InferenceSession(f"{directory}/onnx/model_quantized.onnx", options)

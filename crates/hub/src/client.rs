@@ -67,7 +67,7 @@ impl<'a> HubClient<'a> {
         }
         // The gateway refuses a request without the secret key. That puts the attempt in the audit
         // log, and shows whether the lookup above failed only because of an outage.
-        Err(match client.send(Method::HEAD, "", &[], &[]).await {
+        Err(match client.get("", &[]).await {
             Err(error) if error.is_transient() => error.into(),
             _ if has_expired => HubError::bad_token("the token has expired"),
             _ => HubError::bad_token("the token is wrong, or its access key is no longer valid"),

@@ -54,7 +54,7 @@ impl Hub {
 
     async fn route(&self, parts: &Parts, body: Incoming) -> HubResult {
         let Some(bucket) = &self.bucket else {
-            // Clients show the message of this code, and hide that of others.
+            // Clients report other codes as a network problem.
             let message = "the model hub is off; set HOLDFAST_HUB_BUCKET on every node";
             return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message));
         };
