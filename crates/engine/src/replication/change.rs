@@ -71,7 +71,7 @@ pub enum ChangeQueue {
 }
 
 /// The result of sending a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
     /// It has arrived, or is no longer needed.
     Done,
@@ -81,6 +81,8 @@ pub enum SendOutcome {
     Unavailable,
     /// It needs a large body, and moves to that queue.
     TooLarge,
+    /// It may have overwritten a newer state. This correction takes its place in the feed.
+    Replaced(Box<VersionChange>),
 }
 
 /// The way to the destinations.

@@ -168,7 +168,7 @@ impl ReplicatedWrite<'_> {
             (WriteCause::Client, ObjectChange::MarkerCreated) => rule.delete_markers,
             (WriteCause::Client, ObjectChange::Removed) => rule.deletes,
             (WriteCause::Client, _) => rule.replica_changes || meta.origin.is_none(),
-            // This side may have sent the version back since the other side deleted it.
+            // This side may have sent the version back, or a repair may have passed it on.
             (WriteCause::Replica, ObjectChange::Removed) if rule.deletes => {
                 tracing::debug!(rare_path = "replica echo", "a replica delete is sent back");
                 !self.policy.is_importing && !planted(Bug::ReplicaDeleteNotEchoed)

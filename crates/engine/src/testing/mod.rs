@@ -161,8 +161,7 @@ impl Cluster {
 
     /// Adds `nodes` nodes of one drive each, and returns them as a pool of one set with this index.
     /// The layout stays as it is.
-    #[cfg(test)]
-    pub(crate) fn add_nodes(&mut self, nodes: usize, index: SetIndex) -> (Vec<NodeSpec>, Pool) {
+    pub fn add_nodes(&mut self, nodes: usize, index: SetIndex) -> (Vec<NodeSpec>, Pool) {
         let mut specs = Vec::new();
         let mut drives = Vec::new();
         for node in self.nodes.len()..self.nodes.len() + nodes {

@@ -163,7 +163,7 @@ impl MemoryNode {
     }
 
     /// Commands take this long; one whose caller gave up is carried out all the same.
-    pub(crate) fn set_delay(&self, drive: DriveId, delay: Duration) {
+    pub fn set_delay(&self, drive: DriveId, delay: Duration) {
         self.cell(drive).faults.delay.store(delay.as_micros() as u64, SeqCst);
     }
 

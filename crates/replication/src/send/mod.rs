@@ -139,7 +139,7 @@ impl Replicator {
         link: &Arc<DestinationLink>,
         change: &VersionChange,
         queue: ChangeQueue,
-    ) -> SendResult<()> {
+    ) -> SendResult<SendOutcome> {
         let client = self.client(destination).map_err(SendError::invalid)?;
         let transfer = |change| ChangeTransfer {
             context: &self.context,
@@ -153,16 +153,14 @@ impl Replicator {
         };
         let Arrival::Overtaken(correction) = attempts::deliver(transfer(change)).boxed().await?
         else {
-            return Ok(());
+            return Ok(SendOutcome::Done);
         };
         let outcome = attempts::deliver(transfer(&correction)).boxed().await;
-        let left = match outcome {
-            Ok(Arrival::Current) => return Ok(()),
-            Ok(Arrival::Overtaken(next)) => next,
-            Err(_) => correction.clone(),
-        };
-        let feed = self.feed.upgrade().ok_or(SendError::Outdated)?;
-        Ok(feed.enqueue(&destination.id, vec![*left]).boxed().await?)
+        Ok(match outcome {
+            Ok(Arrival::Current) => SendOutcome::Done,
+            Ok(Arrival::Overtaken(next)) => SendOutcome::Replaced(next),
+            Err(_) => SendOutcome::Replaced(correction.clone()),
+        })
     }
 
     /// Counts and logs a failure, and tells the feed what to do with the change.
@@ -224,9 +222,9 @@ impl ChangeSink for Replicator {
         };
         let link = self.link(&destination);
         match self.deliver(&destination, &link, change, queue).await {
-            Ok(()) => {
+            Ok(outcome) => {
                 link.counters.lock().count_success(change);
-                SendOutcome::Done
+                outcome
             }
             Err(error) => self.report(&destination, change, &error),
         }

@@ -138,7 +138,7 @@ async fn remove_extra(
     };
     match replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {
         SendOutcome::Done | SendOutcome::TooLarge => Ok(Some(change)),
-        SendOutcome::Failed | SendOutcome::Unavailable => Err(JobError::Other(format!(
+        _ => Err(JobError::Other(format!(
             "cannot remove {}/{} from the standby; see `adminctl replicate status`",
             pair.bucket,
             String::from_utf8_lossy(&change.key)

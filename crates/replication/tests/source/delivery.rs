@@ -81,3 +81,14 @@ async fn a_long_transfer_is_sent_once_and_delays_no_small_object() {
     source.sent(100).await;
     assert!(source.feed().delivered_before("rule").await.unwrap() > acknowledged);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unsent_correction_holds_the_recovery_point_of_its_change() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    source.put("overtaken").await;
+    let acknowledged = source.cluster.clock.wall_micros();
+    assert_eq!(source.sent(30).await, []);
+    let [waiting] = source.feed().waiting("rule", 10).await.unwrap().try_into().unwrap();
+    assert_eq!(waiting.key, "bad");
+    assert!(source.feed().delivered_before("rule").await.unwrap() <= acknowledged);
+}

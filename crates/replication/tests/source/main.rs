@@ -2,6 +2,7 @@
 
 mod delivery;
 mod notes;
+mod pools;
 
 use std::{
     collections::BTreeMap,
@@ -49,11 +50,15 @@ impl ChangeSink for ScriptedSink {
         let (outcome, millis) = match queue {
             _ if is("503") || self.is_down.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 1),
             _ if is("bad") => (SendOutcome::Failed, 1),
+            _ if is("overtaken") => {
+                let correction = VersionChange { key: "bad".into(), ..change.clone() };
+                (SendOutcome::Replaced(Box::new(correction)), 5_000)
+            }
             ChangeQueue::Small if is("large") => (SendOutcome::TooLarge, 1),
             ChangeQueue::Small => (SendOutcome::Done, 100),
             ChangeQueue::Large => (SendOutcome::Done, 900_000),
         };
-        self.calls.lock().push((destination.to_owned(), change.clone(), outcome));
+        self.calls.lock().push((destination.to_owned(), change.clone(), outcome.clone()));
         tokio::time::sleep(Duration::from_millis(millis)).await;
         outcome
     }

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use holdfast_engine::{
-    ObjectMeta,
-    api::{DeleteKey, Revision},
+    ObjectMeta, StoreError,
+    api::{DeleteKey, Replica, ReplicaSender, Revision},
     replication::ReplicationStatus,
     testing::Fuse,
 };
-use holdfast_types::VersionId;
+use holdfast_types::{ClusterLevel, VersionId};
 
 use super::*;
 
@@ -113,4 +113,46 @@ async fn a_delete_is_in_the_feed_when_its_retry_is_acknowledged() {
         let facts: Vec<_> = waiting.iter().map(|it| (it.kind, it.order, it.bucket_id)).collect();
         assert_eq!(facts, [(ChangeKind::Removed, written.order, written.bucket_id)], "{answered}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_delete_is_passed_on_once_and_only_by_rules_with_deletes() {
+    let rules = r#"{"destinations": [{"id": "deletes"}, {"id": "keeps"}], "rules": [
+        {"id": "1", "destination": "deletes", "is_enabled": true, "deletes": true},
+        {"id": "2", "destination": "keeps", "is_enabled": true}]}"#;
+    let source = SourceCluster::new(rules).await;
+    let version = source.put("k").await.version;
+    assert_eq!(source.receivers().await, "deletes keeps");
+    for expected in ["deletes", ""] {
+        let sender = ReplicaSender::Holdfast { read_micros: source.cluster.clock.wall_micros() };
+        let replica = Replica { version, sender, ..Replica::default() };
+        source.store().delete_replica("b", &KEY, &replica).await.unwrap();
+        assert_eq!(source.receivers().await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_stored_for_replication_below_level_4() {
+    let cluster = Cluster { level: ClusterLevel(3), ..Cluster::new(4, 1) };
+    let engine = cluster.engine(None, 1, Knobs::default());
+    engine.store.create_bucket("b", "").await.unwrap();
+    let attempt = async || {
+        let change = VersionChange { key: KEY.clone(), ..VersionChange::default() };
+        let mut outcomes = vec![engine.feed.changes().enqueue("rule", vec![change]).await];
+        for name in ["replication", "site"] {
+            let setting = BTreeMap::from([(name.to_owned(), "{}".to_owned())]);
+            let edit = |texts: &mut BTreeMap<String, String>| {
+                texts.extend(setting.clone());
+                Ok(())
+            };
+            outcomes.push(engine.store.configure("b", &edit).await);
+            outcomes.push(engine.store.create_bucket_with(name, "", setting).await.map(drop));
+        }
+        outcomes
+    };
+    for outcome in attempt().await {
+        assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
+    }
+    engine.store_level(ClusterLevel::RECOVERY).await.unwrap();
+    assert_eq!(attempt().await, vec![Ok(()); 5]);
 }

@@ -229,10 +229,11 @@ impl ChangeLane {
     ) -> Result<(), StoreError> {
         let mut large = Vec::new();
         let mut rest = Vec::new();
-        for (change, outcome) in changes.into_iter().zip(outcomes) {
+        for (change, outcome) in changes.iter().cloned().zip(outcomes) {
             match outcome {
                 SendOutcome::Done => {}
                 SendOutcome::TooLarge if self.queue == ChangeQueue::Small => large.push(change),
+                SendOutcome::Replaced(correction) => rest.push((**correction).clone()),
                 _ => rest.push(change),
             }
         }
@@ -243,7 +244,7 @@ impl ChangeLane {
         let set = sets.at(stored.set)?;
         if rest.is_empty() {
             remove(set, &stored.name).await?;
-        } else if rest.len() < outcomes.len() {
+        } else if rest != changes {
             Box::pin(replace(set, &stored.name, encode_changes(&rest).into())).await?;
         }
         Ok(())

@@ -99,6 +99,8 @@ impl ChangeFeed {
     /// When a set has no read quorum.
     pub async fn delivered_before(&self, destination: &str) -> Result<u64, StoreError> {
         let mut before = self.sets.now_micros();
+        // Other nodes may store records in a pool that this one has not heard of.
+        Box::pin(self.sets.read_layout()).await?;
         // A record that moves is stored in its new place before it is deleted from the old one. So
         // the large queue is scanned last, and a second scan finds what left a pool in the first.
         let pool_of = |set: Option<&Set>| self.sets.layout().pool_of(set?.index());
