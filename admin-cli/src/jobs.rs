@@ -106,7 +106,15 @@ fn list(view: &JobsView) -> String {
         let is_paused = !job.has_ended() && view.paces.get(&job.kind) == Some(&0);
         let state = if is_paused { "paused" } else { state_name(job.state) };
         let started = moment(job.started_micros / 1_000_000);
-        rows.add_row([&*job.id, &job.kind, scope(job), state, &job.owner, &started, &counts(job)]);
+        rows.add_row([
+            &*job.id,
+            &job.kind,
+            scope(job),
+            state,
+            &job.owner,
+            &started,
+            &counts(job).join("\n"),
+        ]);
     }
     let jobs = if view.jobs.is_empty() { "no recent jobs".to_owned() } else { rows.to_string() };
     let paces: Vec<_> = view.paces.iter().map(|(kind, pace)| format!("{kind} {pace}%")).collect();
@@ -124,7 +132,7 @@ pub(crate) fn describe(job: &JobView) -> String {
         ("started", moment(job.started_micros / 1_000_000)),
         ("updated", moment(job.updated_micros / 1_000_000)),
         ("position", position.unwrap_or_default()),
-        ("progress", counts(job)),
+        ("progress", counts(job).join(", ")),
     ];
     let arguments = job.arguments.iter().map(|(name, value)| (name.as_str(), value.clone()));
     let known = facts.into_iter().chain(arguments).filter(|(_, value)| !value.is_empty());
@@ -138,10 +146,10 @@ pub(crate) fn scope(job: &JobView) -> &str {
     if job.bucket.is_empty() { "all buckets" } else { &job.bucket }
 }
 
-fn counts(job: &JobView) -> String {
+fn counts(job: &JobView) -> Vec<String> {
     let counts = job.progress.counts.iter();
     let counts = counts.map(|(name, count)| format!("{count} {}", name.replace('_', " ")));
-    counts.collect::<Vec<_>>().join(", ")
+    counts.collect()
 }
 
 const fn state_name(state: JobState) -> &'static str {

@@ -43,7 +43,7 @@ def put(s3, bucket, key, body=b"body", **options):
     return {"Bucket": bucket, "Key": key, "VersionId": version}
 
 
-def forge(source, destination, at, body):
+def forge(source, destination, at, body, **options):
     """Stores other bytes under the ID, time and ETag of a version."""
     [original] = source.list_object_versions(Bucket=at["Bucket"], Prefix=at["Key"])["Versions"]
 
@@ -55,7 +55,7 @@ def forge(source, destination, at, body):
         request.headers["x-minio-source-etag"] = original["ETag"].strip('"')
 
     destination.meta.events.register("before-sign.s3.PutObject", as_replica)
-    put(destination, at["Bucket"], at["Key"], body)
+    put(destination, at["Bucket"], at["Key"], body, **options)
     destination.meta.events.unregister("before-sign.s3.PutObject", as_replica)
 
 
@@ -67,11 +67,12 @@ def swallow_writes(request):
 
 def plant_differences(cluster, remote, bucket, start_replication):
     s3 = cluster.s3()
-    at = {key: put(s3, bucket, key) for key in ("content", "size", "tags", "hold", "equal", AWKWARD)}
+    at = {key: put(s3, bucket, key) for key in ("content", "size", "metadata", "tags", "hold", "equal", AWKWARD)}
     put(s3, bucket, AWKWARD)
     marker = s3.delete_object(Bucket=bucket, Key="equal")["VersionId"]
     forge(s3, remote, at["content"], b"BODY")
     forge(s3, remote, at["size"], b"longer body")
+    forge(s3, remote, at["metadata"], b"body", Metadata={"planted": "yes"})
     start_replication()
     wait_replicated(cluster, bucket)
     remote.delete_object(**at[AWKWARD])
@@ -83,14 +84,14 @@ def plant_differences(cluster, remote, bucket, start_replication):
 
 
 def test_every_planted_difference_is_found(pair):
-    """INV-REPAIR-2: the first repair has left the forged copies alone."""
+    """INV-REPAIR-2: the first repair has fixed the metadata, but deleted no forged copy."""
     bucket = pair.new_bucket(ObjectLockEnabledForBucket=True)
     pair.destination.adminctl("replicate", "allow", bucket, root_keys(pair.destination)[0])
     planted = plant_differences(pair.source, pair.destination.s3(), bucket, lambda: replicate(*pair, bucket))
     planted |= {"tags": ATTRIBUTES, "hold": ATTRIBUTES}
     result = verify(pair.source, bucket, "--content")
     assert result["found"] == planted | {"content": "different content"}
-    assert (result["counts"]["source_versions"], result["counts"]["destination_versions"]) == (8, 7)
+    assert (result["counts"]["source_versions"], result["counts"]["destination_versions"]) == (9, 8)
     assert result["digests"]["source"] != result["digests"]["destination"]
     shown = pair.source.adminctl("replicate", "verify", bucket, check=False)
     assert shown.returncode == 1 and ": 6 differences" in shown.stdout and f"{bucket}/{AWKWARD}" in shown.stdout
@@ -108,8 +109,9 @@ def test_planted_differences_are_found_and_repaired_at_minio(pair, folder):
 
         planted = plant_differences(pair.source, minio.s3, "planted", start)
         planted |= {"tags": "different tags", "hold": "different lock", "content": "different content"}
+        planted["metadata"] = "different metadata"
         assert verify(pair.source, "planted", "--content")["found"] == planted
-        assert set(verify(pair.source, "planted", "--repair")["found"]) == {"size", "zz-extra"}
+        assert set(verify(pair.source, "planted", "--repair")["found"]) == {"size", "metadata", "zz-extra"}
         pair.source.adminctl("replicate", "remove", "planted", "--yes")
 
 
@@ -227,13 +229,19 @@ def test_what_the_settings_leave_out_is_neither_reported_nor_repaired(pair):
     bucket = pair.new_bucket()
     source, destination = (cluster.s3() for cluster in pair)
     rule = {"Filter": {"Prefix": "in/tmp"}, "Status": "Enabled", "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
+    # Expiration alone deletes no version, so only the oldest of the three is left out.
+    rule["NoncurrentVersionExpiration"] = {"NewerNoncurrentVersions": 1}
+    pair.destination.adminctl("jobs", "pace", "lifecycle", 0)
     destination.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
-    at = {key: put(source, bucket, key) for key in ("in/deleted", "in/tmp", "out")}
+    at = {key: put(source, bucket, key) for key in ("in/deleted", "in/tmp", "in/tmp", "in/tmp", "out")}
     replicate(*pair, bucket, "--prefix", "in/", "--no-deletes")
     wait_replicated(pair.source, bucket)
     source.delete_object(**at["in/deleted"])
-    assert verify(pair.source, bucket)["counts"] == {"skipped": 1, "kept": 1}
-    assert listed(destination, bucket) == ["in/deleted"]
+    result = verify(pair.source, bucket)
+    assert (result["found"], result["counts"]["skipped"], result["counts"]["source_versions"]) == ({}, 1, 2)
+    assert result["counts"]["kept"] == 1
+    copied = destination.list_object_versions(Bucket=bucket)["Versions"]
+    assert [version["Key"] for version in copied] == ["in/deleted", "in/tmp", "in/tmp"]
 
 
 @pytest.mark.long("writes 2,500 versions, and waits for a retry")
@@ -263,6 +271,20 @@ def test_a_failed_repair_continues_from_its_position(pair):
         assert all("key-marker" in request.query for request in proxy.requests if "versions" in request.query)
         result = verify(pair.source, bucket)
     assert (result["found"], result["counts"]["destination_versions"]) == ({}, 2500)
+
+
+def test_a_new_destination_gets_existing_replicas(pair):
+    """This is how a lost source is restored."""
+    bucket = pair.replicated_bucket()
+    put(pair.source.s3(), bucket, "key")
+    pair.source.s3().delete_object(Bucket=bucket, Key="key")
+    wait_replicated(pair.source, bucket)
+    keys = root_keys(pair.source)
+    create_versioned(pair.source.s3(), "restored")
+    pair.source.adminctl("replicate", "allow", "restored", keys[0])
+    add_destination(pair.destination, bucket, f"{pair.source.endpoints[0]}/restored", keys)
+    wait_replicated(pair.destination, bucket)
+    assert versions(pair.source.s3(), "restored") == versions(pair.source.s3(), bucket)
 
 
 def test_a_bucket_without_destinations_does_not_pass(pair):

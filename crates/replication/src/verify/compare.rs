@@ -27,7 +27,7 @@ pub(super) struct VersionSummary {
 }
 
 /// The versions of one key on both sides, newest first.
-pub(super) struct KeyVersions {
+pub(super) struct PairedVersions {
     pub(super) key: String,
     pub(super) originals: Vec<ListedVersion>,
     pub(super) copies: Vec<VersionSummary>,
@@ -126,12 +126,11 @@ impl ComparedVersion {
 
 pub(super) fn compare_listed(
     scope: &DestinationScope,
-    versions: &KeyVersions,
+    versions: &PairedVersions,
     now_micros: u64,
 ) -> Vec<ComparedVersion> {
-    let KeyVersions { key, originals, copies } = versions;
-    let expired = scope.remote_expiry.as_ref().map(|rules| rules.expired(originals, now_micros));
-    let expired = expired.unwrap_or_default();
+    let PairedVersions { key, originals, copies } = versions;
+    let expired = scope.expired_there(originals, now_micros);
     let mut unmatched: BTreeMap<_, _> = copies.iter().map(|it| (it.id, it.clone())).collect();
     let mut compared = Vec::new();
     let times = AttributeTimes::default();
@@ -187,7 +186,7 @@ mod tests {
             };
             ListedVersion { object, is_latest: false, is_delete_marker: false }
         };
-        let versions = KeyVersions {
+        let versions = PairedVersions {
             key: "k".to_owned(),
             originals: originals.iter().map(listed).collect(),
             copies: copies.iter().map(|id| VersionSummary::of(&listed(id))).collect(),

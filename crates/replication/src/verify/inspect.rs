@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, header::CONTENT_LENGTH};
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    compare::{ComparedVersion, KeyVersions, VersionSummary, VersionVerdict, compare_listed},
+    compare::{ComparedVersion, PairedVersions, VersionSummary, VersionVerdict, compare_listed},
     listing::look_up,
     pair::{BucketPair, remote_error},
 };
@@ -36,7 +36,7 @@ impl ComparedKey {
 
 pub(super) async fn compare_batch(
     pair: &BucketPair,
-    batch: Vec<KeyVersions>,
+    batch: Vec<PairedVersions>,
 ) -> Result<Vec<ComparedKey>, JobError> {
     let each: Vec<_> = batch.into_iter().map(|listed| compare_key(pair, listed).boxed()).collect();
     stream::iter(each).buffered(KEYS_AT_ONCE).try_collect().await
@@ -52,7 +52,10 @@ pub(super) async fn compare_again(
     stream::iter(each).buffered(KEYS_AT_ONCE).try_collect().await
 }
 
-async fn compare_key(pair: &BucketPair, mut listed: KeyVersions) -> Result<ComparedKey, JobError> {
+async fn compare_key(
+    pair: &BucketPair,
+    mut listed: PairedVersions,
+) -> Result<ComparedKey, JobError> {
     let mut mirrored = None;
     let may_be_extra = || !listed.copies.is_empty() && !pair.scope.allows_extra(&listed.key, false);
     if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra()) {
@@ -140,13 +143,15 @@ impl VersionCheck<'_> {
         let ListedObject { meta, attributes, .. } = &self.listed.object;
         let attributes = attributes.clone().unwrap_or_default();
         if self.pair.is(DestinationKind::Mirror) {
-            if !is_copy_of(found, meta.size, &meta.etag, &attributes) {
+            // SeaweedFS keeps no metadata for a directory marker.
+            let is_directory = self.key.ends_with('/') && meta.size == 0;
+            if !is_directory && !is_copy_of(found, meta.size, &meta.etag, &attributes) {
                 return Ok(Some("origin: it is not a copy of the current version"));
             }
         } else if !has_lock_at_minio(found, attributes.lock, self.pair.context.clock.wall_micros())
         {
             return Ok(Some("lock"));
-        } else if !has_user_metadata(found, &attributes) {
+        } else if !has_metadata(found, &attributes) {
             return Ok(Some("metadata"));
         }
         if attributes.tags.is_empty() && !found.contains_key("x-amz-tagging-count") {
@@ -235,10 +240,16 @@ impl VersionCheck<'_> {
     }
 }
 
-/// MinIO encodes values that are not ASCII, so only their presence is compared.
-fn has_user_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> bool {
-    attributes.user.iter().all(|(name, value)| match found.get(format!("x-amz-meta-{name}")) {
-        Some(copy) => copy == value.trim() || !value.is_ascii(),
+/// MinIO encodes values that are not ASCII, so only their presence is compared. `Expires` and the
+/// redirect location are left out.
+fn has_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> bool {
+    let is_kept = |name: &str, value: &str| match found.get(name) {
+        Some(copy) => copy == value.trim() || !value.is_ascii() || value.is_empty(),
         None => value.is_empty(),
-    })
+    };
+    let is_compared = |name: &str| name.starts_with("content-") || name == "cache-control";
+    let mut names = found.keys().filter_map(|name| name.as_str().strip_prefix("x-amz-meta-"));
+    names.all(|name| attributes.user.contains_key(name))
+        && attributes.user.iter().all(|(name, value)| is_kept(&format!("x-amz-meta-{name}"), value))
+        && attributes.headers.iter().all(|(name, value)| !is_compared(name) || is_kept(name, value))
 }

@@ -11,7 +11,7 @@ use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
 use http::Method;
 
 use super::{
-    compare::{KeyVersions, VersionSummary},
+    compare::{PairedVersions, VersionSummary},
     pair::{BucketPair, remote_error},
 };
 
@@ -46,7 +46,7 @@ impl<'a> PairListing<'a> {
     }
 
     /// The next keys, each with all its versions; `None` at the end.
-    pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<KeyVersions>>, JobError> {
+    pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<PairedVersions>>, JobError> {
         let pair = self.copies.pair;
         // Fails once the destination is removed.
         pair.context.destination(&pair.destination.id).await?;
@@ -66,20 +66,20 @@ impl<'a> PairListing<'a> {
             }
             versions += originals.len().max(copies.len()).max(1);
             bytes += originals.iter().map(|version| version.object.meta.size).sum::<u64>();
-            batch.push(KeyVersions { key, originals, copies });
+            batch.push(PairedVersions { key, originals, copies });
         }
         Ok(Some(batch).filter(|batch| !batch.is_empty()))
     }
 }
 
 /// The present versions of one key. Those of a mirror are left to its HEAD.
-pub(super) async fn look_up(pair: &BucketPair, key: String) -> Result<KeyVersions, JobError> {
+pub(super) async fn look_up(pair: &BucketPair, key: String) -> Result<PairedVersions, JobError> {
     let originals = originals_of(pair, &key).await?;
     let copies = match pair.is(DestinationKind::Mirror) {
         true => vec![VersionSummary::default()],
         false => CopyCursor::new(pair, &key, "", LOOKUP_VERSIONS).take(&key).await?,
     };
-    Ok(KeyVersions { key, originals, copies })
+    Ok(PairedVersions { key, originals, copies })
 }
 
 async fn originals_of(pair: &BucketPair, key: &str) -> Result<Vec<ListedVersion>, JobError> {

@@ -88,7 +88,7 @@ impl BucketPair {
         expect_root(&Box::pin(self.client.fetch(call, Bytes::new())).await?, root)
     }
 
-    /// Rules that the destination does not return count as none, so nothing is skipped because of them.
+    /// Rules that the destination does not return count as none.
     async fn read_remote_expiry(&self) -> Result<Option<ExpiryForecast>, CallError> {
         let call = self.call(Method::GET, "").query("lifecycle", "");
         let mut rules = match self.fetch_xml(&call, "LifecycleConfiguration").await {

@@ -1,6 +1,6 @@
 //! The versions of a bucket that a destination should have, and the extra ones that it may. Pure.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use holdfast_engine::{
     api::ListedVersion,
@@ -13,6 +13,7 @@ use holdfast_s3_gateway::{
     destinations::{DestinationKind, RemoteDestination},
     lifecycle::ExpiryForecast,
 };
+use holdfast_types::VersionId;
 
 #[derive(Default)]
 pub(super) struct DestinationScope {
@@ -109,6 +110,22 @@ impl DestinationScope {
                     || self.may_expire_here(key)
                     || (is_marker && self.remote_expiry.as_ref().is_some_and(|it| it.covers(key)))
             }
+        }
+    }
+
+    /// Those of a key's versions that the destination's lifecycle rules would have deleted.
+    pub(super) fn expired_there(
+        &self,
+        versions: &[ListedVersion],
+        now: u64,
+    ) -> BTreeSet<VersionId> {
+        match &self.remote_expiry {
+            None => BTreeSet::new(),
+            Some(rules) if self.kind == DestinationKind::Mirror => {
+                let expired = versions.iter().filter(|current| rules.has_expired(current, now));
+                expired.map(|current| current.object.version).collect()
+            }
+            Some(rules) => rules.removed(versions, now),
         }
     }
 
