@@ -1,5 +1,7 @@
 """A real MinIO replicates into Holdfast, set up with `mc replicate add`."""
 
+import base64
+import hashlib
 import io
 import os
 import uuid
@@ -23,10 +25,17 @@ COMPARED = [
 ]
 
 
+def add_md5(params, **_):
+    """Older releases require it."""
+    params["headers"]["Content-MD5"] = base64.b64encode(hashlib.md5(params["body"]).digest()).decode()
+
+
 @pytest.fixture(scope="module", params=["server", pytest.param("2023", marks=pytest.mark.long("a second MinIO"))])
 def minio(request, tmp_path_factory):
     program = find_program("minio", f"ci-minio-{request.param}")
     with running_minio(tmp_path_factory.mktemp("minio"), program=program, MINIO_SCANNER_SPEED="fastest") as server:
+        for operation in ("PutObjectLegalHold", "PutObjectRetention"):
+            server.s3.meta.events.register(f"before-call.s3.{operation}", add_md5)
         yield server
 
 
@@ -70,7 +79,11 @@ def test_versions_arrive_with_their_ids_and_attributes(minio, cluster, bucket):
     described = {"ContentType": "a/b", "CacheControl": "no-cache", "Metadata": {"colour": "red"}, "Tagging": "a=b"}
     locked = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": LATER, "ChecksumAlgorithm": "SHA256"}
     described |= {"ChecksumAlgorithm": "CRC32", "ChecksumType": "FULL_OBJECT"}
-    for number, options in enumerate([described, locked, {"ServerSideEncryption": "AES256"}]):
+    kinds = [described, locked, {"ServerSideEncryption": "AES256"}]
+    # The release of 2023 does not say that an object has SSE-KMS.
+    if minio.process.args[0] == MINIO:
+        kinds.append({"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "main"})
+    for number, options in enumerate(kinds):
         for size in (0, 1000, 9 << 20):
             at = {"Bucket": bucket, "Key": f"é +{number}/{size}"}
             body = os.urandom(size)

@@ -23,6 +23,9 @@ use crate::{error::invalid, query};
 /// Several times what any store uses.
 const ETAG_BYTES_MAX: usize = 128;
 
+/// The length of an ETag that MinIO has encrypted, in hex.
+const ENCRYPTED_ETAG_BYTES: usize = 96;
+
 /// The start of the year 2100. A [`HybridTime`] ends soon after.
 const NANOS_MAX: u64 = 4_102_444_800_000_000_000;
 
@@ -130,6 +133,15 @@ fn parsed<T>(
 pub(crate) fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {
     let Some(value) = headers.get(ETAG) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
+    // MinIO does not decrypt the ETag of an empty object. Its clients see the last 32 digits with
+    // SSE-KMS, and the MD5 of the body with SSE-S3.
+    if text.len() == ENCRYPTED_ETAG_BYTES
+        && headers.contains_key(STATUS)
+        && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    {
+        let is_kms = headers.get("x-amz-server-side-encryption").is_some_and(|it| it == "aws:kms");
+        return Ok(is_kms.then(|| text[ENCRYPTED_ETAG_BYTES - 32..].to_owned()));
+    }
     let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b'"';
     if (1..=ETAG_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
         return Ok(Some(text.to_owned()));
