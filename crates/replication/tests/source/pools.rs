@@ -51,7 +51,8 @@ async fn a_change_is_found_although_it_leaves_its_pool_during_the_scan() {
     let mover = add_pool(&mut cluster).await;
     mover.moves.move_registry(SetIndex(1)).await.unwrap();
     let reader = quiet_engine(&cluster, 3);
-    reader.search_layout().await.unwrap();
+    reader.adopt_layout(&mover.membership.current_layout());
+    reader.read_layout().await.unwrap();
     let delay_old_pool = |delay| {
         cluster.nodes[..4].iter().for_each(|node| node.set_delay(node.drives()[0], delay));
     };
