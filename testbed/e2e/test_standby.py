@@ -438,6 +438,29 @@ def test_switch_loses_nothing_when_it_is_cancelled_and_killed(nodes):
 
 
 @pytest.mark.long
+def test_former_primary_keeps_the_only_copy_of_excluded_sse_c_objects():
+    """The repair after a rejoin once removed them as extra versions."""
+    with two_clusters(env={"HOLDFAST_TRUSTED_PROXIES": "127.0.0.1"}) as (a, b):
+        s3 = a.s3()
+        s3.meta.events.register(
+            "before-send", lambda request, **_: request.headers.update({"X-Forwarded-Proto": "https"})
+        )
+        encrypted = {"Key": "key", "SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+        with_keys(a, root_keys(b), "site", "add", b.endpoints[0], "--exclude-sse-c")
+        for bucket in ("kept", "deleted"):
+            s3.create_bucket(Bucket=bucket)
+            s3.put_object(Bucket=bucket, Body=b"only copy", **encrypted)
+        wait_caught_up(a)
+        b.adminctl("site", "promote", "--force")
+        assert "SSE-C" in a.adminctl("site", "rejoin").stdout
+        b.s3().delete_bucket(Bucket="deleted")
+        wait_caught_up(b)
+        for bucket in ("kept", "deleted"):
+            assert s3.get_object(Bucket=bucket, **encrypted)["Body"].read() == b"only copy"
+        b.adminctl("replicate", "verify")
+
+
+@pytest.mark.long
 def test_dead_standby_can_be_removed_and_added_again(sites):
     a, b = sites.a, sites.b
     a.s3().create_bucket(Bucket="data")

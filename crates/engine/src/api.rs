@@ -5,7 +5,7 @@ use std::{ops::Range, pin::Pin};
 
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_crypt::{Envelope, Key};
+use holdfast_crypt::{Envelope, Key, Mode};
 use holdfast_types::{
     BucketId, BucketUsage, HybridTime, ObjectLock, OperationId, Retention, VersionId,
 };
@@ -453,6 +453,14 @@ pub struct ListedObject {
     pub attributes: Option<ObjectAttributes>,
     /// The wrapped key of an encrypted object, if the attributes were requested.
     pub envelope: Option<Box<Envelope>>,
+}
+
+impl ListedObject {
+    /// Whether it is encrypted with SSE-C. The attributes must have been requested.
+    #[must_use]
+    pub fn has_customer_key(&self) -> bool {
+        self.envelope.as_ref().is_some_and(|envelope| envelope.mode() == Mode::Customer)
+    }
 }
 
 /// A page of a list. It is the last one if it has neither `next` nor `resume_at`.

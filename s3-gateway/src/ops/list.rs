@@ -274,6 +274,10 @@ pub(crate) async fn versions(
     let with_digests = replica::lists_digests(gateway, &asked.bucket).await?;
     list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
+    if with_digests && gateway.authority.caller.is_site() {
+        // A former primary has the only copy of these, which a repair would remove as extra.
+        page.versions.retain(|row| !row.object.has_customer_key());
+    }
     if asked.with_attributes {
         let rows = page.versions.iter_mut().filter(|row| !row.is_delete_marker).map(|row| {
             let named = (!row.is_latest).then_some(row.object.version);

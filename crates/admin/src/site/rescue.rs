@@ -22,7 +22,7 @@ use super::{
     compare, digest,
     link::{FingerprintPage, LinkRequest, SitePeer, VersionMarker},
     refused,
-    rescue_bucket::{self, RescueBucket},
+    rescue_bucket::RescueBucket,
     standby_buckets::first_page,
 };
 use crate::operations::Admin;
@@ -97,7 +97,7 @@ async fn move_version(
 ) -> Result<Option<String>, StoreError> {
     let key = String::from_utf8_lossy(&object.key);
     let subject = format!("version {} of {bucket}/{key}", object.version);
-    if rescue_bucket::has_customer_key(object) {
+    if object.has_customer_key() {
         return Ok(Some(format!(
             "bucket {bucket} keeps its SSE-C objects, which cannot be copied"
         )));

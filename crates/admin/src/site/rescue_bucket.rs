@@ -114,8 +114,3 @@ impl<'a> RescueBucket<'a> {
         store.complete_upload(complete).await.map(drop)
     }
 }
-
-/// Whether a version is encrypted with SSE-C, so that the cluster cannot read it.
-pub(super) fn has_customer_key(object: &ListedObject) -> bool {
-    object.envelope.as_ref().is_some_and(|envelope| envelope.mode() == Mode::Customer)
-}

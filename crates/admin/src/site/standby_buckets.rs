@@ -99,7 +99,7 @@ async fn find(
     Ok(found)
 }
 
-/// Returns `false` if versions in compliance mode remain.
+/// Returns `false` if versions remain that the primary never had: in compliance mode, or SSE-C.
 async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<bool, StoreError> {
     let mut is_empty = true;
     let mut deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
@@ -127,6 +127,9 @@ async fn delete(
     bucket: &str,
     object: &ListedObject,
 ) -> Result<bool, StoreError> {
+    if object.has_customer_key() {
+        return Ok(false);
+    }
     let version = Some(object.version);
     if object.attributes.as_ref().is_some_and(|it| it.lock.legal_hold == Some(true)) {
         store.revise(bucket, &object.key, version, Revision::LegalHold(false)).await?;

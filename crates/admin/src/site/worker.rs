@@ -89,11 +89,14 @@ impl SiteWorker<'_> {
         // Taken first, because it counts only once the settings of that time are sent too.
         let before = admin.site().read().await?;
         let point = match before.role.sends() && !before.needs_resync {
-            true => self.verifier.recovery_point(&before.destination_id()).await.micros(),
-            false => None,
+            true => {
+                let id = before.destination_id();
+                Box::pin(self.verifier.read_recovery_point(&id)).await.map(|it| it.micros())
+            }
+            false => Ok(None),
         };
         let state = Box::pin(apply_role(admin)).await?;
-        if !state.is_paired() {
+        if !state.is_paired() || state != before {
             self.peer = None;
             return Ok(());
         }
@@ -108,7 +111,7 @@ impl SiteWorker<'_> {
         }
         if state.role.sends() {
             expect_standby(other)?;
-            Box::pin(self.send(&peer, point.filter(|_| state == before))).await?;
+            Box::pin(self.send(&peer, point)).await?;
         } else if state.role == ClusterRole::Rejoining {
             Box::pin(rescue::rescue_all(admin, &peer)).await?;
             advance(admin, &state, ClusterRole::Standby, state.term).await?;
@@ -126,9 +129,17 @@ impl SiteWorker<'_> {
     }
 
     /// Sends users and settings, and then `point`, the recovery point of the objects.
-    async fn send(&mut self, peer: &SitePeer, point: Option<u64>) -> Result<(), StoreError> {
+    async fn send(
+        &mut self,
+        peer: &SitePeer,
+        point: Result<Option<u64>, StoreError>,
+    ) -> Result<(), StoreError> {
         let admin = self.admin;
         let state = &peer.state;
+        let Ok(point) = point else {
+            // The stored point is still true, and a failing primary is when it is needed.
+            return sending::send_all(admin, peer).await.and(point.map(drop));
+        };
         let is_drained =
             state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
         sending::send_all(admin, peer).await?;

@@ -187,7 +187,11 @@ impl Verifier {
         Ok(Some(record.latest_job(&self.jobs.list().await?).clone()))
     }
 
-    async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
+    /// As [`Self::recovery_point`], for a caller that keeps an earlier point during an outage.
+    ///
+    /// # Errors
+    /// When a set or a document cannot be read.
+    pub async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
         let destination = self.context.destination(id).await?;
         // The repair must have ended before the scan, and its scope must still apply after it.

@@ -82,10 +82,8 @@ impl DestinationScope {
 
     /// Whether a version below [`Self::prefix`] is of a kind that the destination gets.
     pub(super) fn selects(&self, version: &ListedVersion) -> bool {
-        let is_sse_c =
-            version.object.envelope.as_ref().is_some_and(|it| it.mode() == Mode::Customer);
         match self.kind {
-            _ if is_sse_c && self.skips_sse_c => false,
+            _ if version.object.has_customer_key() && self.skips_sse_c => false,
             DestinationKind::Site | DestinationKind::Mirror => true,
             _ => {
                 self.rule(version).is_some_and(|it| it.delete_markers || !version.is_delete_marker)
