@@ -13,6 +13,7 @@ mod lifecycle;
 mod list;
 mod list_token;
 mod multipart;
+mod new_object;
 mod notification;
 mod object_attributes;
 pub(crate) mod object_lock;

@@ -27,9 +27,9 @@ use crate::{
     ops::{
         Gateway,
         encryption::Encrypting,
+        new_object::attributes,
         object_lock,
         object_metadata::{ACL, TAGGING},
-        put::attributes,
         replica,
     },
 };

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use holdfast_engine::{StoreError, api, checksum::Algorithm};
 use holdfast_types::limits::{INLINE_SHARD_BYTES_MAX, PART_BYTES_MAX};
-use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -16,13 +15,14 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
     headers::{
-        conditions,
-        minio_extensions::is_replica_write,
-        original_headers::OriginalHeaders,
-        replica::{is_trial, owner as sent_owner},
+        conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders,
+        replica::is_trial,
     },
     ops::{
-        Gateway, acl, encryption::Encrypting, object_lock, object_metadata, replica, tagging,
+        Gateway,
+        encryption::Encrypting,
+        new_object::{attributes, owner},
+        replica,
         terms::default_encryption_changed,
     },
 };
@@ -98,29 +98,6 @@ async fn put_small(
     }
     put.encryption = Box::pin(Encrypting(gateway).new_object(&put.bucket, put.length)).await?;
     gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)
-}
-
-/// Headers, metadata, tags and access control list that a request gives a new object.
-pub(crate) async fn attributes(
-    gateway: &Gateway,
-    bucket: &str,
-    (headers, original): (&HeaderMap, &OriginalHeaders<'_>),
-    metadata: Option<Metadata>,
-) -> S3Result<api::ObjectAttributes> {
-    let mut attributes = object_metadata::from_request(original, metadata)?;
-    attributes.acl = acl::of_new(gateway, bucket, headers).await?;
-    attributes.tags = tagging::of_header(headers)?;
-    attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
-    attributes.owner = owner(gateway).await?;
-    Ok(attributes)
-}
-
-/// Only the other site may name an owner, because only it has the same users.
-async fn owner(gateway: &Gateway) -> S3Result<Option<String>> {
-    match gateway.authority.caller.is_site() {
-        true => sent_owner(&gateway.authority.facts.headers),
-        false => gateway.authority.writer().await.map_err(s3_error),
-    }
 }
 
 /// S3 requires the length of a body, and takes at most 5 GiB in one request.

@@ -18,7 +18,7 @@ use crate::{
     error::{invalid, s3_error},
     headers::{minio_extensions::is_replica_write, original_headers::OriginalHeaders, replica},
     identity::asks,
-    ops::{Gateway, acl, object_lock, put::attributes, tagging, write_gate},
+    ops::{Gateway, acl, new_object::attributes, object_lock, tagging, write_gate},
     query,
 };
 

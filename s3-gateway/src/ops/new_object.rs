@@ -1,0 +1,34 @@
+//! The attributes that a request gives a new object.
+
+use holdfast_engine::api;
+use http::HeaderMap;
+use s3s::{S3Result, dto::Metadata};
+
+use crate::{
+    error::s3_error,
+    headers::{original_headers::OriginalHeaders, replica},
+    ops::{Gateway, acl, object_lock, object_metadata, tagging},
+};
+
+/// Headers, metadata, tags and access control list that a request gives a new object.
+pub(crate) async fn attributes(
+    gateway: &Gateway,
+    bucket: &str,
+    (headers, original): (&HeaderMap, &OriginalHeaders<'_>),
+    metadata: Option<Metadata>,
+) -> S3Result<api::ObjectAttributes> {
+    let mut attributes = object_metadata::from_request(original, metadata)?;
+    attributes.acl = acl::of_new(gateway, bucket, headers).await?;
+    attributes.tags = tagging::of_header(headers)?;
+    attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
+    attributes.owner = owner(gateway).await?;
+    Ok(attributes)
+}
+
+/// Only the other site may name an owner, because only it has the same users.
+pub(super) async fn owner(gateway: &Gateway) -> S3Result<Option<String>> {
+    match gateway.authority.caller.is_site() {
+        true => replica::owner(&gateway.authority.facts.headers),
+        false => gateway.authority.writer().await.map_err(s3_error),
+    }
+}
