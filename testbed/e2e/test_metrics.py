@@ -173,7 +173,8 @@ def test_what_is_written_of_metrics_is_there(measured):
     assert sorted(listed) == sorted(own)
     written = [ROOT / "packaging/grafana/holdfast.json", *(ROOT / "packaging/prometheus").iterdir()]
     for file in [*written, *(ROOT / "docs").glob("*.md")]:
-        text = file.read_text()
+        # A log filter names a crate, not a metric.
+        text = re.sub(r"--log \S+", "", file.read_text())
         named = set(re.findall(r"\b(?:holdfast|minio)_[a-z0-9_]*[a-z0-9]\b", text))
         named = {re.sub(r"_(bucket|sum|count)$", "", name) if name not in minio else name for name in named}
         unknown = {name for name in named - own - minio if not name.startswith(("holdfast_engine", "minio_data"))}

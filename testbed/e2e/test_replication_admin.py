@@ -217,6 +217,7 @@ def test_a_dead_destination_is_reported_by_every_node_and_can_be_removed():
         source.s3().put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
 
 
+@pytest.mark.long("CI opens the empty page, and reads failures with adminctl")
 def test_the_console_shows_failures_and_removes_a_destination(pair, tabs):
     bucket = pair.replicated_bucket()
     wait_replicated(pair.source, bucket)

@@ -164,6 +164,16 @@ impl Process {
         Arc::new(ClusterReports { here: here.clone(), ending: self.ending.clone(), peers })
     }
 
+    fn metrics(
+        &self,
+        sources: Arc<MetricSources>,
+        gateway: &GatewayService,
+        admin: Arc<Admin>,
+    ) -> Metrics {
+        let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
+        Metrics::new(sources, gateway, admin, reader, self.config.bucket_metrics_are_public)
+    }
+
     /// Opens S3, and returns what this node tells operators.
     pub(super) fn open_s3(
         &self,
@@ -229,9 +239,7 @@ impl Process {
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         self.keep_users_fresh(&gateway);
         tokio::spawn(run_replication(sources.clone(), admin.clone()));
-        let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
-        let names_buckets = self.config.bucket_metrics_are_public;
-        let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
+        let metrics = self.metrics(sources, &gateway, admin.clone());
         router.install(gateway.clone(), admin, metrics, self.model_hub(&gateway));
         self.open_console(router, engine, gateway, reports, &openid);
         here
