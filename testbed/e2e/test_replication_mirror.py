@@ -112,3 +112,22 @@ def test_a_late_write_of_another_node_is_corrected(pair, proxy):
         released.set()
         wait_replicated(cluster, bucket)
     assert destination.get_object(Bucket=bucket, Key="k")["Body"].read() == b"new"
+
+
+def test_an_excluded_sse_c_object_removes_the_copy_of_the_one_that_it_replaces(pair):
+    bucket = "excluded"
+    destination = pair.destination.s3()
+    destination.create_bucket(Bucket=bucket)
+    with shared(1, 1, tls=True) as cluster:
+        source = cluster.s3()
+        source.create_bucket(Bucket=bucket)
+        source.put_object(Bucket=bucket, Key="k", Body=b"plain")
+        mirror(
+            cluster, bucket, pair.destination.endpoints[0], root_keys(pair.destination), "--delete", "--exclude-sse-c"
+        )
+        assert listed(destination, bucket) == ["k"]
+        source.put_object(
+            Bucket=bucket, Key="k", Body=b"secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32
+        )
+        wait_replicated(cluster, bucket)
+    assert listed(destination, bucket) == []

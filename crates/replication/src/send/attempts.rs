@@ -33,7 +33,6 @@ pub(super) async fn deliver(mut transfer: ChangeTransfer<'_>) -> SendResult<Arri
     }
     let status = match &outcome {
         Ok(_) => ReplicationStatus::Completed,
-        Err(SendError::CustomerKey) if destination.excludes_sse_c => return Ok(Arrival::Current),
         Err(SendError::TooLarge) => return outcome,
         Err(error) if error.is_race() || error.affects_all_keys(destination.kind) => {
             return outcome;

@@ -92,6 +92,9 @@ impl ChangeTransfer<'_> {
         let VersionChange { bucket, key, bucket_id, .. } = self.change;
         match self.context.store.version_state(bucket, key, self.version()).await {
             Ok((id, state)) if id == *bucket_id => {
+                // The copy of the object that an excluded one has replaced must not stay.
+                let state = state
+                    .filter(|it| !(self.destination.excludes_sse_c && has_customer_key(&it.meta)));
                 Ok(state.map_or(SourceState::Absent, SourceState::Present))
             }
             Ok(_) | Err(StoreError::NoSuchBucket { .. }) => Ok(SourceState::BucketGone),
@@ -102,10 +105,7 @@ impl ChangeTransfer<'_> {
     /// Notes the record that is about to be sent.
     pub(super) fn note_sending(&self, meta: &ObjectMeta) -> SendResult<()> {
         self.progress.lock().meta = Some(meta.clone());
-        match meta.envelope() {
-            Some(envelope) if envelope.mode() == Mode::Customer => Err(SendError::CustomerKey),
-            _ => Ok(()),
-        }
+        if has_customer_key(meta) { Err(SendError::CustomerKey) } else { Ok(()) }
     }
 
     /// A request for a whole version, with its checksums decrypted.
@@ -225,4 +225,8 @@ impl ChangeTransfer<'_> {
         let call = call.query("list-type", "2").query("max-keys", "1").query("prefix", prefix);
         self.request(call).await.map(drop)
     }
+}
+
+fn has_customer_key(meta: &ObjectMeta) -> bool {
+    meta.envelope().is_some_and(|envelope| envelope.mode() == Mode::Customer)
 }
