@@ -24,7 +24,7 @@ def mirror(source, bucket, url, keys, *arguments):
     wait_replicated(source, bucket)
 
 
-def check_mirror_to(source, bucket, url, keys, folds_spaces=False):
+def check_mirror_to(source, bucket, url, keys, folds_spaces=False, without_metadata=()):
     s3 = source.s3()
     remote = client(url, *keys)
     s3.create_bucket(Bucket=bucket)
@@ -35,7 +35,7 @@ def check_mirror_to(source, bucket, url, keys, folds_spaces=False):
     s3.delete_object(Bucket=bucket, Key="deleted")
     wait_replicated(source, bucket)
     assert sorted(listed(remote, bucket)) == sorted(names)
-    for key in names:
+    for key in set(names) - set(without_metadata):
         copy, original = (seen(it, bucket, key, "ContentType", "CacheControl", "Metadata") for it in (remote, s3))
         del copy["Metadata"]["holdfast-source"]
         if folds_spaces:
@@ -56,7 +56,7 @@ def test_a_mirror_to_garage_verifies(pair, folder):
 def test_a_mirror_to_seaweedfs_verifies(pair, folder):
     with running_seaweedfs(folder) as url:
         client(url, ACCESS_KEY, SECRET_KEY, attempts=9).create_bucket(Bucket="seaweedfs")
-        check_mirror_to(pair.source, "seaweedfs", url, (ACCESS_KEY, SECRET_KEY))
+        check_mirror_to(pair.source, "seaweedfs", url, (ACCESS_KEY, SECRET_KEY), without_metadata=["directory/"])
 
 
 def test_a_mirror_follows_the_current_version_and_retries_add_none(pair, proxy):

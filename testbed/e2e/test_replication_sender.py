@@ -46,7 +46,11 @@ def part_numbers(proxy, key):
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"ServerSideEncryption": "AES256"}, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "named"}],
+    [
+        {},
+        pytest.param({"ServerSideEncryption": "AES256"}, marks=pytest.mark.long("CI has SSE-KMS")),
+        {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "named"},
+    ],
     ids=["plain", "s3", "kms"],
 )
 def test_a_copy_keeps_headers_checksums_parts_and_encryption(pair, link, options):

@@ -44,7 +44,11 @@ def assert_arrives(source, minio, bucket):
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"ServerSideEncryption": "AES256"}, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "arn:aws:kms:main"}],
+    [
+        {},
+        pytest.param({"ServerSideEncryption": "AES256"}, marks=pytest.mark.long("CI has SSE-KMS")),
+        {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "arn:aws:kms:main"},
+    ],
     ids=["plain", "s3", "kms"],
 )
 def test_versions_keep_their_ids_and_encryption_also_when_their_tags_change(source, minio, options):

@@ -40,6 +40,12 @@ pub(crate) fn is_copy_of(
         && recorded(headers).is_some_and(|(_, found)| found == digest(size, etag, attributes))
 }
 
+/// Whether the response to a HEAD shows a directory marker on a server that keeps neither metadata
+/// nor tags for those, as SeaweedFS does.
+pub(crate) fn is_bare_directory(headers: &HeaderMap, key: &[u8], size: u64) -> bool {
+    key.ends_with(b"/") && size == 0 && recorded(headers).is_none()
+}
+
 fn recorded(headers: &HeaderMap) -> Option<(&str, &str)> {
     headers.get(SOURCE_HEADER)?.to_str().ok()?.split_once('-')
 }

@@ -16,7 +16,9 @@ use super::{
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
-use crate::mirror_state::{SOURCE_HEADER, is_copy_of, recorded_order, source_value};
+use crate::mirror_state::{
+    SOURCE_HEADER, is_bare_directory, is_copy_of, recorded_order, source_value,
+};
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     let found = transfer.head(transfer.key_call(Method::HEAD)).await?;
@@ -89,6 +91,12 @@ async fn copy(
     match tagged {
         Err(error) if error.status() == Some(501) || error.has_code("NotImplemented") => {
             Ok(needs_body)
+        }
+        Err(error) if error.status().is_some() => {
+            match transfer.head(transfer.key_call(Method::HEAD)).await? {
+                Some(copy) if is_bare_directory(&copy, &change.key, meta.size) => Ok(needs_body),
+                _ => Err(error),
+            }
         }
         outcome => outcome.map(|_| true),
     }

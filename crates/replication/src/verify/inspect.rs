@@ -18,7 +18,10 @@ use super::{
     listing::look_up,
     pair::{BucketPair, remote_error},
 };
-use crate::{mirror_state::is_copy_of, send::has_lock_at_minio};
+use crate::{
+    mirror_state::{is_bare_directory, is_copy_of},
+    send::has_lock_at_minio,
+};
 
 /// Keys that are compared concurrently.
 const KEYS_AT_ONCE: usize = 16;
@@ -143,9 +146,10 @@ impl VersionCheck<'_> {
         let ListedObject { meta, attributes, .. } = &self.listed.object;
         let attributes = attributes.clone().unwrap_or_default();
         if self.pair.is(DestinationKind::Mirror) {
-            // SeaweedFS keeps no metadata for a directory marker.
-            let is_directory = self.key.ends_with('/') && meta.size == 0;
-            if !is_directory && !is_copy_of(found, meta.size, &meta.etag, &attributes) {
+            if is_bare_directory(found, self.key.as_bytes(), meta.size) {
+                return Ok(None);
+            }
+            if !is_copy_of(found, meta.size, &meta.etag, &attributes) {
                 return Ok(Some("origin: it is not a copy of the current version"));
             }
         } else if !has_lock_at_minio(found, attributes.lock, self.pair.context.clock.wall_micros())
