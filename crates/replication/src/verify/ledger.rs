@@ -22,6 +22,8 @@ pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
 pub(super) struct RepairRecord {
     /// The revision of the destination's scope when the repair began.
     pub(super) scope: String,
+    /// How often the feed had lost a set by then.
+    pub(super) losses: usize,
     /// The last repair as it started, or as it was done.
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.

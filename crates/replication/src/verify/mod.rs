@@ -35,7 +35,7 @@ pub use self::verify_job::SiteCheck;
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::{CONTENT, ComparisonContext, DESTINATION},
-    repair_job::{RepairWork, WEEKLY},
+    repair_job::{AUTOMATIC, RepairWork},
     scope::DestinationScope,
     verify_job::VerifyWork,
 };
@@ -155,7 +155,8 @@ impl Verifier {
         let destination = self.context.destination(id).await?;
         let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
         let job = self.draft(REPAIR, &destination, content);
-        let record = RepairRecord { scope, job, complete_micros: None };
+        let losses = self.context.feed.losses();
+        let record = RepairRecord { scope, losses, job, complete_micros: None };
         loop {
             let ledger = self.ledger.read().await?;
             if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
@@ -170,7 +171,8 @@ impl Verifier {
     /// When that cannot be stored.
     pub async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
-        let record = RepairRecord { scope: String::new(), job, complete_micros: Some(0) };
+        let losses = self.context.feed.losses();
+        let record = RepairRecord { scope: String::new(), losses, job, complete_micros: Some(0) };
         let insert = |ledger: &mut RepairLedger| {
             ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
         };
@@ -205,6 +207,9 @@ impl Verifier {
         let Some(record) = ledger.get(id).filter(|record| record.scope == revision) else {
             return unknown("the existing objects have not been compared yet");
         };
+        if record.losses < self.context.feed.losses() {
+            return unknown("an abandoned set may have had unsent changes");
+        }
         match record.complete_micros {
             Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
             Some(_) => unknown("the existing objects are being copied"),
@@ -267,6 +272,7 @@ impl Verifier {
         };
         let ledger = self.ledger.change(&forget_removed).await?;
         let jobs = self.jobs.list().await?;
+        let losses = self.context.feed.losses();
         for destination in registry.all() {
             let old = ledger.get(&destination.id);
             let scope = match self.scope_of(&destination).await {
@@ -277,16 +283,18 @@ impl Verifier {
             };
             let mut job = self.draft(REPAIR, &destination, false);
             let mut complete_micros = old.and_then(|old| old.complete_micros);
-            match old.map_or(RepairStep::First, |old| old.next_step(&scope, &jobs, now)) {
+            job.arguments.insert(AUTOMATIC.into(), "true".into());
+            let valid = old.filter(|old| old.losses >= losses);
+            match valid.map_or(RepairStep::First, |old| old.next_step(&scope, &jobs, now)) {
                 RepairStep::None => continue,
                 RepairStep::First => complete_micros = None,
-                RepairStep::Weekly => job.arguments.extend([(WEEKLY.into(), "true".into())]),
+                RepairStep::Weekly => {}
                 RepairStep::Continue(last) => {
                     let JobView { arguments, started_micros, progress, .. } = last.clone();
                     job = JobView { arguments, started_micros, progress, ..job };
                 }
             }
-            let new = RepairRecord { scope, job, complete_micros };
+            let new = RepairRecord { scope, losses, job, complete_micros };
             self.replace_repair(&destination.id, old, &new).await?;
         }
         Ok(())

@@ -25,7 +25,7 @@ use super::{
 
 /// The argument of a repair that nobody asked for. It removes nothing, because the standby may have
 /// the last copy of what the primary has lost with its drives.
-pub(super) const WEEKLY: &str = "weekly";
+pub(super) const AUTOMATIC: &str = "automatic";
 
 pub(super) struct RepairWork {
     pub(super) context: Arc<ComparisonContext>,
@@ -46,7 +46,7 @@ impl JobWork for RepairWork {
         if pair.scope.idle_reason.is_some() {
             return Ok(());
         }
-        let removes = pair.is(DestinationKind::Site) && run.job.argument(WEEKLY).is_empty();
+        let removes = pair.is(DestinationKind::Site) && run.job.argument(AUTOMATIC).is_empty();
         let mut listing = PairListing::new(&pair, &run.job.progress.key);
         while let Some(batch) = listing.next_batch().await? {
             let keys = compare_batch(&pair, batch).await?;
