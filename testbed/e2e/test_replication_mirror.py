@@ -41,7 +41,6 @@ def check_mirror_to(source, bucket, url, keys, folds_spaces=False, without_metad
         if folds_spaces:
             original["Metadata"] = {name: " ".join(value.split()) for name, value in original["Metadata"].items()}
         assert copy == original, key
-    s3.put_object(Bucket=bucket, Key="directory/")
     source.adminctl("replicate", "verify", bucket, "--content")
 
 

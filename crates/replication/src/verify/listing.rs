@@ -229,6 +229,7 @@ fn read_version(row: &XmlElement, is_marker: bool) -> Option<VersionSummary> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_remote::s3::expect_root;
     use holdfast_types::seam::{Random as _, SeededRandom};
 
     use super::*;
@@ -239,7 +240,7 @@ mod tests {
         <LastModified>1970-01-01T00:00:01.500Z</LastModified></Version></L>";
 
     fn read(xml: &[u8]) -> Option<RemotePage> {
-        read_page(&XmlElement::parse(xml).ok()?)
+        read_page(&expect_root(xml, "L").ok()?)
     }
 
     #[test]

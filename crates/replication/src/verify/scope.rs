@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, time::Duration};
 use holdfast_engine::{
     api::ListedVersion,
     attributes::Tags,
-    meta::Mode,
     replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting},
     settings::BucketSettings,
 };
