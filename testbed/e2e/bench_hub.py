@@ -57,7 +57,7 @@ def compare(cluster: Cluster, title: str, requests: list[Request], rounds: int) 
     costs = [[measure(cluster, request) for request in requests] for _ in range(rounds + 1)][1:]
     first, second = map(statistics.median, zip(*costs, strict=True))
     print(f"{title}: {first:,.0f} and {second:,.0f} µs, ratio {second / first:.3f}", flush=True)
-    return second / first
+    return float(second / first)
 
 
 def push(cluster: Cluster, name: str, files: dict[str, bytes]) -> str:
