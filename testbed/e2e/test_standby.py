@@ -250,6 +250,7 @@ def test_objects_wait_for_the_settings_of_their_bucket(paired):
     assert keys_in(b, "public") == {"key"}
 
 
+@pytest.mark.long
 def test_buckets_that_are_deleted_during_a_partition_lose_their_objects(paired):
     s3 = paired.a.s3()
     held = {}
@@ -326,6 +327,7 @@ def test_failover_drill_of_the_manual_under_load(sites):
     assert versions(a.s3(), "data") == versions(b.s3(), "data")
 
 
+@pytest.mark.long
 def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
     """INV-SITE-4: both sites accept writes during a partition, and the former primary's are the later ones."""
     a, b = sites.a, sites.b

@@ -76,7 +76,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "replication",
             "remote",
             "archive",
-            "crypt",
             "provision",
             "types",
             "sigv4",
