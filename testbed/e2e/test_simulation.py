@@ -10,6 +10,14 @@ from harness import BIN
 
 COMMON_PATHS = ["adoption", "seal", "hand-over", "merge", "heal", "resolve"]
 RAREST_PATHS = ["interrupted write", "re-encode", "purge"]
+REPLICATION_PATHS = [
+    "recovery point checked",
+    "replica echo",
+    "replica after tombstone",
+    "replica lock conflict",
+    "replica too old",
+    "resumed transfer",
+]
 QUICK_BUGS = [
     "ack-early",
     "read-below-quorum",
@@ -22,6 +30,7 @@ QUICK_BUGS = [
     "bucket-epoch-ignored",
     "events-not-stored",
     "extent-reused-early",
+    "replica-delete-unrecorded",
 ]
 SLOW_BUGS = [
     "repairs-dropped",
@@ -30,6 +39,14 @@ SLOW_BUGS = [
     "delete-needs-memory",
     "ceiling-ignored",
     "failed-rounds-forgotten",
+]
+RECEIVER_BUGS = [
+    "replica-age-ignored",
+    "replica-delete-unrecorded",
+    "replica-tombstone-ignored",
+    "replica-delete-keeps-lock",
+    "replica-delete-any-null",
+    "replica-delete-not-echoed",
 ]
 
 
@@ -58,6 +75,37 @@ def test_fixed_seeds_pass_and_reach_the_rare_paths():
 def test_more_seeds_pass_and_reach_every_rare_path():
     summary = simulate("--seeds 13..100")
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
+
+
+def test_a_two_way_pair_converges_and_replays():
+    summary = simulate("--seeds 1 --twice --replication two-way --shapes 1x4 --wan-faults late")
+    assert summary["rare_paths"].get("replica echo") and summary["rare_paths"]["recovery point checked"], summary
+
+
+@pytest.mark.parametrize("failover", ["switch", "promote"])
+def test_sites_converge_after_a_failover_under_faults(failover):
+    simulate(f"--seeds 1 --replication {failover} --shapes 1x4 --faults kill --overlap 1 --wan-faults lossy")
+
+
+@pytest.mark.long("CI runs three seeds")
+@pytest.mark.timeout(3600)
+def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
+    summary = simulate("--seeds 1..48 --replication")
+    assert len(summary["workloads"]) == 6, summary
+    assert all(summary["rare_paths"].get(path) for path in REPLICATION_PATHS), summary
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ("--wan-faults late", "--replication"),
+        ("--replication --workloads pools", "cannot be used with"),
+        ("--replication --faults corrupt", "does not corrupt drives"),
+    ],
+)
+def test_options_that_do_not_fit_the_number_of_clusters_are_refused(options, error):
+    done = subprocess.run([BIN / "testbed", "simulate", *options.split()], capture_output=True, text=True, timeout=60)
+    assert done.returncode != 0 and error in done.stderr
 
 
 def test_a_run_without_any_seed_does_not_pass():
@@ -115,3 +163,13 @@ def test_a_planted_bug_is_caught(folder, bug):
     """The command searches a range of seeds, and checks that the seed that fails passes without the bug."""
     (report,), printed = run(f"testbed reliability --only controls --bugs {bug} --evidence {folder}")
     assert report["kind"] == "simulate" and report["violations"], printed
+
+
+@pytest.mark.long("each bug takes ten runs of two clusters")
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("bug", RECEIVER_BUGS)
+def test_at_least_half_of_the_seeds_catch_a_missing_rule_of_the_receiver(folder, bug):
+    """Any change to the code changes what a seed does, so a control must not depend on a lucky one."""
+    (report,), _ = run(f"testbed reliability --only controls --bugs {bug} --evidence {folder}")
+    summary, printed = run(f"testbed {report['command']} --jobs 1 --seeds 11..18 --sabotage {bug}")
+    assert len(summary["failures"]) >= 4, printed

@@ -15,8 +15,11 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
-/// The error of a write that was decided under older settings of its bucket.
-const SETTINGS_CHANGED: &str = "the bucket's settings changed during the write";
+/// The errors of a write that was decided under older settings of its bucket or site.
+const SETTINGS_CHANGED: [&str; 2] = [
+    "the bucket's settings changed during the write",
+    "the site's role changed during the request",
+];
 
 /// How the failure of a request without a complete response begins.
 pub(super) const NO_RESPONSE: &str = "no response";
@@ -176,7 +179,9 @@ impl Availability {
             || message.is_empty()
             || message.starts_with(NO_RESPONSE);
         match request.purpose {
-            _ if self.has_changed_settings && message.contains(SETTINGS_CHANGED) => {
+            _ if self.has_changed_settings
+                && SETTINGS_CHANGED.iter().any(|it| message.contains(it)) =>
+            {
                 Some("exception: changed settings")
             }
             Purpose::BucketRace if self.concurrent(request).next().is_some() => {

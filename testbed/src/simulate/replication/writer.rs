@@ -295,7 +295,9 @@ impl Writer<'_> {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => !name.id.is_empty(),
             StatusCode::FORBIDDEN => self.uses_locks(name) && !name.id.is_empty(),
             // Clients try both sides during a switch.
-            StatusCode::CONFLICT => pair.is_site() && pair.source.get().is_none(),
+            _ if answer.message.contains("read-only") => {
+                pair.is_site() && pair.source.get().is_none()
+            }
             // A slow request has outlasted its own retention date.
             StatusCode::BAD_REQUEST => answer.message.contains("future"),
             status => status.is_success(),
