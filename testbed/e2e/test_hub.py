@@ -99,6 +99,50 @@ def test_a_download_continues_when_its_tag_moves(cluster, hub, folder):
     assert hub.files("o/moving") == {"w": b"new"}
 
 
+def test_the_probes_of_the_javascript_client(cluster, hub, folder):
+    commit = push(cluster, folder, "o/probed", FILES)
+    probe = {"Range": "bytes=0-0"}
+    for path, expected in {"config.json": (206, "bytes 0-0/2", b"{"), "empty": (200, "bytes */0", b"")}.items():
+        pinned = f"/_hub/o/probed/resolve/{commit}/{path}"
+        assert hub.request("HEAD", f"o/probed/raw/main/{path}").headers["Location"] == pinned
+        assert hub.request("GET", f"o/probed/resolve/main/{path}", probe).headers["Location"] == pinned
+        reply = hub.request("GET", pinned, probe)
+        assert (reply.status, reply.headers["Content-Range"], reply.body) == expected
+    assert hub.request("HEAD", "o/probed/raw/main/none").error == (404, "EntryNotFound")
+
+
+def test_a_deep_tree_is_streamed_with_each_entry_once(cluster, hub):
+    paths = ["a", "a.b", "a/b", "a/c/d", "a/c/e", "ab/c", "ü/" * 230 + "w", "x/" * 350 + "w"]
+    put(cluster, "models/o/deep/main", dict.fromkeys(paths, b""))
+    reply = hub.get("api/models/o/deep/tree/main?recursive=true")
+    expected = {*paths, *(str(parent) for path in paths for parent in Path(path).parents)} - {"."}
+    assert sorted(entry["path"] for entry in json.loads(reply.body)) == sorted(expected)
+    assert reply.headers["Transfer-Encoding"] == "chunked"
+
+
+@pytest.mark.parametrize("etag", ['"a", "b"', '"*"', f'"{"a" * 100}"'], ids=["two", "any", "long"])
+def test_a_list_must_have_one_short_etag_for_a_file(cluster, hub, etag):
+    document = {"version": 1, "files": {"w": {"size": 1, "oid": "0" * 40, "etag": etag}}}
+    put(cluster, "models/o/etags/.commits", {"1" * 40: json.dumps(document)})
+    assert hub.get(f"api/models/o/etags/tree/{'1' * 40}").error == (404, "RevisionNotFound")
+
+
+def test_only_the_start_of_a_tag_is_read(cluster, hub, folder):
+    commit = push(cluster, folder, "o/tags", {"w": b"1"})
+    put(cluster, "models/o/tags/.refs", {"empty": b"", "long": commit.ljust(100) + "unread"})
+    assert hub.get("o/tags/resolve/empty/w").error == (404, "RevisionNotFound")
+    assert hub.get("o/tags/resolve/long/w").body == b"1"
+
+
+def test_a_user_who_may_not_list_is_told_that_the_repository_exists(cluster, folder):
+    push(cluster, folder, "o/unlisted", {"w": b"1"})
+    user = hub_client(cluster, add_user(cluster, "getter", allow("s3:GetObject", "hub/*")))
+    assert user.get("api/models/o/unlisted/auth-check").status == 200
+    for revision in ("typo", "0" * 40):
+        assert user.get(f"o/unlisted/resolve/{revision}/w").error == (404, "RevisionNotFound")
+    assert user.get("api/models/o/none/auth-check").error == (404, "RepoNotFound")
+
+
 def test_errors_are_those_that_clients_know(cluster, hub, folder):
     push(cluster, folder, "o/errors", {"w": b"1"})
     api = HfApi(hub.endpoint, hub.token)

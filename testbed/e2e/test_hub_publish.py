@@ -206,6 +206,19 @@ def test_push_tag_and_remove(cluster, hub, folder):
     assert keys(cluster, "models/o/own/") == [f".commits/{second}", f"{second}/config.json"]
 
 
+def test_a_push_leaves_out_links_to_parent_directories(cluster, hub, folder):
+    write_files(folder, {"model/config.json": b"1", "private.json": b"2"})
+    (folder / "model/up").symlink_to("..")
+    done = cluster.adminctl("hub", "push", folder / "model", "o/loop", "--include", "*.json")
+    assert hub.files("o/loop") == {"config.json": b"1"}
+    assert "left out up" in done.stderr
+
+
+def test_an_encrypted_plain_directory_is_served(cluster, hub):
+    cluster.s3().put_object(Bucket="hub", Key="models/o/plain/main/w", Body=b"1")
+    assert hub.files("o/plain") == {"w": b"1"}
+
+
 def test_wrong_arguments_are_explained(cluster, upstream, folder):
     assert "no files" in refused(cluster, "push", folder, "o/m")
     assert "cannot read" in refused(cluster, "push", folder / "none", "o/m")

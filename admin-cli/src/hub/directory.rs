@@ -53,6 +53,8 @@ impl LocalDirectory {
             let path = format!("{prefix}{}", entry.file_name().to_string_lossy());
             if LEFT_OUT.iter().any(|name| Path::new(&path).ends_with(name)) {
                 note(&format!("left out {path}"));
+            } else if on_disk.is_symlink() && self.is_loop(&path) {
+                note(&format!("left out {path}, which links to a directory that contains it"));
             } else if on_disk.is_dir() {
                 self.walk(&format!("{path}/"), patterns, sizes)?;
             } else if patterns.selects(&path) {
@@ -65,6 +67,12 @@ impl LocalDirectory {
             }
         }
         Ok(())
+    }
+
+    fn is_loop(&self, link: &str) -> bool {
+        let Ok(target) = self.0.join(link).canonicalize() else { return false };
+        let mut parents = Path::new(link).ancestors().skip(1);
+        parents.any(|it| self.0.join(it).canonicalize().is_ok_and(|it| it.starts_with(&target)))
     }
 
     async fn describe(&self, path: String, size: u64) -> Result<(String, CommitFile), CallError> {

@@ -1,7 +1,7 @@
 //! The model hub's repositories and tokens.
 
 use bytes::Bytes;
-use holdfast_hub_format::{HubReader, HubToken, read_catalog};
+use holdfast_hub_format::{HubReader, HubToken, TAG_RANGE, read_catalog};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ServerRole};
 use http::{Method, request::Parts};
@@ -51,12 +51,11 @@ impl HubReader for UserBucket<'_> {
     async fn get(&self, key: &str, query: &[(&'static str, &str)]) -> Result<Bytes, CallError> {
         let mut request = StoreRequest::new(Method::GET, &format!("/{}/{key}", self.bucket), query);
         if !key.is_empty() {
-            // Only tags are read. A large object in a tag's place must not be loaded into memory.
-            request.headers.insert("range", http::HeaderValue::from_static("bytes=0-99"));
+            // Only tags are read.
+            request.headers.insert("range", http::HeaderValue::from_static(TAG_RANGE));
         }
         match self.client.fetch(request, Bytes::new()).await {
             Ok(text) => Ok(text.into()),
-            Err(error) if error.code == "InvalidRange" => Ok(Bytes::new()),
             Err(ConsoleError { status, code, message }) => {
                 Err(CallError::Refused { role: ServerRole::Source, status, code, message })
             }

@@ -12,6 +12,9 @@ pub const COMMIT_FILES_MAX: usize = 100_000;
 
 const VERSION: u32 = 1;
 
+/// A node's cache counts a fixed size for each file's hashes and ETag.
+const ETAG_BYTES_MAX: usize = 80;
+
 /// One file of a commit.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitFile {
@@ -72,8 +75,11 @@ impl CommitList {
         if list.version != VERSION {
             return Err(format!("version {} needs a newer Holdfast", list.version));
         }
+        if list.files.len() > COMMIT_FILES_MAX {
+            return Err(format!("it has more than {COMMIT_FILES_MAX} files"));
+        }
         for (path, file) in &list.files {
-            if !(is_file_path(path) && file.has_valid_hashes() && file.etag.starts_with('"')) {
+            if !(is_file_path(path) && file.has_valid_hashes() && is_one_etag(&file.etag)) {
                 return Err(format!("the entry {path:?} is not valid"));
             }
         }
@@ -86,6 +92,13 @@ impl CommitList {
         let lines = self.files.iter().flat_map(|(path, it)| [it.content_hash(), " ", path, "\n"]);
         short_hash(&lines.collect::<String>())
     }
+}
+
+/// `If-Match` also accepts a list or `*`, which would match more than one content.
+fn is_one_etag(text: &str) -> bool {
+    let is_plain = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    let unquoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    text.len() <= ETAG_BYTES_MAX && unquoted.is_some_and(is_plain)
 }
 
 /// The first 40 digits of a text's SHA-256.

@@ -19,6 +19,6 @@ pub use self::{
     catalog::{RevisionKind, RevisionSummary, read_catalog},
     commit::{COMMIT_FILES_MAX, CommitFile, CommitList, short_hash},
     names::{RepoKind, Repository, is_commit, is_file_path, is_hex, is_revision},
-    reader::{HubListing, HubObject, HubReader, read_tag},
+    reader::{HubListing, HubObject, HubReader, TAG_RANGE, read_tag},
     token::HubToken,
 };

@@ -7,6 +7,9 @@ use holdfast_sigv4::text::decode_query;
 
 use crate::{Repository, is_commit};
 
+/// What nodes read of a tag, so that a large object in its place is not loaded into memory.
+pub const TAG_RANGE: &str = "bytes=0-99";
+
 /// Sends one user's GET requests to the hub's bucket.
 #[dyn_async]
 pub trait HubReader: Send + Sync {
@@ -24,7 +27,9 @@ pub async fn read_tag(
     tag: &str,
 ) -> Result<Option<String>, CallError> {
     let body = match reader.get(&repository.tag_key(tag), &[]).await {
-        Err(error) if error.has_code("NoSuchKey") => return Ok(None),
+        Err(error) if error.has_code("NoSuchKey") || error.has_code("InvalidRange") => {
+            return Ok(None);
+        }
         body => body?,
     };
     let commit = str::from_utf8(body.trim_ascii()).ok();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_hub_format::{HubReader, HubToken};
+use holdfast_hub_format::{HubReader, HubToken, TAG_RANGE};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ErrorDocument, S3Endpoint, ServerRole};
 use holdfast_s3_gateway::{
@@ -143,7 +143,9 @@ impl<'a> HubClient<'a> {
 #[dyn_async]
 impl HubReader for HubClient<'_> {
     async fn get(&self, key: &str, query: &[(&'static str, &str)]) -> Result<Bytes, CallError> {
-        read_document(self.send(Method::GET, key, query, &[]).await?).await
+        // The only objects that are read this way are tags.
+        let range = (!key.is_empty()).then_some(("range", TAG_RANGE));
+        read_document(self.send(Method::GET, key, query, range.as_slice()).await?).await
     }
 }
 
@@ -159,7 +161,7 @@ pub(crate) async fn read_document(response: Response<GatewayBody>) -> Result<Byt
         let frame = frame.map_err(|error| CallError::Invalid(error.to_string()))?;
         whole.extend_from_slice(&frame.into_data().unwrap_or_default());
         if whole.len() > DOCUMENT_BYTES_MAX {
-            return Err(CallError::Invalid("a tag or a commit's list is too large".to_owned()));
+            return Err(CallError::Invalid("a commit's list is too large".to_owned()));
         }
     }
     Ok(whole.into())

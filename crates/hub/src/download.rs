@@ -3,7 +3,7 @@
 use holdfast_hub_format::{CommitFile, is_commit};
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_sigv4::sign::escape_path;
-use http::{Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, header, request::Parts};
 
 use crate::{
     client::HubClient,
@@ -29,9 +29,9 @@ pub(crate) async fn serve(access: &RepoAccess<'_>, revision: &str, path: &str) -
     let snapshot = access.resolve(revision, Some(path)).await?;
     let mut response = match snapshot.list.files.get(path) {
         None => HubError::no_entry(path).into_response(),
-        // Clients download and resume from the URL at which their HEAD ends. That URL must name the
-        // commit, because a tag or a directory can change in between.
-        Some(_) if client.request.method == Method::HEAD && !is_commit(revision) => {
+        // Clients download and resume from the URL at which their probe ends. That URL must name
+        // the commit, because a tag or a directory can change in between.
+        Some(_) if is_probe(client.request) && !is_commit(revision) => {
             let repository = access.repository.url_path();
             let pinned = format!("{ROOT}{repository}/resolve/{}/{path}", snapshot.commit);
             let mut redirect = Response::new(HubBody::default());
@@ -48,6 +48,15 @@ pub(crate) async fn serve(access: &RepoAccess<'_>, revision: &str, path: &str) -
     Ok(response)
 }
 
+/// Whether a client asks only for a file's size. The JavaScript client requests one byte for that.
+fn is_probe(request: &Parts) -> bool {
+    request.method == Method::HEAD || range_of(request) == Some("bytes=0-0")
+}
+
+fn range_of(request: &Parts) -> Option<&str> {
+    request.headers.get(header::RANGE)?.to_str().ok()
+}
+
 async fn read_file(
     client: &HubClient<'_>,
     snapshot: &RepoSnapshot,
@@ -57,8 +66,8 @@ async fn read_file(
     let request = client.request;
     let etag = format!("\"{}\"", file.content_hash());
     let mut headers = vec![("if-match", file.etag.as_str())];
-    if request.headers.get(header::IF_RANGE).is_none_or(|known| *known == etag) {
-        let range = request.headers.get(header::RANGE).and_then(|range| range.to_str().ok());
+    let range = range_of(request);
+    if file.size > 0 && request.headers.get(header::IF_RANGE).is_none_or(|known| *known == etag) {
         headers.extend(range.map(|range| ("range", range)));
     }
     let key = format!("{}{path}", snapshot.prefix);
@@ -69,6 +78,10 @@ async fn read_file(
         if let Some(value) = head.headers.get(name) {
             response.headers_mut().insert(name, value.clone());
         }
+    }
+    if file.size == 0 && range.is_some() {
+        // S3 refuses every range of an empty object, but a probe needs the size from this header.
+        set_header(&mut response, "content-range", "bytes */0");
     }
     set_header(&mut response, "content-type", "application/octet-stream");
     set_header(&mut response, "etag", &etag);

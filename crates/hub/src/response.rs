@@ -43,6 +43,10 @@ impl HubError {
         Self::new(StatusCode::NOT_FOUND, "RepoNotFound", message)
     }
 
+    pub(crate) fn is_no_repository(&self) -> bool {
+        self.code == "RepoNotFound"
+    }
+
     pub(crate) fn no_revision(message: String) -> Self {
         Self::new(StatusCode::NOT_FOUND, "RevisionNotFound", message)
     }

@@ -36,6 +36,7 @@ const REUSE_MICROS_MIN: u64 = 1_000_000;
 const NAME_DIGITS: usize = 8;
 
 /// The files of one commit.
+#[derive(PartialEq, Eq)]
 pub(crate) struct RepoSnapshot {
     pub(crate) commit: String,
     /// The start of the files' keys.
@@ -78,24 +79,35 @@ impl RepoAccess<'_> {
         only_path: Option<&str>,
     ) -> HubResult<Arc<RepoSnapshot>> {
         let found = if is_commit(revision) {
-            self.find_commit(revision).await?
+            self.find_commit(revision).await
         } else if is_revision(revision) {
-            self.find_name(revision, only_path).await?
+            self.find_name(revision, only_path).await
         } else {
-            None
+            Ok(None)
         };
-        if let Some(snapshot) = found {
-            return Ok(snapshot);
+        match found {
+            Ok(Some(snapshot)) => return Ok(snapshot),
+            Err(error) if !error.is_no_repository() => return Err(error),
+            // A caller who may not list can still know the repository by its tag.
+            _ => {}
         }
-        self.directories().await?;
+        self.check_visible().await?;
         Err(HubError::no_revision(format!(
             "{} has no revision {revision}; `adminctl hub list` shows its revisions",
             self.repository
         )))
     }
 
+    /// Fails unless the caller can read the repository's tag `main`, or list its revisions.
+    pub(crate) async fn check_visible(&self) -> HubResult<()> {
+        if self.client.current_etag(&self.repository.tag_key("main")).await?.is_none() {
+            self.directories().await?;
+        }
+        Ok(())
+    }
+
     /// The names of the plain directories. Fails if the repository has no revision of any kind.
-    pub(crate) async fn directories(&self) -> HubResult<Vec<String>> {
+    async fn directories(&self) -> HubResult<Vec<String>> {
         let prefix = self.repository.prefix();
         let mut listing = HubListing::new(self.client, prefix.clone()).shallow();
         let mut names = Vec::new();
@@ -224,6 +236,10 @@ impl RepoAccess<'_> {
     }
 
     fn store(&self, snapshot: RepoSnapshot) -> Arc<RepoSnapshot> {
+        // Responses hold their snapshot until they are sent, so equal ones must share memory.
+        if let Some(cached) = self.cached(&snapshot.commit).filter(|it| **it == snapshot) {
+            return cached;
+        }
         let key = self.repository.commit_key(&snapshot.commit);
         let names = snapshot.list.files.keys().chain([&key, &snapshot.prefix]);
         let bytes = names.map(|name| ENTRY_BYTES + name.len()).sum();

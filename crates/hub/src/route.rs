@@ -2,6 +2,7 @@
 
 use holdfast_hub_format::{RepoKind, Repository};
 use holdfast_sigv4::text::decode_path;
+use http::Method;
 
 /// No bucket can have this name.
 pub(crate) const ROOT: &str = "/_hub/";
@@ -32,7 +33,7 @@ pub(crate) struct RepoRoute {
 
 impl RepoRoute {
     /// Parses what follows [`ROOT`].
-    pub(crate) fn parse(path: &str) -> Option<Self> {
+    pub(crate) fn parse(method: &Method, path: &str) -> Option<Self> {
         let decode = |part| String::from_utf8(decode_path(part).into_owned()).ok();
         let parts: Vec<String> = path.split('/').map(decode).collect::<Option<_>>()?;
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -52,6 +53,8 @@ impl RepoRoute {
                 (true, ["refs"]) => RepoOperation::Refs,
                 (true, ["auth-check"]) => RepoOperation::AuthCheck,
                 (false, ["resolve", _, _, ..]) => RepoOperation::File,
+                // The JavaScript client checks this way whether a file exists.
+                (false, ["raw", _, _, ..]) if *method == Method::HEAD => RepoOperation::File,
                 _ => return None,
             };
             Some(Self {

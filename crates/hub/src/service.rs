@@ -59,7 +59,7 @@ impl Hub {
             return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message));
         };
         let path = parts.uri.path().strip_prefix(ROOT).unwrap_or_default().trim_start_matches('/');
-        let route = RepoRoute::parse(path);
+        let route = RepoRoute::parse(&parts.method, path);
         let is_query = route.as_ref().is_some_and(|it| it.operation == RepoOperation::PathsInfo);
         match parts.method {
             Method::GET | Method::HEAD => {}
@@ -97,11 +97,11 @@ impl Hub {
             RepoOperation::File => return download::serve(&access, revision, path).await,
             RepoOperation::Info => {
                 let snapshot = access.resolve(revision, None).await?;
-                tree::info(repository, &snapshot, is_set(query, "blobs"))
+                return Ok(tree::info(repository, snapshot, is_set(query, "blobs")));
             }
             RepoOperation::Tree => {
                 let snapshot = access.resolve(revision, None).await?;
-                tree::list(&snapshot, path, is_set(query, "recursive"))?
+                return tree::list(snapshot, path, is_set(query, "recursive"));
             }
             RepoOperation::PathsInfo => {
                 let snapshot = access.resolve(revision, None).await?;
@@ -109,7 +109,7 @@ impl Hub {
                 tree::describe(&snapshot, &paths.iter().map(|it| it.trim_matches('/')).collect())
             }
             RepoOperation::Refs => describe_refs(&access).await?,
-            RepoOperation::AuthCheck => access.directories().await.map(|_| "{}".to_owned())?,
+            RepoOperation::AuthCheck => access.check_visible().await.map(|()| "{}".to_owned())?,
         };
         Ok(json_response(json))
     }

@@ -1,55 +1,85 @@
-//! The JSON that describes a commit's files and directories. Entries become text one by one,
-//! because a `Value` of a large commit would take ten times the memory.
+//! The JSON that describes a commit's files and directories. It is produced as the client reads it,
+//! because the tree of a commit with deep paths is hundreds of times as large as its list.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, iter, ops::Bound, sync::Arc};
 
+use bytes::Bytes;
+use futures::stream;
 use holdfast_hub_format::{CommitFile, Repository, short_hash};
+use http::Response;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use serde_json::{Value, json};
 
 use crate::{
-    response::{HubError, HubResult},
+    response::{HubBody, HubError, HubResult, set_header},
     revisions::RepoSnapshot,
 };
 
+const CHUNK_BYTES: usize = 64 << 10;
+
 /// The repository at this commit. `has_details` adds the files' sizes and hashes.
-pub(crate) fn info(repository: &Repository, snapshot: &RepoSnapshot, has_details: bool) -> String {
-    let siblings = array(snapshot.list.files.iter().map(|(path, file)| {
+pub(crate) fn info(
+    repository: &Repository,
+    snapshot: Arc<RepoSnapshot>,
+    has_details: bool,
+) -> Response<HubBody> {
+    // Neither a repository's name nor a commit has characters to escape.
+    let names = format!(r#""id":"{repository}","sha":"{}""#, snapshot.commit);
+    let start = format!(r#"{{{names},"gated":false,"disabled":false,"tags":[],"siblings":["#);
+    let siblings = paths_below(snapshot.clone(), String::new()).map(move |path| {
         let mut sibling = json!({ "rfilename": path });
         if has_details {
+            let file = &snapshot.list.files[&path];
             sibling["blobId"] = json!(file.oid);
             add_details(&mut sibling, file, "sha256");
         }
         sibling
-    }));
-    // Neither a repository's name nor a commit has characters to escape.
-    let names = format!(r#""id":"{repository}","sha":"{}""#, snapshot.commit);
-    format!(r#"{{{names},"gated":false,"disabled":false,"tags":[],"siblings":{siblings}}}"#)
+    });
+    stream_array(start, siblings, "]}")
 }
 
 /// The entries of a directory, all on one page.
-pub(crate) fn list(snapshot: &RepoSnapshot, path: &str, is_recursive: bool) -> HubResult<String> {
+pub(crate) fn list(snapshot: Arc<RepoSnapshot>, path: &str, is_recursive: bool) -> HubResult {
     let prefix = directory_prefix(path);
-    let mut paths = BTreeSet::new();
-    for file in files_below(snapshot, &prefix) {
-        let ends = file.match_indices('/').map(|(at, _)| at).chain([file.len()]);
-        let levels = ends.filter(|end| *end > prefix.len()).map(|end| &file[..end]);
-        paths.extend(levels.take(if is_recursive { usize::MAX } else { 1 }));
+    if !has_files_below(&snapshot, &prefix) {
+        return Err(HubError::no_entry(path));
     }
-    if paths.is_empty() { Err(HubError::no_entry(path)) } else { Ok(describe(snapshot, &paths)) }
+    let depth = if is_recursive { usize::MAX } else { 1 };
+    let mut previous = String::new();
+    let entries = paths_below(snapshot.clone(), prefix.clone()).flat_map(move |path| {
+        let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
+        let mut entries = Vec::new();
+        for end in ends.filter(|end| *end > prefix.len()).take(depth) {
+            // A directory is listed before its first file, unless a file has its name.
+            let name = &path[..end];
+            if end == path.len()
+                || !(previous.starts_with(&path[..=end]) || snapshot.list.files.contains_key(name))
+            {
+                entries.extend(describe_path(&snapshot, name));
+            }
+        }
+        previous = path;
+        entries
+    });
+    Ok(stream_array("[".to_owned(), entries, "]"))
 }
 
 /// The entries of those paths that exist.
 pub(crate) fn describe(snapshot: &RepoSnapshot, paths: &BTreeSet<&str>) -> String {
-    array(paths.iter().filter_map(|path| {
-        let Some(file) = snapshot.list.files.get(*path) else {
-            files_below(snapshot, &format!("{path}/")).next()?;
-            let oid = short_hash(&format!("{} {path}", snapshot.commit));
-            return Some(json!({ "type": "directory", "path": path, "oid": oid, "size": 0 }));
-        };
-        let mut entry = json!({ "type": "file", "path": path, "oid": file.oid });
-        add_details(&mut entry, file, "oid");
-        Some(entry)
-    }))
+    let entries = paths.iter().filter_map(|path| describe_path(snapshot, path));
+    format!("[{}]", entries.map(|entry| entry.to_string()).collect::<Vec<_>>().join(","))
+}
+
+fn describe_path(snapshot: &RepoSnapshot, path: &str) -> Option<Value> {
+    let Some(file) = snapshot.list.files.get(path) else {
+        let oid = short_hash(&format!("{} {path}", snapshot.commit));
+        return has_files_below(snapshot, &format!("{path}/"))
+            .then(|| json!({ "type": "directory", "path": path, "oid": oid, "size": 0 }));
+    };
+    let mut entry = json!({ "type": "file", "path": path, "oid": file.oid });
+    add_details(&mut entry, file, "oid");
+    Some(entry)
 }
 
 fn add_details(entry: &mut Value, file: &CommitFile, hash_field: &str) {
@@ -67,11 +97,39 @@ fn directory_prefix(path: &str) -> String {
     }
 }
 
-fn files_below<'a>(snapshot: &'a RepoSnapshot, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    let paths = snapshot.list.files.range(prefix.to_owned()..).map(|(path, _)| path.as_str());
-    paths.take_while(move |path| path.starts_with(prefix))
+fn has_files_below(snapshot: &RepoSnapshot, prefix: &str) -> bool {
+    path_after(snapshot, prefix).is_some_and(|path| path.starts_with(prefix))
 }
 
-fn array(entries: impl Iterator<Item = Value>) -> String {
-    format!("[{}]", entries.map(|entry| entry.to_string()).collect::<Vec<_>>().join(","))
+fn paths_below(snapshot: Arc<RepoSnapshot>, prefix: String) -> impl Iterator<Item = String> {
+    let first = path_after(&snapshot, &prefix);
+    iter::successors(first, move |path| path_after(&snapshot, path))
+        .take_while(move |path| path.starts_with(prefix.as_str()))
+}
+
+fn path_after(snapshot: &RepoSnapshot, path: &str) -> Option<String> {
+    let mut later = snapshot.list.files.range::<str, _>((Bound::Excluded(path), Bound::Unbounded));
+    later.next().map(|(path, _)| path.clone())
+}
+
+fn stream_array(
+    start: String,
+    entries: impl Iterator<Item = Value> + Send + 'static,
+    end: &str,
+) -> Response<HubBody> {
+    let commas = iter::once("").chain(iter::repeat(","));
+    let entries = commas.zip(entries).map(|(comma, entry)| format!("{comma}{entry}"));
+    let mut texts = iter::once(start).chain(entries).chain([end.to_owned()]);
+    let chunks = iter::from_fn(move || {
+        let mut chunk = texts.next()?;
+        while chunk.len() < CHUNK_BYTES
+            && let Some(text) = texts.next()
+        {
+            chunk.push_str(&text);
+        }
+        Some(Ok(Frame::data(Bytes::from(chunk))))
+    });
+    let mut response = Response::new(HubBody::new(StreamBody::new(stream::iter(chunks))));
+    set_header(&mut response, "content-type", "application/json");
+    response
 }
