@@ -62,7 +62,8 @@ def add_destination(
     source: Cluster, bucket: str, url: str, keys: tuple[str, str], *arguments: object, command: str = "add"
 ) -> dict[str, Any]:
     """Runs `adminctl replicate add` or `mirror`, and returns the destination. `url` ends with the remote bucket."""
-    return json.loads(with_keys(source, keys, "--json", "replicate", command, bucket, url, *arguments).stdout)
+    done = with_keys(source, keys, "--json", "replicate", command, bucket, url, *arguments)
+    return dict(json.loads(done.stdout))
 
 
 def replicate(
@@ -77,7 +78,7 @@ def replicate(
 def status(source: Cluster, bucket: str) -> dict[str, Any]:
     """The state of a bucket's only destination."""
     [destination] = source.ask("replicate", "status", bucket)
-    return destination
+    return dict(destination)
 
 
 def wait_replicated(source: Cluster, *bucket: str) -> None:
@@ -85,7 +86,7 @@ def wait_replicated(source: Cluster, *bucket: str) -> None:
     now_micros = time.time() * 1e6
 
     def destinations() -> list[dict[str, Any]]:
-        return source.ask("replicate", "status", *bucket)
+        return list(source.ask("replicate", "status", *bucket))
 
     def has_passed() -> bool:
         return min(it["recovery_point_micros"] or 0 for it in destinations()) >= now_micros

@@ -204,6 +204,7 @@ def test_a_destination_that_refuses_a_body_early_has_its_cause_shown(pair):
 
 
 @pytest.mark.long("CI resumes a short transfer on one node")
+@pytest.mark.timeout(1800)
 def test_a_ten_minute_transfer_survives_restarts_and_is_sent_about_once(pair):
     size = 150 * MIB
     with shared(3, 1) as cluster, proxy_to(pair.destination.endpoints[0]) as proxy:
