@@ -66,8 +66,8 @@ impl SendError {
         matches!(self, Self::Outdated | Self::NotAdmitted(_)) || self.has_code(replica::STALE)
     }
 
-    /// Whether other changes would fail too. A full destination still takes deletes, and a site has
-    /// other buckets.
+    /// Whether other changes would fail too. That includes the 503 of a full Holdfast. A bucket
+    /// over its quota still takes deletes, and a site has other buckets.
     pub(super) fn affects_all_keys(&self, kind: DestinationKind) -> bool {
         let has_any = |codes: [&str; 2]| codes.iter().any(|code| self.has_code(code));
         matches!(self, Self::Call(CallError::Unreachable { role: ServerRole::Destination, .. }))
