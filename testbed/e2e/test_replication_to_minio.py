@@ -193,3 +193,26 @@ def test_an_imported_bucket_replicates_back_without_sending_what_minio_has(sourc
     assert_arrives(source, minio, bucket)
     assert status(source, bucket)["sent_bytes"] == len(b"new")
     source.adminctl("replicate", "verify", bucket, "--content")
+
+
+@pytest.mark.parametrize("arguments", [["add"], ["mirror", "--delete"]], ids=["replica", "mirror"])
+def test_keys_that_minio_cannot_store_harm_no_other_and_fail_until_they_are_deleted(source, minio, arguments):
+    bucket = f"bucket-{next(bucket_numbers)}"
+    s3 = source.s3()
+    for side in (s3, minio.s3):
+        create_versioned(side, bucket)
+    s3.put_object(Bucket=bucket, Key="z", Body=b"valid")
+    refused = {key: s3.put_object(Bucket=bucket, Key=key)["VersionId"] for key in ("/z", "a//b", "a/../b", "x" * 300)}
+    url = f"{minio.url}/{bucket}"
+    add_destination(source, bucket, url, (ACCESS_KEY, SECRET_KEY), *arguments[1:], command=arguments[0])
+
+    def names_all():
+        printed = source.adminctl("replicate", "status", bucket).stdout
+        return all(f"{bucket}/{key}: the destination cannot store this key" in printed for key in refused)
+
+    until("the status should name the keys", names_all, details=lambda: status(source, bucket))
+    for key, version in refused.items():
+        s3.delete_object(Bucket=bucket, Key=key, VersionId=version)
+    wait_replicated(source, bucket)
+    assert [(key, size) for key, _, size, _ in history(minio.s3, bucket)] == [("z", 5)]
+    source.adminctl("replicate", "verify", bucket, "--content")

@@ -10,9 +10,11 @@
 //! | `send` | the sender |
 //! | `client` | the S3 client of a destination |
 //! | `mirror_state` | the metadata by which a mirror's object names its original |
+//! | `refused_keys` | keys that a destination cannot store |
 
 mod client;
 mod mirror_state;
+mod refused_keys;
 mod send;
 pub mod verify;
 

@@ -111,7 +111,11 @@ async fn describe(
     stored.retain(|it| it.bucket_id == fresh.bucket_id && it.remote_bucket == fresh.remote_bucket);
     let mut old = match &request.id {
         Some(id) => Some(stored.iter().find(|it| it.id == *id).ok_or_else(|| {
-            unusable(format!("there is no destination with ID {id} for these two buckets"))
+            unusable(format!(
+                "{} has no destination with ID {id} whose bucket is named {}; see `adminctl \
+                 replicate list`, or leave out --id to add a destination",
+                fresh.bucket, fresh.remote_bucket
+            ))
         })?),
         None => stored.iter().find(|it| it.has_same_buckets(&fresh)),
     };

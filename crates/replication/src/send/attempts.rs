@@ -3,13 +3,15 @@
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationStatus};
 use holdfast_s3_gateway::destinations::DestinationKind;
+use http::Method;
 
 use super::{
     error::{SendError, SendResult},
     holdfast, minio, mirror,
-    transfer::{Arrival, ChangeTransfer},
+    transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
+use crate::{client::object_call, refused_keys::refuses_key};
 
 /// Attempts without a pause, after which the feed retries the change.
 const ATTEMPTS_MAX: usize = 4;
@@ -81,7 +83,36 @@ fn attempt<'a>(transfer: &'a ChangeTransfer<'_>) -> BoxFuture<'a, SendResult<Arr
         DestinationKind::Holdfast | DestinationKind::Site => {
             holdfast::send(transfer).map_ok(|()| Arrival::Current).boxed()
         }
-        DestinationKind::Minio => minio::send(transfer).boxed(),
-        DestinationKind::Mirror => mirror::send(transfer).boxed(),
+        DestinationKind::Minio => unless_refused(transfer, minio::send(transfer).boxed()).boxed(),
+        DestinationKind::Mirror => unless_refused(transfer, mirror::send(transfer).boxed()).boxed(),
+    }
+}
+
+/// A key that the destination cannot store fails only while the source has it.
+async fn unless_refused(
+    transfer: &ChangeTransfer<'_>,
+    sending: BoxFuture<'_, SendResult<Arrival>>,
+) -> SendResult<Arrival> {
+    let ChangeTransfer { client, destination, change, .. } = transfer;
+    // MinIO drops a leading slash, and would overwrite or delete another key. Its refusal of a
+    // double slash identifies it, also as a mirror.
+    let double_slash = || object_call(destination, Method::GET, &change.bucket, "a//b");
+    if !(change.key.starts_with(b"/") && refuses_key(client, double_slash()).await?) {
+        let outcome = sending.await;
+        let is_bad_request = outcome.as_ref().is_err_and(|error| error.status() == Some(400));
+        if !(is_bad_request && refuses_key(client, transfer.key_call(Method::GET)).await?) {
+            return outcome;
+        }
+    }
+    let keeps_markers = destination.kind != DestinationKind::Mirror;
+    match transfer.read_state().await? {
+        SourceState::Present(state) if keeps_markers || !state.is_delete_marker => {
+            transfer.note_sending(&state.meta)?;
+            Err(SendError::invalid(
+                "the destination cannot store this key; copy the object to another key, and \
+                 delete the versions of this one",
+            ))
+        }
+        _ => Ok(Arrival::Current),
     }
 }

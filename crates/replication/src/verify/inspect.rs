@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     mirror_state::{is_bare_directory, is_copy_of},
+    refused_keys::refuses_key,
     send::has_lock_at_minio,
 };
 
@@ -62,7 +63,7 @@ async fn compare_key(
     let mut mirrored = None;
     let may_be_extra = || !listed.copies.is_empty() && !pair.scope.allows_extra(&listed.key, false);
     if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra()) {
-        mirrored = head(pair, &pair.call(Method::HEAD, &listed.key)).await?;
+        mirrored = Box::pin(head_at_mirror(pair, &listed.key)).await?;
         let size = |found: &HeaderMap| found.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         let sizes = mirrored.iter().map(|found| size(found).unwrap_or(0));
         listed.copies = sizes.map(|size| VersionSummary { size, ..Default::default() }).collect();
@@ -84,6 +85,14 @@ async fn compare_key(
 async fn head(pair: &BucketPair, call: &S3Call) -> Result<Option<HeaderMap>, JobError> {
     let response = Box::pin(pair.client.probe(call, &[404, 405])).await.map_err(remote_error)?;
     Ok(response.status.is_success().then_some(response.headers))
+}
+
+/// A key that the mirror cannot store is missing there, and does not end the job.
+async fn head_at_mirror(pair: &BucketPair, key: &str) -> Result<Option<HeaderMap>, JobError> {
+    let found = head(pair, &pair.call(Method::HEAD, key)).await;
+    let is_refused = found.is_err()
+        && refuses_key(&pair.client, pair.call(Method::GET, key)).await.unwrap_or(false);
+    if is_refused { Ok(None) } else { found }
 }
 
 /// The requests about one version of the source, and its copy.

@@ -14,6 +14,7 @@ use super::{
     compare::{PairedVersions, VersionSummary},
     pair::{BucketPair, remote_error},
 };
+use crate::refused_keys::is_key_refusal;
 
 /// A batch ends at this many versions, or at this many bytes if bodies are compared.
 const BATCH_VERSIONS: usize = 1000;
@@ -187,6 +188,7 @@ impl<'a> CopyCursor<'a> {
             Err(error) if pair.is(DestinationKind::Site) && error.has_code("NoSuchBucket") => {
                 Ok(RemotePage::default())
             }
+            Err(error) if key.is_empty() && is_key_refusal(&error) => Ok(RemotePage::default()),
             Err(error) => Err(remote_error(error)),
         }
     }
