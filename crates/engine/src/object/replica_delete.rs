@@ -11,6 +11,7 @@ use crate::{
     api::{DeleteKey, Deleted, KeyVersion, Replica, ReplicaSender},
     bucket::LiveBucket,
     error::StoreError,
+    events::ObjectChange,
     meta::ObjectMeta,
     replica::{merge::merge_lock, stale},
     replication::WriteCause,
@@ -18,9 +19,14 @@ use crate::{
         draft::{Draft, DraftDecision},
         owed::ensure_event,
     },
+    settings::REPLICATION,
 };
 
-use super::{Objects, check_key, key_version, replica::Replicas};
+use super::{
+    Objects, check_key, key_version,
+    replica::Replicas,
+    rewrite::{Rewriting, Rewritten, Sums},
+};
 
 /// A delete needs two rounds if it merges a lock, and more only if other writes interfere.
 const ROUNDS_MAX: u32 = 8;
@@ -77,7 +83,11 @@ impl ReplicaRemoval<'_> {
                 let tombstone = Draft::tombstone(objects.sets.draw_operation());
                 self.decide(current, tombstone.of_client(client.clone()), event_stored)
             };
-            match set.update(live.stamp, key.clone(), register, decide).await? {
+            let step = set.update(live.stamp, key.clone(), register, decide).await;
+            if matches!(step, Err(StoreError::ReplicaLockConflict { .. })) {
+                Box::pin(self.send_back(live.clone())).await?;
+            }
+            match step? {
                 RemovalStep::Done { was_marker } => return Ok(was_marker),
                 RemovalStep::MergeLock(lock) => {
                     Replicas(objects).merge(bucket, self.key, &lock, None).await?;
@@ -89,6 +99,27 @@ impl ReplicaRemoval<'_> {
             }
         }
         Err(StoreError::ConditionalConflict)
+    }
+
+    /// Has the bucket's rules send a version that a lock keeps. The side that deleted it has lost
+    /// its own changes to it, and may have got it back before they arrived here.
+    async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
+        if live.settings.get(REPLICATION).is_none() {
+            return Ok(());
+        }
+        let unchanged = |old: &ObjectMeta| Ok(Rewritten { meta: old.clone(), sums: Sums::Stay });
+        let rewriting = Rewriting {
+            objects: self.objects,
+            object: (self.bucket, self.key),
+            version: Some(self.replica.version),
+            bypass_governance: false,
+            change: Some((ObjectChange::Retention, WriteCause::Replica)),
+            revise: &unchanged,
+        };
+        match rewriting.under(live).await {
+            Err(StoreError::NoSuchVersion) => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     fn decide(

@@ -5,7 +5,7 @@
 //! | A client | yes | yes | yes |
 //! | Lifecycle | no | yes | yes |
 //! | A forced delete | no | no | yes |
-//! | A replica | only a delete that removed something | yes | yes |
+//! | A replica | only a delete that removed something, or met a lock | yes | yes |
 
 use holdfast_types::{
     BucketId,
@@ -167,7 +167,10 @@ impl ReplicatedWrite<'_> {
             (WriteCause::Client, ObjectChange::Created) => true,
             (WriteCause::Client, ObjectChange::MarkerCreated) => rule.delete_markers,
             (WriteCause::Client, ObjectChange::Removed) => rule.deletes,
-            (WriteCause::Client, _) => rule.replica_changes || meta.origin.is_none(),
+            // A replica notes this change only when a lock has refused its delete.
+            (WriteCause::Client, _) | (WriteCause::Replica, ObjectChange::Retention) => {
+                rule.replica_changes || meta.origin.is_none()
+            }
             // This side may have sent the version back, or a repair may have passed it on.
             (WriteCause::Replica, ObjectChange::Removed) if rule.deletes => {
                 tracing::debug!(rare_path = "replica echo", "a replica delete is sent back");

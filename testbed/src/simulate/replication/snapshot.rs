@@ -18,9 +18,14 @@ use crate::{
     torture::{Worker, outcome::Outcome},
 };
 
-/// The headers that a replica has in common with its source, besides those of the fields.
-const KEPT_HEADERS: [&str; 4] =
-    ["etag", "content-type", "x-amz-meta-size", "x-amz-checksum-sha256"];
+/// The headers that a replica has in common with its source.
+const KEPT_HEADERS: [&str; 5] = [
+    "etag",
+    "content-type",
+    "x-amz-meta-size",
+    "x-amz-checksum-sha256",
+    "x-amz-object-lock-legal-hold",
+];
 
 /// A version or delete marker.
 #[derive(Debug)]
