@@ -12,7 +12,7 @@ import pytest
 from harness import shared, until
 from minio_server import KMS_KEY
 from replica_requests import send
-from replication import root_keys, versions
+from replication import add_destination, root_keys, versions, wait_replicated
 
 WRITTEN = 1_600_000_000
 REQUEST = {"x-minio-source-replication-request": "true"}
@@ -145,6 +145,19 @@ def test_the_newer_tags_win_and_removed_tags_stay_removed(version):
     version.s3.put_object_tagging(**version.at, Tagging={"TagSet": [{"Key": "t", "Value": "local"}]})
     version.send("PUT", from_fast_clock)
     assert version.tag() == "local"
+
+
+def test_a_version_whose_lock_refuses_a_delete_is_sent_back(cluster, version):
+    """The other side lifted the hold and deleted the version, and got it back before its delete arrived."""
+    other = Version(cluster, version.at["VersionId"])
+    for side in (version, other):
+        assert side.send("PUT", hold("ON", 1) | retention("GOVERNANCE", 2090, 3)) == "OK"
+    add_destination(cluster, version.bucket, f"{cluster.endpoints[0]}/{other.bucket}", root_keys(cluster))
+    wait_replicated(cluster, version.bucket)
+    assert version.send("DELETE", hold("OFF", 2)) == CONFLICT
+    wait_replicated(cluster, version.bucket)
+    for side in (version, other):
+        assert side.s3.head_object(**side.at)["ObjectLockLegalHoldStatus"] == "OFF", side.bucket
 
 
 def test_compliance_retention_only_grows(version):
