@@ -15,11 +15,10 @@ PAGES = {
     "buckets": {},
     "objects": {"bucket": "docs"},
     "object": {"bucket": "docs", "key": "table.csv"},
-    "models": {},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "replication", "kms")},
-    **{name: {} for name in ("jobs", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("models", "overview", "drives", "pools", "repair", "jobs", "trace", "events")},
+    **{name: {} for name in ("replication", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}

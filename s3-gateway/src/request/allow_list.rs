@@ -296,6 +296,11 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetBucketAccelerateConfiguration", query: &["accelerate"], headers: READS },
     AllowedNames { operation: "GetBucketWebsite", query: &["website"], headers: READS },
     AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
+    AllowedNames {
+        operation: "PutBucketReplication",
+        query: &["replication"],
+        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
+    },
     AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
     AllowedNames {
         operation: "PutObjectLockConfiguration",
@@ -313,11 +318,6 @@ const OPERATIONS: &[AllowedNames] = &[
         operation: "PutBucketNotificationConfiguration",
         query: &["notification"],
         headers: &[CHECKSUM, &["x-amz-skip-destination-validation"]],
-    },
-    AllowedNames {
-        operation: "PutBucketReplication",
-        query: &["replication"],
-        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
     },
     AllowedNames {
         operation: "PutBucketRequestPayment",

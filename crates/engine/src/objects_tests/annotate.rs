@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Engine, ObjectMeta, ObjectStore, StoreError,
     api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
-    attributes::Tags,
+    attributes::{AttributeTimes, Tags},
     testing::{Cluster, MemoryNode},
 };
 
@@ -62,7 +62,9 @@ async fn nothing_but_the_header_changes() {
         for value in ["one", "two", "three"] {
             let after = tag(&engine, "k", value).await.expect("it is there").meta;
             let tags = Tags::from([("tag".to_owned(), value.to_owned())]);
-            assert_eq!(after, ObjectMeta { tags, ..before.clone() });
+            let times = AttributeTimes { tags: after.times.tags, ..before.times };
+            assert!(times.tags > before.modified_micros);
+            assert_eq!(after, ObjectMeta { tags, times, ..before.clone() });
             assert_eq!(head(&engine, "k").await, after);
             settled().await;
             assert!(read_whole(&engine, "k").await == bytes);
@@ -132,7 +134,8 @@ async fn bytes_that_a_drive_lacks_are_written_anew() {
     for key in ["piece", "parts"] {
         let (before, written) = (head(&engine, key).await, bytes_of(&engine, key).await);
         let after = tag(&engine, key, "x").await.unwrap().meta;
-        assert_eq!(ObjectMeta { tags: Tags::new(), ..after }, before);
+        let times = AttributeTimes { tags: 0, ..after.times };
+        assert_eq!(ObjectMeta { tags: Tags::new(), times, ..after }, before);
         assert!(bytes_of(&engine, key).await.iter().all(|now| !written.contains(now)), "{key}");
     }
     settled().await;

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     api::{DeleteKey, Revision},
+    attributes::AttributeTimes,
     settings::{OBJECT_LOCK, VERSIONING},
     testing::cluster_with,
 };
@@ -168,7 +169,7 @@ async fn revisions_copy_no_bytes_with_a_drive_offline_and_are_healed() {
         let streams = node.streams();
         let revised = revise(&engine, version, Revision::LegalHold(true)).await;
         assert_eq!(node.streams(), streams, "no shard was read or written");
-        let meta = ObjectMeta { lock: HOLD, ..ObjectMeta::of(Some(&before)).unwrap().unwrap() };
+        let meta = with_hold(ObjectMeta::of(Some(&before)).unwrap().unwrap(), &revised);
         assert_eq!(revised, ObjectInfo { version, meta });
         let after = stored(&engine, version).await.unwrap().entry;
         assert_eq!(after.order, before.entry.order);
@@ -188,6 +189,13 @@ async fn revisions_copy_no_bytes_with_a_drive_offline_and_are_healed() {
         let chunks = engine.store.get_object(get).await.unwrap().body;
         assert!(chunks.map(Result::unwrap).collect::<Vec<_>>().await.concat() == bytes);
     }
+}
+
+/// What `meta` must be after a revision has put it on hold.
+fn with_hold(meta: ObjectMeta, revised: &ObjectInfo) -> ObjectMeta {
+    let times = AttributeTimes { legal_hold: revised.meta.times.legal_hold, ..meta.times };
+    assert!(times.legal_hold > meta.modified_micros);
+    ObjectMeta { lock: HOLD, times, ..meta }
 }
 
 /// The object names one stored part 1,100 times, so that the test does not need its size in memory.
@@ -211,7 +219,7 @@ async fn an_object_above_5_gib_is_revised_with_a_drive_offline() {
 
     set_offline(&engine, &node, 0, true).await;
     let revised = revise(&engine, version, Revision::LegalHold(true)).await;
-    assert_eq!(revised.meta, ObjectMeta { lock: HOLD, ..meta });
+    assert_eq!(revised.meta, with_hold(meta, &revised));
     assert_eq!(stored(&engine, version).await.unwrap().entry.parts, before.parts);
 }
 
