@@ -202,7 +202,9 @@ def test_null_gives_way_only_to_a_later_order(cluster):
     assert put("d", order=3, read=read) == STALE
     assert (null.body(), null.tag()) == (b"b", "b")
     until("a later read should decide a tie", lambda: put("d", order=3, read=time.time() + 9.9) == "OK")
-    assert (null.send("DELETE", order=3), null.count()) == ("OK", 0)
+    assert (null.send("DELETE", order=3, read=read), null.body()) == (STALE, b"d")
+    until("a later read should allow the delete", lambda: null.send("DELETE", order=3, read=time.time() + 9.9) == "OK")
+    assert null.count() == 0
 
 
 def test_a_foreign_id_is_stored_once_whatever_its_time(version):

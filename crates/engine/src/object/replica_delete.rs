@@ -154,6 +154,14 @@ impl ReplicaRemoval<'_> {
         if version != replica.version || (is_later && !planted(Bug::ReplicaDeleteAnyNull)) {
             return Ok(DraftDecision::Keep(RemovalStep::Done { was_marker: false }));
         }
+        // A delete and a later write of `null` can have one time. A later read shows which won.
+        if version.is_null()
+            && found.entry.order.time == replica.order
+            && matches!(replica.sender, ReplicaSender::Holdfast { .. })
+            && !replica.sender.has_read_after(found)
+        {
+            return Err(stale("the object may have been written again after it was deleted"));
+        }
         if let Some(newer) = self.newer_lock(&meta) {
             return Ok(DraftDecision::Keep(RemovalStep::MergeLock(newer)));
         }

@@ -77,7 +77,7 @@ impl ReplicaSender {
     }
 
     /// Whether the sender certainly read its version after `found` was written here.
-    const fn has_read_after(self, found: &Candidate) -> bool {
+    pub(crate) const fn has_read_after(self, found: &Candidate) -> bool {
         match self {
             Self::Importer => true,
             Self::Minio { arrival_micros: micros } | Self::Holdfast { read_micros: micros } => {
