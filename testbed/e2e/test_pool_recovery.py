@@ -247,4 +247,4 @@ def test_a_node_says_that_its_volumes_leave_out_a_host(start, folder):
     site.wait_ready(0, 1)
     expected = f"this node's volumes name 3 of the 4 hosts of pool 0, and leave out {site.urls[3]}"
     assert expected in site.daemons[1].output()
-    assert f"{site.urls[1]}: {expected}" in site.admin()("status", check=False).stdout
+    assert f"{site.urls[1]}: {expected}" in site.admin()("status", "problems", check=False).stdout
