@@ -2,7 +2,7 @@
 //!
 //! Needs no daemon, and refuses while one uses the drives, or another node of the volumes runs. Everything is looked at,
 //! named and agreed to before the first file goes. Folders keep what Holdfast did not make. The notes beside their mount
-//! points (docs/format/identity.md) stay as well, for the disks still belong there.
+//! points (docs/internals/format/identity.md) stay as well, for the disks still belong there.
 
 mod files;
 mod peers;

@@ -337,7 +337,7 @@ def shards(drive, size):
 
 
 def test_tink_decrypts_the_drive_with_the_root_key_alone(cluster, s3, bucket):
-    """Follows docs/format/encryption.md from the root key to a body of several segments, and to a part."""
+    """Follows docs/internals/format/encryption.md from the root key to a body of several segments, and to a part."""
     body = random.randbytes(300_000)
     context = base64.b64encode(b'{"made for": "Tink"}')
     kms = MODES["kms"] | {"SSEKMSEncryptionContext": context.decode()}

@@ -1,4 +1,4 @@
-"""The receiver's rules (docs/protocol.md, "Replica writes"). The tests act as a late or repeating sender."""
+"""The receiver's rules (docs/internals/protocol.md, "Replica writes"). The tests act as a late or repeating sender."""
 
 import base64
 import hashlib

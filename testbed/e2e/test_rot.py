@@ -155,7 +155,7 @@ def varint(data, at):
 
 
 def blocks_of_places(run):
-    """Offsets of a run's blocks that hold places alone (docs/format/index.md)."""
+    """Offsets of a run's blocks that hold places alone (docs/internals/format/index.md)."""
     data = run.read_bytes()
     footer = data[-160:]
     count, at = (int.from_bytes(footer[where : where + 8], "big") for where in (48, 72))

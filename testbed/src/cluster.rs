@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::Process;
 
-/// Where a cluster's daemons look for faults that they are to bring about (docs/testbed.md).
+/// Where a cluster's daemons look for faults that they are to bring about
+/// (docs/internals/testbed.md).
 pub(crate) const FAULTS_FOLDER: &str = "faults";
 
 /// A cluster on this machine.
@@ -182,7 +183,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// Goal: the file has the fields that docs/testbed.md promises to scripts. Method: look at the JSON.
+    /// Goal: the file has the fields that docs/internals/testbed.md promises to scripts. Method:
+    /// look at the JSON.
     #[test]
     fn the_file_is_what_scripts_expect() {
         let dir = tempfile::tempdir().expect("temporary folder");

@@ -102,7 +102,8 @@ fn exhaust(bug: Option<Bug>, args: &Args) -> anyhow::Result<bool> {
         scenarios.iter().filter_map(|s| Some(format!("{}: {}", s.scenario, s.violation.as_ref()?)));
     let result = Exhaustion {
         method: "exhaustive: every order of events within the bounds of each scenario that is complete, \
-                 nothing of the others; docs/testbed.md says what the scenarios leave out",
+                 nothing of the others; docs/internals/testbed.md says what the scenarios \
+                 leave out",
         runs: scenarios.len(),
         complete: scenarios.iter().all(|scenario| scenario.complete),
         violations: broken.collect(),

@@ -1,4 +1,4 @@
-//! Which files of a folder Holdfast made (docs/format/identity.md), and how they go.
+//! Which files of a folder Holdfast made (docs/internals/format/identity.md), and how they go.
 
 use std::{
     ffi::OsStr,

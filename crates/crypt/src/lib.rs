@@ -1,4 +1,4 @@
-//! The formats of encryption at rest (`docs/format/encryption.md`).
+//! The formats of encryption at rest (`docs/internals/format/encryption.md`).
 //!
 //! Owns how bytes and keys are encrypted. Does no I/O, apart from drawing keys and salts from the
 //! operating system, and knows nothing of drives or S3 requests.

@@ -1,4 +1,4 @@
-//! How drives come and go: what a set's members ask of each other (docs/protocol.md).
+//! How drives come and go: what a set's members ask of each other (docs/internals/protocol.md).
 //!
 //! ```text
 //!            formatted for a slot          Begin: floors are in           Rebuilt: nothing is missing
@@ -57,7 +57,7 @@ pub struct Issue {
     pub set: SetIndex,
     /// Its epoch under this membership.
     pub epoch: SetEpoch,
-    /// The membership document (docs/format/layout.md); opaque to the drive.
+    /// The membership document (docs/internals/format/layout.md); opaque to the drive.
     pub membership: Bytes,
 }
 

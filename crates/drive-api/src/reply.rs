@@ -38,7 +38,7 @@ pub struct ScanPage {
     pub gaps: Vec<Gap>,
     /// Whether keys follow the last one (false: the range is exhausted).
     pub more: bool,
-    /// Whether the drive counts (docs/protocol.md).
+    /// Whether the drive counts (docs/internals/protocol.md).
     pub counts: bool,
     /// Ranges of names, rising, in which settled tombstones were left out. For a name in one, the
     /// page does not tell a tombstone from no entry at all (INV-LIST-3).

@@ -1,7 +1,8 @@
 //! One drive: its device, its log, its state, and the actors that own it; the carriers that reach it.
 //!
 //! Owns everything that is stored. Never decides about quorums: it answers commands by the rules of
-//! `holdfast-register` and leaves conclusions to the engine. How it works, and why: `docs/drive.md`.
+//! `holdfast-register` and leaves conclusions to the engine. How it works, and why:
+//! `docs/internals/drive.md`.
 //!
 //! ```text
 //! host -> drive -> requests, maintenance -> state -> log, lsm, index, volume -> value, device

@@ -55,7 +55,8 @@ impl SizedPart for PartMeta {
     }
 }
 
-/// What decrypts an object or a part (`docs/format/encryption.md`). No request header sets it.
+/// What decrypts an object or a part (`docs/internals/format/encryption.md`). No request header
+/// sets it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Encryption {
     /// The object key. A part uses that of its upload.

@@ -1,7 +1,8 @@
 //! [`ObjectStore`], which the gateway calls.
 //!
-//! Guarantees of every method (`docs/protocol.md`): success means durable on a write quorum; answers are
-//! linearizable per key from every node; a [`StoreError::Unknown`] may take effect later, never partly.
+//! Guarantees of every method (`docs/internals/protocol.md`): success means durable on a write
+//! quorum; answers are linearizable per key from every node; a [`StoreError::Unknown`] may take
+//! effect later, never partly.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -6,7 +6,8 @@
 //!
 //! The checksum's 64-bit seed is the XXH3-64 of the salt's canonical form
 //! `operation 16 | drive 16 | shard u8 | block u64`, numbers big-endian. So a former owner's bytes, a
-//! block read from the wrong place, or one that reached the wrong drive never verify (docs/drive.md,
+//! block read from the wrong place, or one that reached the wrong drive never verify
+//! (docs/internals/drive.md,
 //! "Checksums"), although the same bytes may be stored many times.
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
 //! What nodes, the console and `adminctl` share about the model hub: the keys and documents in its
-//! bucket (docs/format/hub.md), and its tokens. Never writes to the bucket.
+//! bucket (docs/internals/format/hub.md), and its tokens. Never writes to the bucket.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,6 +1,6 @@
-//! Reads the drives of a stopped MinIO (`docs/format/minio.md`). It opens files only for reading,
-//! returns no byte whose checksum it has not verified, and names whatever it cannot read. All calls
-//! block.
+//! Reads the drives of a stopped MinIO (`docs/internals/format/minio.md`). It opens files only for
+//! reading, returns no byte whose checksum it has not verified, and names whatever it cannot read.
+//! All calls block.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! The layout document: which pools, sets, drives and nodes a cluster has. Its bytes are described in
-//! `docs/format/layout.md`.
+//! `docs/internals/format/layout.md`.
 
 use holdfast_types::{
     ClusterId, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, codec::CodecError, seam::Random,

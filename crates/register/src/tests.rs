@@ -92,8 +92,8 @@ fn answers(views: &[&[(u128, u64)]]) -> Vec<Answer> {
     views.iter().map(|entries| Answer::View(view(entries))).collect()
 }
 
-/// Goal: a drive accepts exactly what `docs/protocol.md` allows. Method: one state, one entry for
-/// each rule.
+/// Goal: a drive accepts exactly what `docs/internals/protocol.md` allows. Method: one state, one
+/// entry for each rule.
 #[test]
 fn accept_follows_each_rule() {
     let mut state = key(&[(1, 10)]);
@@ -219,8 +219,8 @@ fn verdict(views: &[Answer]) -> Option<(u128, Verdict)> {
     }
 }
 
-/// Goal: settled, open and out as `docs/protocol.md` defines them (n = 4: W 3, R 2). Method: tables
-/// of answers that differ in one drive.
+/// Goal: settled, open and out as `docs/internals/protocol.md` defines them (n = 4: W 3, R 2).
+/// Method: tables of answers that differ in one drive.
 #[test]
 fn judging_counts_one_ballot_and_every_unknown() {
     let same: &[(u128, u64)] = &[(1, 10)];
@@ -299,8 +299,8 @@ fn blind(replies: &[Reply]) -> (Blind, Step<WriteOutcome>) {
     (machine, step)
 }
 
-/// Goal: each mix of replies to a blind write leads where `docs/protocol.md` says. Method: the
-/// mixes of accept, refusal and silence that differ in kind.
+/// Goal: each mix of replies to a blind write leads where `docs/internals/protocol.md` says.
+/// Method: the mixes of accept, refusal and silence that differ in kind.
 #[test]
 fn a_blind_write_follows_each_mix() {
     let (machine, step) = blind(&[OK, OK, OK, OK]);

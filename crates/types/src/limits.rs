@@ -38,7 +38,8 @@ pub const METADATA_BYTES_MAX: usize = 1280 << 10;
 pub const PLAIN_METADATA_BYTES_MAX: usize = 1 << 20;
 
 /// A block on the media, checksum included: small enough that a range read wastes little, large
-/// enough that the checksum and the per-block work vanish beside the copy (docs/drive.md).
+/// enough that the checksum and the per-block work vanish beside the copy
+/// (docs/internals/drive.md).
 pub const BLOCK_BYTES: u32 = 128 << 10;
 
 /// A block of a large object: fewer, longer reads.
@@ -53,15 +54,15 @@ pub(crate) const LARGE_OBJECT_BYTES: u64 = 256 << 20;
 /// Bodies up to this size use few enough data shards that a read quorum restores them.
 pub const TINY_OBJECT_BYTES: u64 = 16 << 10;
 
-/// Shards up to this size ride in the drive's log (docs/drive.md: beyond it a second fdatasync inside a
-/// volume costs less than writing the bytes twice).
+/// Shards up to this size ride in the drive's log (docs/internals/drive.md: beyond it a second
+/// fdatasync inside a volume costs less than writing the bytes twice).
 pub const INLINE_SHARD_BYTES_MAX: u64 = 64 << 10;
 
 /// Clocks of a cluster may differ by this much; a ballot further ahead is refused.
 pub const CLOCK_SKEW_MICROS_MAX: u64 = 10_000_000;
 
-/// How long a drive remembers which operations it accepted (docs/protocol.md, "Registers"). Longer than any
-/// request lives: `MEMORY_MICROS > REQUEST_MICROS_MAX`.
+/// How long a drive remembers which operations it accepted (docs/internals/protocol.md,
+/// "Registers"). Longer than any request lives: `MEMORY_MICROS > REQUEST_MICROS_MAX`.
 pub const MEMORY_MICROS: u64 = 300_000_000;
 
 /// No S3 request's metadata phase outlives this.
@@ -90,7 +91,7 @@ pub const SET_SILENCE_MIN: Duration = Duration::from_secs(5);
 pub const READER_IDLE: Duration = Duration::from_secs(600);
 
 /// After the write quorum is there the answer waits this long for the other drives, so that an
-/// acknowledged write is normally at full width (docs/protocol.md, "Quorums").
+/// acknowledged write is normally at full width (docs/internals/protocol.md, "Quorums").
 pub const ACK_GRACE_MICROS: u64 = 10_000;
 
 /// Settle messages leave within this time of the choice, in batches.

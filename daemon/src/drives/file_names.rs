@@ -1,4 +1,4 @@
-//! Names of the files in a drive's folder (docs/format/identity.md).
+//! Names of the files in a drive's folder (docs/internals/format/identity.md).
 
 /// The incarnations of all drives of the cluster.
 pub(crate) const INCARNATIONS: &str = "opens";

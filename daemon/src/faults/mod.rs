@@ -1,4 +1,4 @@
-//! Causes faults on purpose (docs/testbed.md): drives that hang, links that are cut.
+//! Causes faults on purpose (docs/internals/testbed.md): drives that hang, links that are cut.
 //!
 //! Faults are possible only when `HOLDFAST_FAULTS` names a folder, which only `testbed up` sets. A fault is in effect
 //! while its control file exists. The process confirms this by a file of the same name with `.on` added. One thread

@@ -54,8 +54,8 @@ pub(super) fn document(reports: &[Json], commit: Option<&str>) -> Result<String>
     }
     let mut out = String::from("# Reliability test results\n\n");
     out += "`testbed reliability` generates this page from the reports in `docs/evidence`. \
-         [testbed.md](testbed.md#reliability-report) describes the tests. A violation is any \
-         result that breaks a guarantee, such as lost or wrong data. Latencies are in \
+         [testbed.md](internals/testbed.md#reliability-report) describes the tests. A violation \
+         is any result that breaks a guarantee, such as lost or wrong data. Latencies are in \
          milliseconds.\n";
     if let Some(commit) = commit {
         writeln!(out, "Measured at commit {commit}.")?;

@@ -23,9 +23,9 @@ pub(super) fn describe(out: &mut String, summaries: &[&Json]) -> Result<()> {
             writeln!(out)?;
         }
         let subject = if summary["rare_paths"][RECOVERY_CHECKS].is_null() {
-            "[The simulator](testbed.md#simulation)"
+            "[The simulator](internals/testbed.md#simulation)"
         } else {
-            "With [two clusters that replicate](testbed.md#two-clusters), the simulator"
+            "With [two clusters that replicate](internals/testbed.md#two-clusters), the simulator"
         };
         let number = |field: &str| summary[field].as_f64().unwrap_or(0.0);
         writeln!(

@@ -185,8 +185,8 @@ fn cited_pages_exist() {
 #[test]
 fn the_checks_see_faults() {
     let pages = pages();
-    let broken = |text: &str| broken_links("docs/s3.md", text, &pages);
-    assert_eq!(broken("[a](drive.md#checksums) [b](../README.md) [c](https://x.org/y)"), [""; 0]);
+    let broken = |text: &str| broken_links("docs/internals/protocol.md", text, &pages);
+    assert_eq!(broken("[a](drive.md#checksums) [b](../s3.md) [c](https://x.org/y)"), [""; 0]);
     assert_eq!(broken("[a](drives.md) [b](drive.md#sums)"), ["drives.md", "drive.md#sums"]);
     assert_eq!(missing_paths("see `crates/drive/src/lib.rs`, crates/drive."), [""; 0]);
     assert_eq!(missing_paths("see `crates/drive/src/libs.rs`"), ["crates/drive/src/libs.rs"]);

@@ -1,7 +1,8 @@
 //! The cluster document that lists the applied files, so that a restart does not apply one again.
 //!
 //! It also holds a lease, because all nodes start at once: without one, a slow node could undo a
-//! change that a user made after the first node became ready. See docs/format/directory.md.
+//! change that a user made after the first node became ready. See
+//! docs/internals/format/directory.md.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The messages between two sites (`docs/protocol.md`, "Sites"). Requests and replies are JSON,
-//! encrypted with the link key, and each states its sender's role and term.
+//! The messages between two sites (`docs/internals/protocol.md`, "Sites"). Requests and replies are
+//! JSON, encrypted with the link key, and each states its sender's role and term.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

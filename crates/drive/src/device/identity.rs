@@ -1,4 +1,5 @@
-//! Who a drive is: its own UUID and its cluster's, not its mount point (docs/format/identity.md).
+//! Who a drive is: its own UUID and its cluster's, not its mount point
+//! (docs/internals/format/identity.md).
 //!
 //! ```text
 //! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none)

@@ -1,5 +1,5 @@
 //! [`IoPool`]: the few threads that wait for one drive's device. A hung drive holds its own threads and
-//! nobody else's (docs/drive.md).
+//! nobody else's (docs/internals/drive.md).
 //!
 //! Three bounded queues, taken in order of [`Priority`]. A full queue refuses: callers answer
 //! `Overloaded`. Jobs are futures that suspend only in a simulation: see [`Thread`].

@@ -200,7 +200,7 @@ pub trait DiskFile: Send + Sync {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
     /// Writes zeros over a range of whole blocks, so that later writes into it are overwrites of
-    /// allocated, written blocks (docs/drive.md). Durable after [`Self::sync`].
+    /// allocated, written blocks (docs/internals/drive.md). Durable after [`Self::sync`].
     ///
     /// # Errors
     /// As [`Self::write_at`].

@@ -1,5 +1,5 @@
-//! Which drives are slow against their siblings (docs/drive.md): [`Meter`] measures what a drive's
-//! own threads wait for its device, [`Suspicion`] is the verdict, a pure function of it.
+//! Which drives are slow against their siblings (docs/internals/drive.md): [`Meter`] measures what
+//! a drive's own threads wait for its device, [`Suspicion`] is the verdict, a pure function of it.
 //!
 //! ```text
 //!             slow, WINDOWS_IN in a row; or it hangs

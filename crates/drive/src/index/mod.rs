@@ -1,7 +1,8 @@
 //! The index of a drive: ordered keys to opaque values, and it may be lost at any time.
 //!
-//! Owns nothing that counts: state is sorted runs and log tail (docs/drive.md); an index only answers the
-//! same questions faster. Never is an acknowledgement or a free extent derived from one.
+//! Owns nothing that counts: state is sorted runs and log tail (docs/internals/drive.md); an index
+//! only answers the same questions faster. Never is an acknowledgement or a free extent derived
+//! from one.
 //!
 //! Keys are encoded register keys ([`holdfast_types::RegisterKey::encode_register`]) or whatever else
 //! the drive keeps in order; they are opaque here, only their byte order matters.

@@ -1,4 +1,5 @@
-//! The form of a value inside an index (docs/format/index.md), and the digest of a whole index.
+//! The form of a value inside an index (docs/internals/format/index.md), and the digest of a whole
+//! index.
 //!
 //! ```text
 //! format u8 = 1 | form u8: 1 value, 2 in runs | lsn u64 | value | checksum 16

@@ -1,5 +1,5 @@
-//! Merges look whether index and runs still say the same (docs/drive.md): [`Sampler`] chooses a
-//! stretch of keys, [`disagreement`] compares what both say of it. No I/O here.
+//! Merges look whether index and runs still say the same (docs/internals/drive.md): [`Sampler`]
+//! chooses a stretch of keys, [`disagreement`] compares what both say of it. No I/O here.
 //!
 //! The digest of an index is verified when it is opened. What sled loses or takes back afterwards, a stale
 //! leaf say, has a sound checksum and shows only against the runs.

@@ -1,4 +1,5 @@
-//! The log: chained batches of records in pre-written, recycled segments (docs/format/log.md).
+//! The log: chained batches of records in pre-written, recycled segments
+//! (docs/internals/format/log.md).
 //!
 //! Owns what is in `log/`. Never interprets a record: the drive's tables do.
 //!

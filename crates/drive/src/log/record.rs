@@ -1,4 +1,5 @@
-//! Records of the log: the events from which a drive's state follows (docs/format/log.md).
+//! Records of the log: the events from which a drive's state follows
+//! (docs/internals/format/log.md).
 //!
 //! ```text
 //! record   type u8 | length varint | payload

@@ -138,7 +138,8 @@ impl LogWriter {
     }
 
     /// Appends a batch without records when the log has been idle for a while behind one with
-    /// records: from then on rot of that one is a gap in the chain, not its end (docs/drive.md).
+    /// records: from then on rot of that one is a gap in the chain, not its end
+    /// (docs/internals/drive.md).
     /// Rot of the empty one loses nothing.
     pub(crate) fn append_idle(&mut self, now: u64) {
         let due = self.last.is_some_and(|left| now.saturating_sub(left) >= IDLE_BATCH_MICROS);

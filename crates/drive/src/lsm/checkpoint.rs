@@ -1,7 +1,7 @@
 //! What a manifest says: the state of a drive up to a position of its log. Plain values; the byte
 //! format and the files are the manifest's.
 //!
-//! How the pieces fit (docs/drive.md):
+//! How the pieces fit (docs/internals/drive.md):
 //!
 //! ```text
 //! 1 switch   the memtable and the facts as of the end of batch P     (owner thread, in memory)

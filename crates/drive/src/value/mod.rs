@@ -1,5 +1,5 @@
 //! What memtable, runs and index hold: a register's entries, where an operation's shard lies, pending items.
-//! The byte formats are in docs/format/log.md, "Values".
+//! The byte formats are in docs/internals/format/log.md, "Values".
 //!
 //! ```text
 //! register  format u8 = 1 | count varint | count *

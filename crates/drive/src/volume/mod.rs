@@ -1,4 +1,5 @@
-//! Volumes: a few large pre-written files that hold the larger shards (docs/format/volume.md).
+//! Volumes: a few large pre-written files that hold the larger shards
+//! (docs/internals/format/volume.md).
 //!
 //! Owns what is in `volumes/` and which blocks are taken in memory. What is durably taken follows
 //! from the log and the manifests; free space never comes from an index.

@@ -1,4 +1,4 @@
-//! An idle log: rot of its last records is seen (docs/drive.md).
+//! An idle log: rot of its last records is seen (docs/internals/drive.md).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Uploads that survive the loss of a node (`docs/adr/0005-writes-begin-again.md`).
+//! Uploads that survive the loss of a node (`docs/internals/adr/0005-writes-begin-again.md`).
 //!
 //! ```text
 //! source --> upload at the current width --all bytes on A_v drives--> uploaded

@@ -1,4 +1,4 @@
-//! Encryption of bodies and checksums (`docs/format/encryption.md`).
+//! Encryption of bodies and checksums (`docs/internals/format/encryption.md`).
 //!
 //! A body is encrypted before it is erasure-coded, and decrypted after it is decoded. Everything
 //! below this module, including heal, scrub and rebuild, sees ciphertext and needs no key.

@@ -1,4 +1,5 @@
-//! The stored form of events and of the names of their records (`docs/format/feed.md`). Pure.
+//! The stored form of events and of the names of their records (`docs/internals/format/feed.md`).
+//! Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The feed: events that are stored until their target has them (`docs/protocol.md`, "The feed").
+//! The feed: events that are stored until their target has them (`docs/internals/protocol.md`, "The
+//! feed").
 //!
 //! ```text
 //! chosen entry --> outbox --record stored--> courier --> target --> record deleted

@@ -51,7 +51,7 @@ pub(super) struct CopyLedger {
 }
 
 impl CopyLedger {
-    /// The verified copies, as a worker reports them (docs/format/object.md).
+    /// The verified copies, as a worker reports them (docs/internals/format/object.md).
     pub(super) fn receipts(&self) -> Bytes {
         let mut out = Writer::new();
         for (register, (source, target)) in self.synced.iter().take(RECEIPTS_MAX) {

@@ -1,4 +1,4 @@
-//! Gives up erasure sets that are gone for good (`docs/protocol.md`, "Lost sets").
+//! Gives up erasure sets that are gone for good (`docs/internals/protocol.md`, "Lost sets").
 //!
 //! ```text
 //! 1 the layout names the sets as lost        crash: their keys return 503; any node goes on

@@ -1,5 +1,5 @@
 //! Moves between pools: every bucket is brought to the layout's newest map, one window of keys at a
-//! time (`docs/protocol.md`, "Moves between pools").
+//! time (`docs/internals/protocol.md`, "Moves between pools").
 //!
 //! | module | holds |
 //! |---|---|

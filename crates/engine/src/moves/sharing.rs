@@ -1,4 +1,4 @@
-//! How all nodes copy one window (`docs/protocol.md`, "Shared copying").
+//! How all nodes copy one window (`docs/internals/protocol.md`, "Shared copying").
 //!
 //! The mover splits the window's objects into tasks. Idle nodes, the *workers*, take them just as
 //! the mover does, and report the copies that they have verified. The mover then raises the epoch

@@ -139,7 +139,7 @@ pub(crate) struct ReplicationNote {
     pub(crate) change: StoredChange,
 }
 
-/// The stored form of a [`VersionChange`] (`docs/format/feed.md`). Never reuse a number.
+/// The stored form of a [`VersionChange`] (`docs/internals/format/feed.md`). Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct StoredChange {
     #[prost(string, tag = "1")]

@@ -1,5 +1,6 @@
 //! The quorum coordinator: it drives a machine of `holdfast-register`. It carries out the machine's steps, turns commands
-//! into requests and answers into replies, keeps the time, and settles what was chosen (`docs/protocol.md`).
+//! into requests and answers into replies, keeps the time, and settles what was chosen
+//! (`docs/internals/protocol.md`).
 //!
 //! ```text
 //! machine --Send--> one message a node --answers--> replies --> machine

@@ -1,4 +1,4 @@
-//! How a set's membership changes (`docs/protocol.md`, INV-MEMBER-1).
+//! How a set's membership changes (`docs/internals/protocol.md`, INV-MEMBER-1).
 //!
 //! ```text
 //! 1 decide  the set's register goes from epoch e to e + 1        crash: nobody acts on it; decided again

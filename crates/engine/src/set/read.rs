@@ -1,5 +1,5 @@
 //! Reading a key: just enough drives, locals first; more only when what they say is not conclusive
-//! (`docs/protocol.md`).
+//! (`docs/internals/protocol.md`).
 //!
 //! ```text
 //!  ask R drives, others when one is late --conclusive--> answer

@@ -1,4 +1,4 @@
-//! Resolving what a writer left open, by adoption (`docs/protocol.md`).
+//! Resolving what a writer left open, by adoption (`docs/internals/protocol.md`).
 
 use holdfast_register::{Candidate, Judgement, Machine, Reach, Resolve, Target, Verdict};
 use holdfast_types::{BucketStamp, VersionId};

@@ -1,4 +1,5 @@
-//! Giving a chosen write's shards to restarted drives that refused its ballot (`docs/protocol.md`).
+//! Giving a chosen write's shards to restarted drives that refused its ballot
+//! (`docs/internals/protocol.md`).
 //!
 //! The healer would come a second later, and needs `k_v` other shards. If a node stops in that
 //! second, too few may be left, and the object is unreadable until the node is back.

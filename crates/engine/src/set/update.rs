@@ -1,4 +1,5 @@
-//! Conditional writes: Prepare, judge, decide, Accept under the promise (`docs/protocol.md`).
+//! Conditional writes: Prepare, judge, decide, Accept under the promise
+//! (`docs/internals/protocol.md`).
 
 use std::sync::Arc;
 

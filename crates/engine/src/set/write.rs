@@ -1,4 +1,4 @@
-//! Blind writes: one round, whatever is there (`docs/protocol.md`).
+//! Blind writes: one round, whatever is there (`docs/internals/protocol.md`).
 //!
 //! ```text
 //! shape, encode --> one round --------------------------------------------------> written

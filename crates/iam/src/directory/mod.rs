@@ -22,7 +22,7 @@
 //! | `apply`, `room` | the changes carried out, within bounds |
 //! | `views` | lists and look-ups for administrators |
 //! | [`sealing`] | secrets, and the keys of the cluster secret |
-//! | `stored`, `fields` | the stored form, docs/format/directory.md |
+//! | `stored`, `fields` | the stored form, docs/internals/format/directory.md |
 //! | [`sessions`] | temporary keys, which are stored nowhere |
 //! | [`exchange`] | the files in which MinIO exports all this |
 //! | [`limits`] | bounds, and what names must look like |

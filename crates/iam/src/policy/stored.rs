@@ -3,7 +3,7 @@
 //! During a rolling upgrade, older nodes read and rewrite the same user directory and bucket
 //! settings. They reject a new format version and distrust unknown policy elements, but they keep a
 //! document's text byte for byte, and JSON allows white space at its end. So the marker survives
-//! their writes and is replaced together with the document. See docs/format/directory.md.
+//! their writes and is replaced together with the document. See docs/internals/format/directory.md.
 
 use crate::Dialect;
 

@@ -1,5 +1,5 @@
 //! A set's membership as a document of its own: the value of a register in that set, and what each of
-//! its drives keeps of it (docs/format/layout.md).
+//! its drives keeps of it (docs/internals/format/layout.md).
 
 use holdfast_types::{DriveId, Keyspace, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};

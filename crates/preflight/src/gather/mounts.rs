@@ -95,8 +95,9 @@ impl MountTables {
     }
 }
 
-/// The two places for the note that a drive belongs at a mount point (docs/format/identity.md):
-/// beside it, or in the node's state directory. A place on the disk itself is left out.
+/// The two places for the note that a drive belongs at a mount point
+/// (docs/internals/format/identity.md): beside it, or in the node's state directory. A place on the
+/// disk itself is left out.
 #[must_use]
 pub fn notes_of(point: &Path) -> Vec<PathBuf> {
     let Some(name) = point.file_name() else { return Vec::new() };

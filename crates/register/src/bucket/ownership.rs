@@ -270,7 +270,7 @@ impl Ownership {
         self
     }
 
-    /// The stored form (docs/format/object.md).
+    /// The stored form (docs/internals/format/object.md).
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Writer::new();

@@ -216,7 +216,7 @@ impl NodeSupervisor {
         Self { config, shared, seats, claims: Arc::default(), closing: None }
     }
 
-    /// Compares the drives that serve with each other (docs/drive.md).
+    /// Compares the drives that serve with each other (docs/internals/drive.md).
     fn judge(&mut self) {
         let serving = |state: &&mut SeatState| matches!(state.status, SeatStatus::Serving { .. });
         let mut seats: Vec<_> = self

@@ -1,6 +1,6 @@
-//! The index fault suite (docs/drive.md): over sled, the in-memory twin and the runs, each fault
-//! ends as "detected, and right after a rebuild" or as "right answers": never as a wrong answer, and
-//! never as a panic that escapes.
+//! The index fault suite (docs/internals/drive.md): over sled, the in-memory twin and the runs,
+//! each fault ends as "detected, and right after a rebuild" or as "right answers": never as a wrong
+//! answer, and never as a panic that escapes.
 
 use std::{
     collections::BTreeMap,

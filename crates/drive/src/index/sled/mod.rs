@@ -1,4 +1,5 @@
-//! [`SledIndex`]: the index on a real disk, in sled, with nothing of sled trusted (docs/drive.md).
+//! [`SledIndex`]: the index on a real disk, in sled, with nothing of sled trusted
+//! (docs/internals/drive.md).
 //!
 //! What sled 0.34 does, and what is done about it here:
 //! - Its flush is not an fsync, and `flush_async` deadlocks: [`MetaIndex::certify`] flushes and then

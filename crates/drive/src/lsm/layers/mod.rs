@@ -1,5 +1,5 @@
 //! [`Memtable`]: the net state of the log's tail, above a [`Base`] that holds the rest; and [`Layers`],
-//! which answers from both (docs/drive.md).
+//! which answers from both (docs/internals/drive.md).
 
 pub(crate) mod deleted;
 mod fronts;

@@ -1,4 +1,4 @@
-//! The bytes of a manifest (docs/format/index.md).
+//! The bytes of a manifest (docs/internals/format/index.md).
 //!
 //! ```text
 //! magic 8 = "HFMANIF7", "HFMANIF8" with usage, or "HFMANIF9" with footprints too

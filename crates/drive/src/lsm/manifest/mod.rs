@@ -1,8 +1,8 @@
 //! The manifest: which runs, which blocks, which facts are a drive's state up to a position of its
-//! log (docs/drive.md).
+//! log (docs/internals/drive.md).
 //!
-//! Owns the manifest's files and bytes (docs/format/index.md). Never decides what they say: that is a
-//! [`Checkpoint`] from the drive.
+//! Owns the manifest's files and bytes (docs/internals/format/index.md). Never decides what they
+//! say: that is a [`Checkpoint`] from the drive.
 //!
 //! ```text
 //! manifest/0000000000000007.manifest    the older of the two kept

@@ -1,4 +1,4 @@
-//! The bytes of a run (docs/format/index.md).
+//! The bytes of a run (docs/internals/format/index.md).
 //!
 //! ```text
 //! file   | block 0 | block 1 | ... | fences | filter | footer 160 |

@@ -1,9 +1,10 @@
 //! Runs: immutable sorted files that, with the log's tail, are the state of a drive
-//! (docs/drive.md).
+//! (docs/internals/drive.md).
 //!
-//! Owns the run format (docs/format/index.md), its writer, its readers and the merge of runs. Never
-//! changes a run once it is written, and never answers from a block that fails its checksum: rot is
-//! reported as the range of keys between the block's fences ([`RunError::Rotten`]).
+//! Owns the run format (docs/internals/format/index.md), its writer, its readers and the merge of
+//! runs. Never changes a run once it is written, and never answers from a block that fails its
+//! checksum: rot is reported as the range of keys between the block's fences
+//! ([`RunError::Rotten`]).
 //!
 //! ```text
 //! memtable -> RunWriter -> file, fsync, folder fsync -> manifest names it -> RunSet answers

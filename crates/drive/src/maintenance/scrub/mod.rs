@@ -1,5 +1,5 @@
 //! [`Scrub`]: re-reads every live byte of the drive at a set rate, from the medium, behind all other work.
-//! Rot it finds goes the way of rot that a reader meets (docs/drive.md).
+//! Rot it finds goes the way of rot that a reader meets (docs/internals/drive.md).
 //!
 //! ```text
 //! tick -> a page of places, in the order of their operations, from the drive's own table; the ledger's step

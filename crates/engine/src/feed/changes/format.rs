@@ -1,4 +1,4 @@
-//! The targets and the records of replication (`docs/format/feed.md`). Pure.
+//! The targets and the records of replication (`docs/internals/format/feed.md`). Pure.
 
 use bytes::Bytes;
 use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};

@@ -1,5 +1,6 @@
-//! The changes that wait for the destinations of replication (`docs/protocol.md`, "Changes for
-//! replication"). They are stored like events, but all nodes send them at once, record by record.
+//! The changes that wait for the destinations of replication (`docs/internals/protocol.md`,
+//! "Changes for replication"). They are stored like events, but all nodes send them at once, record
+//! by record.
 //!
 //! | module | holds |
 //! |---|---|

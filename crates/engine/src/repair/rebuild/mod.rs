@@ -1,5 +1,6 @@
-//! Rebuilding a drive that took a slot over (`docs/protocol.md`): indexes are compared, what it lacks
-//! is settled and installed, and when a last comparison shows nothing missing, it counts.
+//! Rebuilding a drive that took a slot over (`docs/internals/protocol.md`): indexes are compared,
+//! what it lacks is settled and installed, and when a last comparison shows nothing missing, it
+//! counts.
 //!
 //! ```text
 //! urgent  registers with fewer good shards than the loss of this drive alone explains

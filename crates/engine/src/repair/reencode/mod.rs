@@ -1,5 +1,5 @@
 //! Re-encodes the versions that were stored with fewer data shards while drives were offline
-//! (`docs/protocol.md`, "Re-encoding").
+//! (`docs/internals/protocol.md`, "Re-encoding").
 //!
 //! Drives count these *narrow* versions, so a node without work only reads a counter of its own
 //! drives. A key is re-encoded by the node that has its first shard.
