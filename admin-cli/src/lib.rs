@@ -96,7 +96,7 @@ use serde::{Serialize, de::DeserializeOwned};
 /// `health`, `status stop`, `preflight`, `perf` and `import` exit with code 1 when they fail.
 /// So does a command that did only part of its work.
 #[derive(Parser)]
-#[command(name = "adminctl", version)]
+#[command(name = "adminctl", version = env!("BUILD_VERSION"))]
 struct Arguments {
     /// S3 endpoint of any node. On a node, the default follows the service's settings.
     #[arg(long, global = true, env = "HOLDFAST_ENDPOINT", default_value = settings::ENDPOINT)]

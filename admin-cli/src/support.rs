@@ -50,7 +50,7 @@ status.txt       capacity, problems, and whether the endpoint node is safe to st
 preflight.txt    checks of the machines and the network between them
 cluster.json     nodes, pools, sets, drives
 scrub.json       scrub progress of each drive
-NODE/state.json     release, healing, quarantine, sizes
+NODE/state.json     release, commit, healing, quarantine, sizes
 NODE/machine.json   settings without secrets, and the machine
 NODE/requests.json  slow and failed requests of the last 15 minutes
 NODE/log.txt        the last lines of its log

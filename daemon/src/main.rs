@@ -109,7 +109,8 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
     let is_folder = |name: &str| Path::new(name).is_dir();
     let config = Config::read(cli, &settled.settings, &base.to_string_lossy(), &is_folder)?;
     let provision = ProvisionSettings::load(&settled.settings);
-    Ok((settled, Config { is_for_minio: translated.is_used(), provision, ..config }))
+    let commit = env!("BUILD_COMMIT");
+    Ok((settled, Config { is_for_minio: translated.is_used(), provision, commit, ..config }))
 }
 
 fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
@@ -122,6 +123,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let within = runtimes.first.enter();
     let telemetry = telemetry::start(&env, config.listen.port, config.connector())?;
     drop(within);
+    tracing::info!("starting holdfastd {}", env!("BUILD_VERSION"));
     for proxy in config.outbound_proxies.describe() {
         match proxy {
             Ok(name) => tracing::info!("using {name}, except for NO_PROXY and the cluster's nodes"),

@@ -1,6 +1,7 @@
-//! `adminctl status`: capacity, problems, whether a node may stop and the level, one line each.
+//! `adminctl status`: capacity, problems, whether a node may stop, level and version, a line each.
 
 mod request;
+mod versions;
 
 use clap::Subcommand;
 use holdfast_diagnosis::{self as problems, Problem, fullest};
@@ -114,8 +115,10 @@ pub(crate) async fn run(
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
                 "destinations": destinations, "site": site,
+                "versions": versions::to_json(&conditions),
             });
             let mut text = overview(&capacity, &problems, &stop, &cluster);
+            text += &format!("\nversion   {}", versions::summary(&conditions));
             if let Some(summary) = replicate::tables::summary(&destinations) {
                 text += &format!("\nreplicas  {summary}");
             }

@@ -25,6 +25,7 @@ pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> C
     Ok(json_response(&json!({
         "cluster": cluster,
         "releases": releases.collect::<BTreeSet<_>>(),
+        "builds": nodes.iter().filter_map(NodeConditionView::build).collect::<BTreeSet<_>>(),
         "problems": holdfast_diagnosis::find(&cluster, &nodes),
         "history": history.to_json(),
     })))

@@ -22,7 +22,8 @@ use clap::{Args, Parser, Subcommand};
 ///
 /// Flags override environment variables. If a variable is not set, its MinIO equivalent is used.
 #[derive(Parser, Debug, Clone, Default)]
-#[command(name = "holdfastd", version, args_conflicts_with_subcommands = true)]
+#[command(name = "holdfastd", version = env!("BUILD_VERSION"))]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct Cli {
     /// The role to run. Defaults to `server`.
     #[command(subcommand)]

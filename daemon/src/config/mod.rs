@@ -158,6 +158,8 @@ pub struct Config {
     pub scale: u32,
     /// Whether settings of MinIO are in use, whose buckets are folders ([`crate::drives::bucket_folders`]).
     pub is_for_minio: bool,
+    /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
+    pub commit: &'static str,
 }
 
 impl Config {
@@ -229,6 +231,7 @@ impl Config {
             outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,
             scale: env("HOLDFAST_SCALE").map_or(Ok(1), parse_scale)?,
             is_for_minio: false,
+            commit: "",
         };
         config.check_together()?;
         Ok(config)

@@ -44,6 +44,8 @@ pub struct NodeParts {
     pub pools: Vec<PoolSpec>,
     /// Its settings without secrets.
     pub settings: BTreeMap<String, String>,
+    /// The program's commit, or empty.
+    pub commit: &'static str,
     /// Its secrets.
     pub secrets: Secrets,
     /// The tests of speed that run.
@@ -68,6 +70,7 @@ impl NodeParts {
         let sources = self.sources.clone();
         let layout = sources.engine.membership.current_layout();
         let volume_warnings = host_warnings(&self.pools, &layout);
+        let commit = self.commit.to_owned();
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
             let ring = keys::status(&sources.engine.keys);
@@ -76,6 +79,7 @@ impl NodeParts {
             Ok(NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
+                commit,
                 heal: admin.heal().await,
                 quarantine,
                 sizes,

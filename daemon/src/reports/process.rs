@@ -24,20 +24,27 @@ pub(crate) struct ProcessReports {
     began_at: u64,
     is_ready: Arc<AtomicBool>,
     orders: EndOrders,
+    commit: &'static str,
 }
 
 impl ProcessReports {
     /// The process whose clock this is. `is_ready` says whether it takes requests, and `orders` reach it.
     #[must_use]
-    pub fn new(clock: Arc<dyn Clock>, is_ready: Arc<AtomicBool>, orders: EndOrders) -> Self {
+    pub fn new(
+        clock: Arc<dyn Clock>,
+        is_ready: Arc<AtomicBool>,
+        orders: EndOrders,
+        commit: &'static str,
+    ) -> Self {
         let began_at = MetricSources::began_at(clock.as_ref());
-        Self { clock, began_at, is_ready, orders }
+        Self { clock, began_at, is_ready, orders, commit }
     }
 
     fn view(&self, node: &str) -> ProcessView {
         ProcessView {
             node: node.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: self.commit.to_owned(),
             uptime_seconds: self.clock.monotonic_micros() / 1_000_000,
             began_at: self.began_at,
             is_ready: self.is_ready.load(Relaxed),

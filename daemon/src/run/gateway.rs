@@ -219,11 +219,13 @@ impl Process {
             volumes: redacted::nodes(&self.config),
             pools: pools.volumes.clone(),
             settings: redacted::settings(&self.config),
+            commit: self.config.commit,
             secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
             tests: SpeedTests::default(),
         };
         speed::objects::clean(&parts);
-        let process = ProcessReports::new(clock, router.readiness(), self.end_orders.clone());
+        let process =
+            ProcessReports::new(clock, router.readiness(), self.end_orders.clone(), parts.commit);
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, others.clone());
         let mut admin =

@@ -133,6 +133,9 @@ fn server(
     server.insert("drives".to_owned(), json!(drives_with_space(view, of_node, space)));
     if let Some(process) = process {
         server.insert("version".to_owned(), json!(process.version));
+        if !process.commit.is_empty() {
+            server.insert("commitID".to_owned(), json!(process.commit));
+        }
         server.insert("uptime".to_owned(), json!(process.uptime_seconds));
     }
     if node.node == asked {

@@ -21,14 +21,17 @@ export default async function render(page) {
   const content = h("div");
   fill(page.main, heading("Overview"), content);
   await poll(page, 5, async () => {
-    /** @type {{cluster: ClusterView, releases: string[], problems: Problem[], history: any}} */
-    const { cluster, releases, problems, history } = await call("overview").catch(explain);
+    /**
+     * @type {{cluster: ClusterView, releases: string[], builds?: string[], problems: Problem[],
+     *   history: any}} A node of 0.1.0 behind the same load balancer sends no `builds`.
+     */
+    const { cluster, releases, builds, problems, history } = await call("overview").catch(explain);
     const faults = problems.filter(({ severity }) => severity !== "risk");
     const risks = problems.filter(({ severity }) => severity === "risk");
     refill(
       content,
       verdict(faults, risks.length, Boolean(content.querySelector("details[open]"))),
-      figures(cluster, releases),
+      figures(cluster, builds ?? releases),
       charts(history.samples),
       advice(risks),
     );

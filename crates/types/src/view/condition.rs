@@ -12,6 +12,8 @@ pub struct NodeConditionView {
     pub node: String,
     /// The release that it runs.
     pub release: String,
+    /// The commit of that build; empty if it is unknown, as in 0.1.0.
+    pub commit: String,
     /// What it rebuilds and heals.
     pub heal: HealView,
     /// What it has on record as beyond repair.
@@ -34,6 +36,18 @@ pub struct NodeConditionView {
     pub destinations: Vec<DestinationView>,
     /// Why the node said nothing; empty when it did.
     pub error: String,
+}
+
+impl NodeConditionView {
+    /// The version and commit as `--version` prints them, or `None` if the node did not respond.
+    #[must_use]
+    pub fn build(&self) -> Option<String> {
+        match (self.release.as_str(), self.commit.as_str()) {
+            ("", _) => None,
+            (release, "") => Some(release.to_owned()),
+            (release, commit) => Some(format!("{release} ({commit})")),
+        }
+    }
 }
 
 /// Multipart uploads that have received no part for a day.

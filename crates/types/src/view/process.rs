@@ -10,6 +10,8 @@ pub struct ProcessView {
     pub node: String,
     /// The version of the software.
     pub version: String,
+    /// The commit of that build; empty if it is unknown, as in 0.1.0.
+    pub commit: String,
     /// Seconds since it was started.
     pub uptime_seconds: u64,
     /// When that was, in microseconds since 1970: each start has another time.
