@@ -65,11 +65,12 @@ struct SiteWorker<'a> {
 impl SiteWorker<'_> {
     async fn run_round(&mut self, is_cleanup_due: bool) -> Result<String, StoreError> {
         let admin = self.admin;
+        // An unpaired cluster reads too, because `site add` may have reached another node.
         let state = admin.site().read().await?;
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
             return Ok(String::new());
         }
-        let problem = self.work().await.err().map(message_of).unwrap_or_default();
+        let problem = self.work(&state).await.err().map(message_of).unwrap_or_default();
         let mut view = admin.site_status().await?;
         if view.role == ClusterRole::None {
             return Ok(String::new());
@@ -84,10 +85,9 @@ impl SiteWorker<'_> {
         Ok(view.problem)
     }
 
-    async fn work(&mut self) -> Result<(), StoreError> {
+    async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
         let admin = self.admin;
         // Taken first, because it counts only once the settings of that time are sent too.
-        let before = admin.site().read().await?;
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();
@@ -96,7 +96,7 @@ impl SiteWorker<'_> {
             false => Ok(None),
         };
         let state = Box::pin(apply_role(admin)).await?;
-        if !state.is_paired() || state != before {
+        if !state.is_paired() || *state != *before {
             self.peer = None;
             return Ok(());
         }
