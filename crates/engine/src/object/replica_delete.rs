@@ -150,12 +150,12 @@ impl ReplicaRemoval<'_> {
     ) -> Result<DraftDecision<RemovalStep>, StoreError> {
         let replica = self.replica;
         let KeyVersion { version, is_delete_marker, meta } = key_version(found)?;
-        let is_later = version.is_null() && found.entry.order.time > replica.order;
-        if version != replica.version || (is_later && !planted(Bug::ReplicaDeleteAnyNull)) {
+        let is_null = version.is_null() && !planted(Bug::ReplicaDeleteAnyNull);
+        if version != replica.version || (is_null && found.entry.order.time > replica.order) {
             return Ok(DraftDecision::Keep(RemovalStep::Done { was_marker: false }));
         }
         // A delete and a later write of `null` can have one time. A later read shows which won.
-        if version.is_null()
+        if is_null
             && found.entry.order.time == replica.order
             && matches!(replica.sender, ReplicaSender::Holdfast { .. })
             && !replica.sender.has_read_after(found)
