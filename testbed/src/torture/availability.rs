@@ -21,6 +21,9 @@ const SETTINGS_CHANGED: [&str; 2] = [
     "the site's role changed during the request",
 ];
 
+/// Part of the error of a write to a full set.
+const NO_SPACE: &str = "drives with free space";
+
 /// How the failure of a request without a complete response begins.
 pub(super) const NO_RESPONSE: &str = "no response";
 
@@ -164,7 +167,7 @@ impl Availability {
             Some("fault: node not ready")
         } else if self.lacked_quorum(request, shape) {
             Some("fault: no quorum")
-        } else if has(Outage::Full) && [Method::PUT, Method::POST].contains(&request.method) {
+        } else if self.lacked_space(request, shape) {
             Some("fault: full set")
         } else {
             has(Outage::Stall).then_some("fault: stalled machine")
@@ -228,6 +231,14 @@ impl Availability {
             self.offline_drives(&Request { time: at..at + 1, ..request.clone() }, shape)
                 > shape.away
         })
+    }
+
+    /// A full drive does not narrow the encoding, so a set with parity 1 needs space on all drives.
+    fn lacked_space(&self, request: &Request, shape: Shape) -> bool {
+        let has_full_drive = request.failure.as_ref().is_some_and(|it| it.contains(NO_SPACE))
+            && self.during(&request.time).any(|(outage, _)| matches!(outage, Outage::Drive(..)));
+        [Method::PUT, Method::POST].contains(&request.method)
+            && (self.is_out(Outage::Full, &request.time) || (has_full_drive && shape.parity() == 1))
     }
 
     fn recent_restarts(&self, request: &Request) -> usize {
@@ -368,6 +379,22 @@ mod tests {
             }
             run.record(request(Purpose::OtherWrite, time, Some("set 0 lacks drives")));
             assert_eq!(run.check(Shape::of(4, 4)).1.is_empty(), is_explained, "{outages:?}");
+        }
+    }
+
+    #[test]
+    fn one_full_drive_fills_only_a_set_with_parity_1() {
+        for (nodes, time, message, is_explained) in [
+            (3, 12..13, NO_SPACE, true),
+            (3, 8..9, NO_SPACE, false),
+            (3, 12..13, "set 0 lacks drives", false),
+            (4, 12..13, NO_SPACE, false),
+        ] {
+            let mut run = Availability::default();
+            run.begin(Outage::Drive(2, 1), 10);
+            run.record(request(Purpose::OtherWrite, time, Some(message)));
+            let violations = run.check(Shape::of(nodes, 1)).1;
+            assert_eq!(violations.is_empty(), is_explained, "{nodes} nodes: {message}");
         }
     }
 
