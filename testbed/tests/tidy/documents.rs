@@ -76,6 +76,22 @@ fn broken_links(name: &str, text: &str, pages: &BTreeMap<String, String>) -> Vec
     inside.filter(is_broken).map(str::to_owned).collect()
 }
 
+/// Pages below `docs` without a link in their index, which is the nearest other README.md above
+/// them.
+fn unlisted_pages(pages: &BTreeMap<String, String>) -> Vec<String> {
+    let unlisted = |name: &String| {
+        let page = Path::new(name);
+        let (directory, index) = page
+            .ancestors()
+            .map(|directory| (directory, directory.join("README.md").display().to_string()))
+            .find(|(_, index)| index != name && pages.contains_key(index))
+            .expect("the repository has a README.md");
+        let is_listed = links(&pages[&index]).iter().any(|link| directory.join(link) == page);
+        (!is_listed).then(|| format!("{name}: add it to {index}"))
+    };
+    pages.keys().filter(|name| name.starts_with("docs/")).filter_map(unlisted).collect()
+}
+
 /// A path without `..`.
 fn plain(path: &Path) -> PathBuf {
     path.components().fold(PathBuf::new(), |mut plain, part| {
@@ -152,6 +168,11 @@ fn unknown_citations(text: &str) -> Vec<String> {
 fn links_lead_somewhere() {
     let pages = pages();
     check_each("links that lead nowhere", &pages, |name, text| broken_links(name, text, &pages));
+}
+
+#[test]
+fn every_page_is_in_its_index() {
+    report("pages that their index does not list", &unlisted_pages(&pages()));
 }
 
 #[test]
