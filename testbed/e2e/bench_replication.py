@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from botocore.exceptions import ClientError
-from harness import BIN, client, run
+from harness import BIN, Cluster, client, run
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from objects import listed
 from replication import create_versioned, replicate, root_keys, two_clusters
@@ -59,6 +59,10 @@ class Server:
         return int(Path(f"/proc/{self.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) / 1024
 
 
+def first_node(cluster: Cluster) -> Server:
+    return Server(cluster.endpoints[0], root_keys(cluster), cluster.facts["nodes"][0]["pid"])
+
+
 class Product(NamedTuple):
     source: Server
     destination: Server
@@ -77,7 +81,7 @@ def holdfast() -> Iterator[Product]:
         def add_rule(bucket: str) -> None:
             replicate(pair.source, pair.destination, bucket)
 
-        source, destination = (Server(it.endpoints[0], root_keys(it), it.facts["nodes"][0]["pid"]) for it in pair)
+        source, destination = map(first_node, pair)
         yield Product(source, destination, add_rule)
 
 
@@ -139,10 +143,14 @@ def drain(product: Product, size: str, count: int) -> Drain:
 
 
 def lags(product: Product, rate: int, seconds: int) -> list[float]:
-    """The times from the response to a PUT until the destination has the object, beside other PUTs of 10 KiB."""
     source, destination, add_rule = product
     bucket = product.new_bucket("lag")
     add_rule(bucket)
+    return probe_lags(source, destination, bucket, rate, seconds)
+
+
+def probe_lags(source: Server, destination: Server, bucket: str, rate: int, seconds: int) -> list[float]:
+    """The times from the response to a PUT until the destination has the object, beside other PUTs of 10 KiB."""
     found: list[float] = []
     with ThreadPoolExecutor() as pool:
         load = pool.submit(source.load, bucket, "10KiB", rate * seconds, "--rate", rate)
