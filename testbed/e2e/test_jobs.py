@@ -8,10 +8,22 @@ import pytest
 from harness import run, shared, until
 from replication import create_versioned, root_keys, versions
 from test_minio_admin import find_mc
+from test_upgrade import NEW, old  # noqa: F401
+from test_upgrade import restart as restart_with
+
+REMOVE_MARKERS = {"Rules": [{"Filter": {}, "Status": "Enabled", "Expiration": {"ExpiredObjectDeleteMarker": True}}]}
 
 
 def jobs_of(cluster, kind, node=1):
     return [job for job in cluster.ask("jobs", "list", node=node)["jobs"] if job["kind"] == kind]
+
+
+def healed(cluster, config_dir, *arguments):
+    """Runs `mc admin heal`, and counts the versions that it reports."""
+    alias = cluster.endpoints[0].replace("://", "://{}:{}@".format(*root_keys(cluster)))
+    command = [find_mc(), "--config-dir", config_dir, "--json", "admin", "heal", *arguments]
+    lines = run(*command, env=os.environ | {"MC_HOST_store": alias}).stdout.splitlines()
+    return sum(json.loads(line).get("type") == "object" for line in lines)
 
 
 def test_lifecycle_continues_after_a_restart():
@@ -22,8 +34,7 @@ def test_lifecycle_continues_after_a_restart():
         for page in range(3):
             s3.delete_objects(Bucket="markers", Delete={"Objects": [{"Key": f"{page}/{n}"} for n in range(1000)]})
         cluster.adminctl("jobs", "pace", "lifecycle", 1)
-        rule = {"Filter": {}, "Status": "Enabled", "Expiration": {"ExpiredObjectDeleteMarker": True}}
-        s3.put_bucket_lifecycle_configuration(Bucket="markers", LifecycleConfiguration={"Rules": [rule]})
+        s3.put_bucket_lifecycle_configuration(Bucket="markers", LifecycleConfiguration=REMOVE_MARKERS)
 
         def restart():
             cluster.fault("kill-node", 1)
@@ -60,14 +71,8 @@ def test_heal_covers_noncurrent_versions(node, tmp_path):
     s3 = node.s3()
     written = [s3.put_object(Bucket="docs", Key=key, Body=b"body")["VersionId"] for key in ("a", "a", "ab")]
     s3.delete_object(Bucket="docs", Key="a")
-    alias = node.endpoints[0].replace("://", "://{}:{}@".format(*root_keys(node)))
-
-    def healed(*arguments):
-        command = [find_mc(), "--config-dir", tmp_path, "--json", "admin", "heal", *arguments]
-        lines = run(*command, env=os.environ | {"MC_HOST_store": alias}).stdout.splitlines()
-        return sum(json.loads(line).get("type") == "object" for line in lines)
-
-    assert (healed("--recursive", "store/docs"), healed("store/docs/a")) == (len(written), 2)
+    assert healed(node, tmp_path, "--recursive", "store/docs") == len(written)
+    assert healed(node, tmp_path, "store/docs/a") == 2
     assert [job["progress"]["counts"]["examined"] for job in jobs_of(node, "heal")] == [3, 2]
 
 
@@ -100,3 +105,33 @@ def test_another_node_takes_over_from_a_dead_owner():
         assert jobs_of(cluster, "rewrap", node=2)[0]["owner"] != job["owner"]
         cluster.start(1)
         assert waiting.result()["examined"] == 1
+
+
+@pytest.mark.long("it needs the previous release; CI runs jobs at the newest level")
+def test_jobs_run_beside_nodes_of_the_previous_release_and_survive_a_rollback(old, tmp_path):  # noqa: F811
+    """The level is never raised. Lifecycle comes last, because an old node would apply the rule without a job."""
+    with shared(3, 1, holdfastd=old, scale="1/5000") as cluster:
+        s3 = cluster.s3(2)
+        create_versioned(s3, "docs")
+        for body in (b"first", b"second"):
+            s3.put_object(Bucket="docs", Key="a", Body=body)
+        s3.delete_object(Bucket="docs", Key="marker")
+        restart_with(cluster, 1, NEW)
+        assert healed(cluster, tmp_path, "--recursive", "store/docs") == 2
+        assert cluster.ask("kms", "rewrap", "docs")["examined"] == 2
+        cluster.adminctl("jobs", "pace", "rewrap", 7)
+        stored = cluster.ask("jobs", "list")
+
+        restart_with(cluster, 1, old)
+        assert cluster.s3(1).get_object(Bucket="docs", Key="a")["Body"].read() == b"second"
+        restart_with(cluster, 1, NEW)
+        assert cluster.ask("jobs", "list") == stored
+
+        for number in (2, 3):
+            restart_with(cluster, number, NEW)
+        s3 = cluster.s3()
+        s3.put_bucket_lifecycle_configuration(Bucket="docs", LifecycleConfiguration=REMOVE_MARKERS)
+        until("the marker should expire", lambda: len(versions(s3, "docs")) == 2)
+        until("its job should be listed", lambda: jobs_of(cluster, "lifecycle"))
+        level = cluster.ask("level", "show")
+        assert level["level"] < level["newest"]
