@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use crate::{
     failure::FatalError,
-    metrics::MetricSources,
+    reports::parts::NodeParts,
     system::ending::{EndOrders, Ending},
 };
 
@@ -28,16 +28,11 @@ pub(crate) struct ProcessReports {
 }
 
 impl ProcessReports {
-    /// The process whose clock this is. `is_ready` says whether it takes requests, and `orders` reach it.
+    /// The process of this node. `is_ready` says whether it takes requests, and `orders` reach it.
     #[must_use]
-    pub fn new(
-        clock: Arc<dyn Clock>,
-        is_ready: Arc<AtomicBool>,
-        orders: EndOrders,
-        commit: &'static str,
-    ) -> Self {
-        let began_at = MetricSources::began_at(clock.as_ref());
-        Self { clock, began_at, is_ready, orders, commit }
+    pub fn new(parts: &NodeParts, is_ready: Arc<AtomicBool>, orders: EndOrders) -> Self {
+        let began_at = parts.sources.began_at;
+        Self { clock: parts.clock.clone(), began_at, is_ready, orders, commit: parts.commit }
     }
 
     fn view(&self, node: &str) -> ProcessView {

@@ -224,8 +224,7 @@ impl Process {
             tests: SpeedTests::default(),
         };
         speed::objects::clean(&parts);
-        let process =
-            ProcessReports::new(clock, router.readiness(), self.end_orders.clone(), parts.commit);
+        let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, others.clone());
         let mut admin =
