@@ -20,6 +20,7 @@ pools: []
 image:
   repository: holdfast
   # Empty means the chart's version. The chart's probes do not work with an older image.
+  # See docs/upgrade.md.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
