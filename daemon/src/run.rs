@@ -29,6 +29,7 @@ use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
 use holdfast_tls::Certs;
 use holdfast_types::{
@@ -140,6 +141,7 @@ impl Running {
 ///
 /// # Errors
 /// [`FatalError`] for problems that an operator has to solve.
+#[dyn_async]
 pub async fn run(
     platform: Arc<dyn Platform>,
     config: Config,

@@ -15,6 +15,7 @@ use std::{
 use futures::future::BoxFuture;
 use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_jobs::Jobs;
+use holdfast_macros::dyn_async;
 use holdfast_sigv4::text;
 use holdfast_types::seam::{Clock, Random};
 use http::{Method, Request, Response, Uri, request::Parts};
@@ -198,6 +199,7 @@ impl GatewayService {
     ///
     /// # Errors
     /// Why nobody is known to, in words.
+    #[dyn_async]
     pub async fn caller(&self, parts: &Parts) -> Result<String, String> {
         let inner = &*self.inner;
         let (caller, access_key, signed) =
@@ -254,10 +256,15 @@ impl GatewayService {
     }
 
     /// Answers one request. Every failure is a response, too.
-    pub async fn handle<B>(&self, request: Request<B>) -> Response<GatewayBody>
+    pub fn handle<B>(&self, request: Request<B>) -> BoxFuture<'_, Response<GatewayBody>>
     where
         B: Into<s3s::Body>,
     {
+        self.respond(request.map(Into::into))
+    }
+
+    #[dyn_async]
+    async fn respond(&self, request: Request<s3s::Body>) -> Response<GatewayBody> {
         let (mut parts, body) = request.into_parts();
         let is_tls = self.inner.proxies.look_behind(&mut parts, self.inner.is_tls);
         let request_id = format!("{:016X}", self.inner.random.next_u64());
@@ -267,7 +274,7 @@ impl GatewayService {
         let span = self.span(&parts, &request_info);
         let script = Script::of(&parts);
         let may_take_long = early_response::may_take_long(&parts);
-        let body = self.with_timeouts(&mut parts, body.into(), &request_info);
+        let body = self.with_timeouts(&mut parts, body, &request_info);
         if !may_take_long {
             let answer = self.answered(parts, body, &request_info, span).await;
             return cross_origin::tell_browser(self, script, &request_info, answer).await;

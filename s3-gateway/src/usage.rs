@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_engine::{ObjectStore, api::BucketReport};
+use holdfast_macros::dyn_async;
 use holdfast_types::{BucketUsage, seam::Clock};
 use parking_lot::Mutex;
 
@@ -41,6 +42,7 @@ impl UsageCounter {
     }
 
     /// The current usage. While that is unknown, the last known one, if there is any.
+    #[dyn_async]
     pub async fn look(&self) -> Option<Arc<Usage>> {
         let counted_at = self.clock.wall_micros();
         match tokio::time::timeout(WAIT, self.store.usage()).await {
@@ -56,6 +58,7 @@ impl UsageCounter {
     }
 
     /// As [`Self::look`], with the result's age in microseconds.
+    #[dyn_async]
     pub async fn follow(&self) -> Option<(Arc<Usage>, u64)> {
         let usage = self.look().await?;
         let age = self.clock.wall_micros().saturating_sub(usage.counted_at);

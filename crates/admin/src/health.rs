@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveState, seam::Clock, view::ClusterView};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -54,6 +55,7 @@ impl ClusterHealth {
     }
 
     /// The answer, without a body.
+    #[dyn_async]
     pub async fn answer(&self, question: HealthQuestion) -> Response<()> {
         let Some(view) = self.view().await else {
             let mut unknown = Response::new(());
@@ -72,6 +74,7 @@ impl ClusterHealth {
     }
 
     /// The number of repairs that this node should wait for before it stops.
+    #[dyn_async]
     pub async fn awaited_repairs(&self) -> u64 {
         let Some(view) = &self.view else { return 0 };
         let pending = view.repairs_before_stop(&self.node).await;
@@ -79,6 +82,7 @@ impl ClusterHealth {
     }
 
     /// The cluster as it was a moment ago; `None` when nothing new is known of it.
+    #[dyn_async]
     pub async fn view(&self) -> Option<Arc<ClusterView>> {
         let mut seen = self.seen.lock().await;
         let now = self.clock.monotonic_micros();

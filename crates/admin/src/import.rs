@@ -15,6 +15,7 @@ use holdfast_engine::{
     api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
     settings::IMPORTING,
 };
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     admin::error::{AdminResult, invalid},
     bucket_names, is_new_bucket_name,
@@ -41,6 +42,7 @@ type SettingTexts = BTreeMap<String, String>;
 ///
 /// # Errors
 /// When the buckets cannot be read.
+#[dyn_async]
 pub async fn import_marks(store: &dyn ObjectStore) -> Result<Vec<ImportMarkView>, StoreError> {
     let mut marks = Vec::new();
     for bucket in bucket_names(store).await? {

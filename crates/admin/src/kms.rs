@@ -7,6 +7,7 @@ use holdfast_engine::{
     StoreError,
     keys::{KeyRing, KeyStatus, LocalRootKey, Rewrapped, RingStatus, RootKey, RootKeyError},
 };
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
 use holdfast_types::view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RootKeyProbe};
 use http::StatusCode;
@@ -65,6 +66,7 @@ impl Admin {
     /// # Errors
     /// When a node could not open the ring afterwards. The ring is unchanged then. Also when a key
     /// that the KMS may still have was skipped, although the others were rewrapped.
+    #[dyn_async]
     pub async fn rewrap_key_ring(&self) -> AdminResult<String> {
         let keys = self.key_ring()?;
         let status = keys.status().await?;

@@ -73,7 +73,7 @@ pub(crate) async fn forward(
     if let Some(in_progress) = browser.extensions.remove::<BodyInProgress>() {
         request.extensions_mut().insert(in_progress);
     }
-    let mut response = Box::pin(client.config.gateway.handle(request)).await.map(ConsoleBody::new);
+    let mut response = client.config.gateway.handle(request).await.map(ConsoleBody::new);
     disarm(response.headers_mut());
     Ok(response)
 }

@@ -170,7 +170,7 @@ impl UserClient {
             request.headers.insert(header::CONTENT_LENGTH, body.len().into());
         }
         let request = self.sign(request, LOCAL_HOST, body)?;
-        let response = Box::pin(self.config.gateway.handle(request)).await;
+        let response = self.config.gateway.handle(request).await;
         let status = response.status();
         if status.is_success() {
             return Ok(response);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::node::Node;
+use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_types::{
     ClusterLevel, NodeIndex, SetIndex, SharedLevel,
@@ -157,6 +158,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the registry's set has no read quorum.
+    #[dyn_async]
     pub async fn read_layout(&self) -> Result<Layout, StoreError> {
         self.membership.sets.read_layout().await?;
         Ok(self.membership.current_layout())
@@ -166,6 +168,7 @@ impl Engine {
     ///
     /// # Errors
     /// When no set with a read quorum has the registry.
+    #[dyn_async]
     pub async fn search_layout(&self) -> Result<Layout, StoreError> {
         let sets = &self.membership.sets;
         let tried = sets.registry_index();
@@ -194,6 +197,7 @@ impl Engine {
     ///
     /// # Errors
     /// The error of `change`; when the registry's set has no write quorum.
+    #[dyn_async]
     pub async fn change_layout(&self, change: &LayoutChange<'_>) -> Result<Layout, StoreError> {
         self.membership.sets.change_layout(change).await
     }
@@ -208,6 +212,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the registry's set has no read quorum.
+    #[dyn_async]
     pub async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
         self.membership.sets.read_level().await
     }
@@ -217,6 +222,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the registry's set has no write quorum.
+    #[dyn_async]
     pub async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
         self.membership.sets.store_level(level).await
     }

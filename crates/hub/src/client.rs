@@ -107,7 +107,7 @@ impl<'a> HubClient<'a> {
     }
 
     fn pass_on(&self, request: Request<Bytes>) -> BoxFuture<'_, Response<GatewayBody>> {
-        Box::pin(self.gateway.handle(request))
+        self.gateway.handle(request)
     }
 
     fn build(

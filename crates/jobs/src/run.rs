@@ -80,6 +80,7 @@ impl JobRun {
     }
 
     /// Records that all keys up to `key` are done, and rests as long as the pace demands.
+    #[dyn_async]
     pub async fn advance(&mut self, key: &str) {
         key.clone_into(&mut self.job.progress.key);
         self.checkpoint.lock().clone_from(&self.job);

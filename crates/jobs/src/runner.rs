@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     seam::{Clock, Random},
     view::{JobState, JobView, JobsView},
@@ -111,6 +112,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When it cannot be stored, or too many jobs are unfinished.
+    #[dyn_async]
     pub async fn start(self: &Arc<Self>, mut job: JobView) -> Result<JobView, StoreError> {
         let list = self.list.read().await?;
         if list.jobs.iter().filter(|job| !job.has_ended()).count() >= UNFINISHED_MAX {
@@ -137,6 +139,7 @@ impl Jobs {
     ///
     /// # Panics
     /// If its kind is not registered.
+    #[dyn_async]
     pub async fn run(self: &Arc<Self>, job: JobView) -> Result<(), JobError> {
         let slot = self.take_slot(&job, usize::MAX).expect("a draft of a registered kind");
         Box::pin(slot.run(job, false)).await
@@ -146,6 +149,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When they cannot be read.
+    #[dyn_async]
     pub async fn list(&self) -> Result<JobsView, StoreError> {
         let mut list = Arc::unwrap_or_clone(self.list.read().await?);
         for (kind, work) in &*self.kinds.lock() {
@@ -158,6 +162,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When that cannot be stored.
+    #[dyn_async]
     pub async fn cancel(
         &self,
         matches: &(dyn Fn(&JobView) -> bool + Sync),
@@ -175,6 +180,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When the kind is unknown, or the pace cannot be stored.
+    #[dyn_async]
     pub async fn set_pace(&self, kind: &str, percent: u8) -> Result<(), StoreError> {
         let kinds: Vec<String> = self.list().await?.paces.into_keys().collect();
         if !kinds.iter().any(|known| known == kind) {

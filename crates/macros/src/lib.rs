@@ -1,4 +1,5 @@
-//! [`macro@dyn_async`], for traits with `async` methods that are used as `dyn Trait`.
+//! [`macro@dyn_async`], for traits with `async` methods that are used as `dyn Trait`, and for
+//! `async` functions that other crates call.
 //!
 //! The `async-trait` crate does the same job, but gives each reference its own lifetime and relates
 //! them in a `where` clause. Under such a clause the compiler does not cache its proofs that a type
@@ -11,7 +12,11 @@ use syn::visit_mut::{self, VisitMut};
 use syn::{Block, FnArg, ImplItem, Item, Lifetime, Pat, ReturnType, Signature, TraitItem, Type};
 use syn::{parse_macro_input, parse_quote};
 
-/// Makes each `async fn` of a trait, or of its implementation, return a boxed `Send` future.
+/// Makes an `async fn`, or each one of a trait or an `impl` block, return a boxed `Send` future.
+///
+/// A plain `async fn` is compiled again in every crate that awaits it, with everything that it
+/// awaits itself, and at that crate's optimisation level. A boxed one is compiled once, in its own
+/// crate.
 ///
 /// The future owns every named argument until it ends, as that of an `async fn` does. An argument
 /// whose pattern is `_` is dropped when the method is called.
@@ -58,8 +63,9 @@ pub fn dyn_async(_arguments: TokenStream, item: TokenStream) -> TokenStream {
                 }
             }
         }
+        Item::Fn(function) => box_method(&mut function.sig, Some(&mut function.block)),
         other => {
-            let error = syn::Error::new_spanned(other, "expected a trait or an impl block");
+            let error = syn::Error::new_spanned(other, "expected a function, trait or impl block");
             return error.to_compile_error().into();
         }
     }

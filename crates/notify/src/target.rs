@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, OutboundGuard, TlsSettings};
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;
@@ -125,6 +126,7 @@ impl EventTarget {
     }
 
     /// Tries once to deliver events, and returns for each whether the target has it.
+    #[dyn_async]
     pub async fn deliver(&self, events: &[ObjectEvent]) -> Vec<bool> {
         let results = self.send(events).await;
         let delivered: Vec<bool> = results.iter().map(|it| matches!(it, Some(Ok(())))).collect();

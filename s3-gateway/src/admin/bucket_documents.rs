@@ -10,6 +10,7 @@ use holdfast_engine::{
     settings::{NOTIFICATION, OBJECT_LOCK, VERSIONING},
 };
 use holdfast_iam::Dialect;
+use holdfast_macros::dyn_async;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 use s3s::{S3, S3Request, S3Result, dto::*};
 
@@ -80,6 +81,7 @@ impl BucketDocuments<'_> {
     ///
     /// # Errors
     /// Those of the setting's GET operation.
+    #[dyn_async]
     pub async fn read(&self, bucket: &str, kept: &KeptSetting) -> AdminResult<Option<String>> {
         match self.text_of(bucket, kept.setting).await {
             Err(error) if error.status_code() == Some(StatusCode::NOT_FOUND) => Ok(None),
@@ -91,6 +93,7 @@ impl BucketDocuments<'_> {
     ///
     /// # Errors
     /// Those of the setting's PUT operation.
+    #[dyn_async]
     pub async fn write(
         &self,
         bucket: &str,
@@ -105,6 +108,7 @@ impl BucketDocuments<'_> {
     ///
     /// # Errors
     /// Those that the setting's PUT operation has for the document.
+    #[dyn_async]
     pub async fn check(
         &self,
         bucket: &str,
@@ -121,6 +125,7 @@ impl BucketDocuments<'_> {
     ///
     /// # Errors
     /// Those of CreateBucket.
+    #[dyn_async]
     pub async fn ensure_bucket(&self, bucket: &str) -> AdminResult<()> {
         self.make(bucket).await.map_err(AdminError)
     }

@@ -6,6 +6,7 @@ use holdfast_engine::{StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Ask, Dialect, Effect, ExplainedPolicy, Policies, Policy, Principal, directory::Directory,
 };
+use holdfast_macros::dyn_async;
 use http::Uri;
 
 use super::error::{AdminResult, denied};
@@ -59,6 +60,7 @@ impl Permissions {
     ///
     /// # Errors
     /// `AccessDenied`, with the action that is missing.
+    #[dyn_async]
     pub async fn check(&self, action: &'static str) -> AdminResult<()> {
         let Authority { authorizer, caller, facts, witness, .. } = &self.0;
         let texts = |why: Why| JudgementTexts {
@@ -87,6 +89,7 @@ impl Permissions {
     ///
     /// # Errors
     /// `AccessDenied`, or `NoSuchBucket`.
+    #[dyn_async]
     pub async fn check_bucket(&self, action: &'static str, bucket: &str) -> AdminResult<()> {
         if self.caller().is_anonymous() {
             return self.check(action).await;
@@ -99,6 +102,7 @@ impl Permissions {
     ///
     /// # Errors
     /// `AccessDenied`, with the action and the key.
+    #[dyn_async]
     pub async fn check_key(&self, action: &'static str, name: &str) -> AdminResult<()> {
         let asked = AskedAction::new(action, name, "");
         match self.0.may(&asked, &BucketSettings::default()).await? {
@@ -111,6 +115,7 @@ impl Permissions {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn allows_key(&self, action: &'static str, name: &str) -> Result<bool, StoreError> {
         let asked = AskedAction::new(action, name, "");
         Ok(self.0.glance(&asked, &BucketSettings::default()).await?.is_allowed())
@@ -121,6 +126,7 @@ impl Permissions {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn evaluate(
         &self,
         action: &'static str,
@@ -143,6 +149,7 @@ impl Permissions {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn may_list(
         &self,
         (bucket, key): (&str, &str),

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_iam::Dialect;
+use holdfast_macros::dyn_async;
 use parking_lot::Mutex;
 
 use super::{
@@ -25,6 +26,7 @@ impl SettingsEditor {
     ///
     /// # Errors
     /// Those of the setting's PUT operation.
+    #[dyn_async]
     pub async fn set(
         &self,
         bucket: &str,

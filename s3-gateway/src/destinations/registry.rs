@@ -11,6 +11,7 @@ use holdfast_engine::{
     cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
 };
 use holdfast_iam::directory::SealingKeys;
+use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
 use holdfast_types::{ClusterLevel, OperationId, seam::Random};
 use parking_lot::RwLock;
@@ -76,6 +77,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn find(&self, id: &str) -> Result<Option<Arc<RemoteDestination>>, StoreError> {
         if self.get(id).is_none() {
             self.refresh().await?;
@@ -88,6 +90,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut known = self.known.lock().await;
         let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
@@ -124,6 +127,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the cluster level is too low, a limit is reached, or the store does not respond.
+    #[dyn_async]
     pub async fn insert(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
         let sealed = self.seal(self.users.keys().await?, destination);
@@ -156,6 +160,7 @@ impl DestinationRegistry {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
         let edit = |stored: &mut SealedDestinations| {
             Ok::<_, StoreError>(Arc::make_mut(stored).remove(id).is_some())

@@ -16,6 +16,7 @@ use holdfast_engine::{
     cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
 };
 use holdfast_iam::directory::SealingKeys;
+use holdfast_macros::dyn_async;
 use holdfast_notify::{
     event::EventSite,
     settings::{TargetName, TargetSettings},
@@ -102,6 +103,7 @@ impl TargetRegistry {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut known = self.known.lock().await;
         let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
@@ -140,6 +142,7 @@ impl TargetRegistry {
     ///
     /// # Errors
     /// When the settings are invalid, or variables define the target.
+    #[dyn_async]
     pub async fn change(
         &self,
         name: &TargetName,

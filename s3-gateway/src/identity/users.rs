@@ -121,6 +121,7 @@ impl Users {
     ///
     /// # Errors
     /// When the store does not answer.
+    #[dyn_async]
     pub async fn newest(&self) -> Result<Arc<Directory>, StoreError> {
         let began = self.clock.boottime_micros();
         let last = self.document.last_read().map_or(0, |copy| copy.read_micros);

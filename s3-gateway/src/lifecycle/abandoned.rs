@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use holdfast_engine::{ObjectStore, StoreError, api::UploadInfo};
+use holdfast_macros::dyn_async;
 use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock, view::AbandonedUploads};
 
 use crate::{cached_count::CachedCount, inventory::UploadPages};
@@ -27,11 +28,13 @@ impl AbandonedCounter {
     }
 
     /// A fresh count for an operator; `None` until the first one is finished.
+    #[dyn_async]
     pub async fn look(&self) -> Option<AbandonedUploads> {
         self.0.look().await.map(Arc::unwrap_or_clone)
     }
 
     /// A count for scrapes, which may be minutes old; `None` until the first one is finished.
+    #[dyn_async]
     pub async fn follow(&self) -> Option<AbandonedUploads> {
         self.0.follow().await.map(Arc::unwrap_or_clone)
     }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
+use holdfast_macros::dyn_async;
 use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::ClusterLevel;
@@ -66,6 +67,7 @@ pub(crate) async fn apply(
 ///
 /// # Errors
 /// When the manifest is invalid, or the cluster is unavailable.
+#[dyn_async]
 pub async fn apply_once(admin: &Admin, manifest: &Manifest) -> Result<bool, ProvisionError> {
     let ledger = ProvisionLedger(admin);
     let Some(lease) = ledger.acquire(&manifest.digest).await? else { return Ok(false) };
@@ -81,6 +83,7 @@ pub async fn apply_once(admin: &Admin, manifest: &Manifest) -> Result<bool, Prov
 ///
 /// # Errors
 /// When the cluster is unavailable.
+#[dyn_async]
 pub async fn forget_applied(admin: &Admin, manifest: &Manifest) -> AdminResult<()> {
     ProvisionLedger(admin).forget(&manifest.digest).await
 }
@@ -89,6 +92,7 @@ pub async fn forget_applied(admin: &Admin, manifest: &Manifest) -> AdminResult<(
 ///
 /// # Errors
 /// When a bucket is invalid, or the cluster is unavailable.
+#[dyn_async]
 pub async fn create_missing(admin: &Admin, buckets: &[BucketSpec]) -> Result<(), ProvisionError> {
     let mut plans = Vec::new();
     for bucket in buckets {
@@ -110,6 +114,7 @@ pub async fn create_missing(admin: &Admin, buckets: &[BucketSpec]) -> Result<(),
 ///
 /// # Errors
 /// When the cluster is unavailable.
+#[dyn_async]
 pub async fn is_read_only(admin: &Admin) -> Result<bool, ProvisionError> {
     Ok(!admin.site().read().await?.role.accepts_changes())
 }
@@ -118,6 +123,7 @@ pub async fn is_read_only(admin: &Admin) -> Result<bool, ProvisionError> {
 ///
 /// # Errors
 /// When the buckets cannot be listed.
+#[dyn_async]
 pub async fn is_in_use(admin: &Admin) -> Result<bool, StoreError> {
     let has_buckets = !admin.store.list_buckets("", "", 1).await?.buckets.is_empty();
     Ok(has_buckets || !admin.users.directory().await.is_ok_and(|it| it.users().is_empty()))
@@ -127,6 +133,7 @@ pub async fn is_in_use(admin: &Admin) -> Result<bool, StoreError> {
 ///
 /// # Errors
 /// When the cluster is unavailable.
+#[dyn_async]
 pub async fn reencrypt_ledger(admin: &Admin) -> AdminResult<()> {
     ProvisionLedger(admin).reencrypt().await
 }

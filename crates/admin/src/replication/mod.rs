@@ -20,6 +20,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     admin::error::{AdminError, AdminResult, coded, invalid, not_implemented},
     destinations::{DestinationKind, RemoteDestination},
@@ -35,6 +36,7 @@ use crate::operations::Admin;
 ///
 /// # Errors
 /// When the store does not respond.
+#[dyn_async]
 pub async fn watch_destinations(admin: &Admin) -> AdminResult<Vec<DestinationView>> {
     let views = status(admin, None).await?;
     for view in views.iter().filter(|view| !view.is_used && view.waiting == 0) {

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::keys::{KeyRing, LocalRootKey, RingStatus};
+use holdfast_macros::dyn_async;
 use holdfast_types::view::{NodeKmsView, RootKeyProbe};
 
 use super::{ReportStream, documents::one};
@@ -59,6 +60,7 @@ pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
 }
 
 /// The ring as this node last found it; `None` if the ring cannot be read now.
+#[dyn_async]
 pub async fn status(keys: &KeyRing) -> Option<RingStatus> {
     tokio::time::timeout(STATUS_WAIT, keys.status()).await.ok()?.ok()
 }

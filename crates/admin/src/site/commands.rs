@@ -1,6 +1,7 @@
 //! The commands that show and change the role of a paired cluster. Each can be repeated.
 
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::identity::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
@@ -12,6 +13,7 @@ const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 
 /// Whether a load balancer in front of both sites should send clients here. A cluster that was
 /// never paired may be an empty reinstallation, so it does not count.
+#[dyn_async]
 pub async fn is_primary(admin: &Admin) -> bool {
     admin.site().recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
 }

@@ -35,6 +35,7 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel};
 
 use crate::{
@@ -99,6 +100,7 @@ impl Feed {
     ///
     /// # Errors
     /// When a set has no read quorum.
+    #[dyn_async]
     pub async fn backlog(&self) -> Result<Vec<TargetBacklog>, StoreError> {
         let of_sets = try_join_all(self.sets_with_records().iter().map(backlog_in)).await?;
         let mut sums: BTreeMap<String, TargetBacklog> = BTreeMap::new();
@@ -118,6 +120,7 @@ impl Feed {
     ///
     /// # Errors
     /// When a set has no write quorum. Some events may be gone then.
+    #[dyn_async]
     pub async fn drop_backlog(&self, target: &str) -> Result<u64, StoreError> {
         let range = RecordRange::of(target, self.sets.now_micros() + 1);
         let sets = self.sets_with_records().iter();
@@ -126,6 +129,7 @@ impl Feed {
 
     /// Whether the events of all writes to these buckets are certainly stored. The buckets must
     /// accept no further writes.
+    #[dyn_async]
     pub async fn has_all_events(&self, buckets: &BTreeSet<BucketId>) -> bool {
         unsettled::are_settled(self.sets.all(), buckets).await
     }

@@ -10,6 +10,7 @@ use holdfast_crypt::{
     Key,
     key_ring::{KeyVersionId, NAME_BYTES_MAX, RingDocument, WrappedVersion, is_key_name},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::ClusterLevel;
 
 use crate::{
@@ -45,6 +46,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// [`StoreError::NoSuchKmsKey`], or why the key cannot be unwrapped.
+    #[dyn_async]
     pub async fn check(&self, name: &str) -> Result<(), StoreError> {
         self.for_writing(name).await.map(drop)
     }
@@ -80,6 +82,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// When the name is invalid, the cluster level is too low, or this node cannot open the ring.
+    #[dyn_async]
     pub async fn create(&self, name: &str) -> Result<bool, StoreError> {
         if !is_key_name(name) {
             let message = format!(
@@ -105,6 +108,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// [`StoreError::NoSuchKmsKey`], or when this node cannot open the ring.
+    #[dyn_async]
     pub async fn rotate(&self, name: &str) -> Result<usize, StoreError> {
         let _changing = self.changing.lock().await;
         if !self.exists(name).await? {
@@ -130,6 +134,7 @@ impl KeyRing {
     /// # Errors
     /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring
     /// is unchanged then.
+    #[dyn_async]
     pub async fn rewrap(&self) -> Result<Rewrapped, StoreError> {
         let _changing = self.changing.lock().await;
         self.rewrap_ring().await
@@ -167,6 +172,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// When the ring cannot be read.
+    #[dyn_async]
     pub async fn export(&self) -> Result<Option<Vec<u8>>, StoreError> {
         self.read().await?.content.map(|ring| ring.to_bytes().map_err(invalid)).transpose()
     }
@@ -176,6 +182,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// When the bytes are not a ring, or this node lacks the root key of either ring.
+    #[dyn_async]
     pub async fn import(&self, exported: &[u8]) -> Result<Rewrapped, StoreError> {
         let exported = RingDocument::from_bytes(exported).map_err(invalid)?;
         self.root(&exported.root).map_err(invalid)?;

@@ -2,6 +2,7 @@
 //! as they were wrapped, so none of this loses a key (INV-CRYPT-3).
 
 use holdfast_crypt::key_ring::{RingDocument, VersionState};
+use holdfast_macros::dyn_async;
 
 use crate::error::StoreError;
 
@@ -14,6 +15,7 @@ use super::{
 ///
 /// # Errors
 /// When the ring has no such key, this node lacks the ring's root key, or the level is too low.
+#[dyn_async]
 pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     keys.require_recovery_level().await?;
     let ring = keys.read().await?.content.filter(|ring| ring.keys.contains_key(name));
@@ -25,6 +27,7 @@ pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> 
 ///
 /// # Errors
 /// As [`check_remove`].
+#[dyn_async]
 pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;
     check_remove(keys, name).await?;
@@ -41,6 +44,7 @@ pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// When there is no such version, or the KMS is unavailable.
+#[dyn_async]
 pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), StoreError> {
     let _changing = keys.changing.lock().await;
     let not_removed = || refused(format!("key {name} has no removed versions"));
@@ -74,6 +78,7 @@ pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), Store
 /// # Errors
 /// When this node can open the ring, an outage or a refusal of the KMS leaves that unknown, or the
 /// level is too low.
+#[dyn_async]
 pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
 }
@@ -83,6 +88,7 @@ pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// As [`check_reset`].
+#[dyn_async]
 pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;
     let (known, mut ring) = read_lost(keys).await?;

@@ -14,6 +14,7 @@ use holdfast_crypt::{
     Key,
     key_ring::{KeyVersionId, RingDocument, VersionState, WrappedVersion},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::seam::Clock;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -149,6 +150,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// When the ring cannot be read.
+    #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let Some(ring) = self.read().await?.content else { return Ok(()) };
         // A request may have cached a key while it was being removed.

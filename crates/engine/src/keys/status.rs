@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_crypt::key_ring::{RingDocument, VersionState};
+use holdfast_macros::dyn_async;
 use holdfast_types::view::InactiveKeyView;
 
 use crate::error::StoreError;
@@ -56,6 +57,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// When the ring cannot be read.
+    #[dyn_async]
     pub async fn status(&self) -> Result<RingStatus, StoreError> {
         Ok(self.status_of(&self.read().await?))
     }

@@ -10,6 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId};
 use holdfast_register::{Candidate, Verdict, bucket::MoveWindow};
 use holdfast_types::{
@@ -46,6 +47,7 @@ impl LostSets {
     ///
     /// # Errors
     /// When the registry's set has no read quorum.
+    #[dyn_async]
     pub async fn buckets_in(&self, sets: &[SetIndex]) -> Result<Vec<BucketLoss>, StoreError> {
         let records = self.buckets.records().await?;
         let layout = self.sets.read_layout().await?;
@@ -71,6 +73,7 @@ impl LostSets {
     /// # Errors
     /// When the layout has changed since `planned_on`, or the registry is in one of the sets or
     /// has no write quorum.
+    #[dyn_async]
     pub async fn declare_lost(
         &self,
         planned_on: &Layout,
@@ -97,6 +100,7 @@ impl LostSets {
     ///
     /// # Errors
     /// When another set that is needed has no write quorum.
+    #[dyn_async]
     pub async fn finish_losses(&self) -> Result<(), StoreError> {
         let layout = self.sets.read_layout().await?;
         let lost: Vec<SetIndex> = layout.losses.iter().flat_map(|loss| loss.sets.clone()).collect();

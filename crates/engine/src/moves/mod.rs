@@ -52,6 +52,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId, PoolState};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{
@@ -285,6 +286,7 @@ impl Moves {
     ///
     /// # Errors
     /// When the registry's set has no read quorum.
+    #[dyn_async]
     pub async fn status(&self) -> Result<MoveStatus, StoreError> {
         let goal = self.sets.read_layout().await?.goal().0;
         let mut progress = read_progress(&self.buckets).await?;
@@ -325,6 +327,7 @@ impl Moves {
     ///
     /// # Errors
     /// When the registry's set has no write quorum.
+    #[dyn_async]
     pub async fn set_paused(&self, paused: bool) -> Result<(), StoreError> {
         edit_progress(&self.buckets, |progress| progress.paused = paused).await.map(drop)
     }
@@ -333,6 +336,7 @@ impl Moves {
     ///
     /// # Errors
     /// When the registry's set has no write quorum.
+    #[dyn_async]
     pub async fn set_rate(&self, rate_limit: u64) -> Result<(), StoreError> {
         edit_progress(&self.buckets, |progress| progress.rate_limit = rate_limit).await.map(drop)
     }
@@ -342,6 +346,7 @@ impl Moves {
     ///
     /// # Errors
     /// When that would give up nothing, or the registry's set has no write quorum.
+    #[dyn_async]
     pub async fn accept_loss(&self) -> Result<String, StoreError> {
         loss::accept_loss(self).await
     }
@@ -350,6 +355,7 @@ impl Moves {
     ///
     /// # Errors
     /// When the registry's set has no read quorum.
+    #[dyn_async]
     pub async fn lost_versions(&self, marker: &str) -> Result<LostVersionPage, StoreError> {
         loss::lost_versions(self, marker).await
     }
@@ -360,6 +366,7 @@ impl Moves {
     /// # Errors
     /// When a set lacks drives, the pool of `to` is not active or is being decommissioned, or
     /// another node is moving the registry.
+    #[dyn_async]
     pub async fn move_registry(&self, to: SetIndex) -> Result<(), StoreError> {
         let _only = self.moving_registry.lock().await;
         check_stays(self.sets.read_layout().await?, to)?;

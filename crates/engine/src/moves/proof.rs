@@ -2,6 +2,7 @@
 //! finds nothing live.
 
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_register::{Candidate, Verdict};
 use holdfast_types::{
@@ -26,6 +27,7 @@ impl Moves {
     ///
     /// # Errors
     /// When a bucket or the registry may still use the pool, or one of its sets lacks drives.
+    #[dyn_async]
     pub async fn prove_empty(&self, pool: usize) -> Result<PoolProof, StoreError> {
         let layout = self.sets.read_layout().await?;
         let goal = layout.goal().0;

@@ -10,6 +10,7 @@ mod shares;
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_drive_api::DriveRequest;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     Footprint, VersionId,
     view::{ClusterView, HealView, ObjectView, WorkerView},
@@ -52,6 +53,7 @@ impl Overview {
     }
 
     /// The cluster as it stands now.
+    #[dyn_async]
     pub async fn cluster(&self) -> ClusterView {
         // A node without traffic meets no refusals: it asks who is in the sets now.
         self.sets.hear_memberships().await;
@@ -60,11 +62,13 @@ impl Overview {
     }
 
     /// The repairs that should finish before the node with the URL `node` stops.
+    #[dyn_async]
     pub async fn repairs_before_stop(&self, node: &str) -> Vec<repairs::PendingRepairs> {
         self.repairs.lock().await.before_stop(&self.sets, node).await
     }
 
     /// The footprint of the objects in each active pool, by the pool's index.
+    #[dyn_async]
     pub async fn footprints(&self) -> BTreeMap<usize, Footprint> {
         footprints::of_pools(&self.sets).await
     }
@@ -102,6 +106,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`], [`StoreError::BelowQuorum`].
+    #[dyn_async]
     pub async fn locate(
         &self,
         bucket: &str,

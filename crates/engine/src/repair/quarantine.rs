@@ -17,6 +17,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use holdfast_macros::dyn_async;
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
@@ -186,6 +187,7 @@ impl Quarantine {
     }
 
     /// What is on record at this node, as an operator sees it.
+    #[dyn_async]
     pub async fn view(&self) -> QuarantineView {
         let all = self.records.lock().all();
         // Without the registry buckets are told by their ids.
@@ -260,6 +262,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] when this node has no such record.
+    #[dyn_async]
     pub async fn restore(&self, register: &str) -> Result<String, StoreError> {
         let place = self.register(register);
         let entry =

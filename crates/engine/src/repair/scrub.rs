@@ -7,6 +7,7 @@ use holdfast_drive_api::{
     DriveReply, DriveRequest,
     scrub::{ScrubPass, ScrubPhase, ScrubStatus},
 };
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     ScrubOrder,
     view::{ScrubPassView, ScrubRow, ScrubView},
@@ -27,6 +28,7 @@ impl Scrubs {
     }
 
     /// Tells every drive, and how each stands then.
+    #[dyn_async]
     pub async fn order(&self, order: ScrubOrder) -> ScrubView {
         self.sets.hear_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Scrub(order)).await;

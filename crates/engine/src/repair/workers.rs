@@ -213,6 +213,7 @@ impl Workers {
     }
 
     /// One pass of every worker over this node's drives, now.
+    #[dyn_async]
     pub async fn heal_now(&self) {
         if let Some(node) = self.sets.seams.local {
             self.work_off(node).await;

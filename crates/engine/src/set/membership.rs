@@ -16,6 +16,7 @@ use std::sync::Arc;
 use holdfast_drive_api::{
     Begin, DriveReply, DriveRequest, Issue, Issued, MemberReply, MemberRequest, Standing,
 };
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::Candidate;
 use holdfast_types::{
@@ -196,6 +197,7 @@ impl Membership {
 
     /// A set with fewer drives than a write needs. Asks them: a link that is up, or no bad news, does not
     /// say that the drives behind it are open.
+    #[dyn_async]
     pub async fn short_set(&self) -> Option<String> {
         for set in self.sets.all().iter().map(|set| &set.drives) {
             let answers = set.ask_members(MemberRequest::Membership).await;
@@ -226,6 +228,7 @@ impl Membership {
     }
 
     /// The drives of the active sets that respond to this process now, and say that they serve.
+    #[dyn_async]
     pub async fn serving_drives(&self) -> Vec<DriveId> {
         let mut replies = self.sets.ask_every_drive(&DriveRequest::Facts).await;
         replies.retain(|_, reply| matches!(reply, Ok(DriveReply::Facts(it)) if it.state.serves()));
@@ -243,6 +246,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::InvalidArgument`] when another drive of the set is being rebuilt.
+    #[dyn_async]
     pub async fn replace_drive(
         &self,
         set: SetIndex,
@@ -273,6 +277,7 @@ impl Membership {
     /// # Errors
     /// [`StoreError::InvalidArgument`] when the drive is the set's only one, or another is being rebuilt;
     /// [`StoreError::BelowQuorum`] naming the drives that are missing.
+    #[dyn_async]
     pub async fn check_replaceable(
         &self,
         set: SetIndex,
@@ -342,6 +347,7 @@ impl Membership {
     /// # Errors
     /// [`StoreError::InvalidArgument`] when a named drive is no member, or serves, or one that is not named does not
     /// answer; [`StoreError::BelowQuorum`] when fewer than R would be left.
+    #[dyn_async]
     pub async fn recover_set(
         &self,
         set: SetIndex,
@@ -398,6 +404,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`StoreError`] when too few others answer, or the drive does not.
+    #[dyn_async]
     pub async fn take_in(&self, set: SetIndex, drive: DriveId) -> Result<(), StoreError> {
         let handle = self.sets.at(set)?;
         let drives = &handle.drives;
@@ -438,6 +445,7 @@ impl Membership {
 
     /// Takes in where drives are, by the word of the nodes that have them: requests go there from now on. No set epoch
     /// is needed, for a request to the former place finds no such drive.
+    #[dyn_async]
     pub async fn locate_drives(&self, places: Places) {
         let places = Arc::new(places);
         for set in self.sets.all() {
@@ -456,11 +464,13 @@ impl Membership {
     }
 
     /// Learns the newest memberships from the drives that are there: at the start, when files may be old.
+    #[dyn_async]
     pub async fn hear(&self) {
         self.sets.hear_memberships().await;
     }
 
     /// Learns the newest memberships from the registers: what was decided and reached no drive yet.
+    #[dyn_async]
     pub async fn learn(&self) {
         for set in self.sets.all() {
             let key = SetLayout::register(set.index());

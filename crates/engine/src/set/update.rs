@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate, Conditional, DecideOutcome, Decided, DecidedAnswers, Decision, Destination, Failure,
     Machine, Subject, WRITE_ATTEMPTS_MAX,
@@ -42,10 +43,39 @@ pub(super) struct Updating<'a, D> {
 
 impl<D> Updating<'_, D> {
     /// Returns what was decided, and the register that was written to, if any was.
-    pub(super) async fn run<T: Send>(mut self) -> Result<(T, VersionId), StoreError>
+    pub(super) async fn run<T: Send>(self) -> Result<(T, VersionId), StoreError>
     where
         D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     {
+        let Self { set, scope, key, destination, subject, original, mut decide } = self;
+        let mut answers = Vec::new();
+        let mut indexed = |current: Option<&Candidate>, versions: &[Candidate]| {
+            let index = answers.len();
+            let (decision, answer) = match decide(current, versions)? {
+                DraftDecision::Keep(answer) => (DraftDecision::Keep(index), answer),
+                DraftDecision::Write(draft, answer) => (DraftDecision::Write(draft, index), answer),
+            };
+            answers.push(answer);
+            Ok(decision)
+        };
+        let decide = IndexedDecider(&mut indexed);
+        let mut updating = Updating { set, scope, key, destination, subject, original, decide };
+        let (index, version) = updating.run_indexed().await?;
+        Ok((answers.swap_remove(index), version))
+    }
+}
+
+type IndexedDecision = Result<DraftDecision<usize>, StoreError>;
+
+/// A caller's closure, with each of its answers replaced by an index. This lets all callers share
+/// one compiled copy of the protocol.
+struct IndexedDecider<'a>(
+    &'a mut (dyn FnMut(Option<&Candidate>, &[Candidate]) -> IndexedDecision + Send),
+);
+
+impl Updating<'_, IndexedDecider<'_>> {
+    #[dyn_async]
+    async fn run_indexed(&mut self) -> Result<(usize, VersionId), StoreError> {
         let drives = &self.set.drives;
         // Who waits for drives keeps nobody else from the key.
         drives.writable().await?;
@@ -76,13 +106,7 @@ impl<D> Updating<'_, D> {
     }
 
     /// All attempts under one membership of the set.
-    async fn under_membership<T: Send>(
-        &mut self,
-        route: &Route,
-    ) -> Result<(T, VersionId), StoreError>
-    where
-        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
-    {
+    async fn under_membership(&mut self, route: &Route) -> Result<(usize, VersionId), StoreError> {
         let drives = &self.set.drives;
         let end = task::after(drives.knobs.call);
         let mut drafts = Drafts::new(&self.set.bodies, self.scope, route);
@@ -120,14 +144,11 @@ impl<D> Updating<'_, D> {
 
     /// As [`Self::as_one_operation`]. Like a read, it is retried while another writer's entry
     /// cannot be adopted, because that writer is about to finish or replace it.
-    async fn until_resolved<T: Send>(
+    async fn until_resolved(
         &mut self,
         route: &Route,
-        drafts: &mut Drafts<'_, T>,
-    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError>
-    where
-        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
-    {
+        drafts: &mut Drafts<'_>,
+    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError> {
         let drives = &self.set.drives;
         let end = task::after(2 * RETRY_PAUSE_MAX);
         let mut wait = drives.knobs.young_writer;
@@ -154,15 +175,8 @@ impl<D> Updating<'_, D> {
     }
 
     /// What the caller decides, unless an object lock protects the entry that it would replace.
-    fn decision<T>(
-        &mut self,
-        current: Option<&Candidate>,
-        versions: &[Candidate],
-    ) -> Result<DraftDecision<T>, StoreError>
-    where
-        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError>,
-    {
-        let decided = (self.decide)(current, versions)?;
+    fn decision(&mut self, current: Option<&Candidate>, versions: &[Candidate]) -> IndexedDecision {
+        let decided = (self.decide.0)(current, versions)?;
         let register = match self.destination {
             _ if self.original.is_some() => return Ok(decided),
             Destination::Register(version) => version,
@@ -180,14 +194,11 @@ impl<D> Updating<'_, D> {
     }
 
     /// Drives one machine to its end, in as many shapes as the set needs.
-    async fn as_one_operation<T: Send>(
+    async fn as_one_operation(
         &mut self,
         route: &Route,
-        drafts: &mut Drafts<'_, T>,
-    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError>
-    where
-        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
-    {
+        drafts: &mut Drafts<'_>,
+    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError> {
         let set @ Set { drives, .. } = self.set;
         drives.writable().await?;
         let end = task::after(drives.knobs.call);
@@ -252,18 +263,18 @@ impl<D> Updating<'_, D> {
 }
 
 /// What was decided so far.
-struct Drafts<'a, T> {
+struct Drafts<'a> {
     bodies: &'a Bodies,
     cause: UnknownCause,
     /// The newest stamp under which the write may go on.
     scope: BucketStamp,
     route: &'a Route,
-    answers: DecidedAnswers<T, StoreError>,
+    answers: DecidedAnswers<usize, StoreError>,
     /// The last one to write, in its last shape.
     staged: Option<Arc<Staged>>,
 }
 
-impl<'a, T> Drafts<'a, T> {
+impl<'a> Drafts<'a> {
     fn new(bodies: &'a Bodies, scope: BucketStamp, route: &'a Route) -> Self {
         let cause = UnknownCause::default();
         Self { bodies, cause, scope, route, answers: DecidedAnswers::default(), staged: None }
@@ -282,7 +293,7 @@ impl<'a, T> Drafts<'a, T> {
     /// What to write, ready for its drives. One operation has one shape: drives that took the first attempt
     /// hold its shards, and `k_v` may have changed with the drives that are up. So what is decided once more
     /// is written in the shape that it has come to.
-    async fn stage(&mut self, draft: Draft, answer: T) -> Result<Arc<Staged>, StoreError> {
+    async fn stage(&mut self, draft: Draft, answer: usize) -> Result<Arc<Staged>, StoreError> {
         let is_same = self.answers.write(draft.operation, answer);
         if let Some(staged) = self.staged.as_ref().filter(|_| is_same) {
             return Ok(staged.clone());

@@ -140,6 +140,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node cannot be asked, or could not keep it.
+    #[dyn_async]
     pub async fn survey(
         &self,
         incarnations: Vec<v1::DriveIncarnation>,
@@ -152,6 +153,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node did not keep it, or its reply was lost.
+    #[dyn_async]
     pub async fn propose(&self, document: Bytes) -> Result<(), DriveError> {
         let document = v1::LayoutDocument { document };
         self.startup(|mut client| async move { client.propose(document).await }).await.map(drop)
@@ -161,6 +163,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node did not format them, or its reply was lost.
+    #[dyn_async]
     pub async fn commit(&self, document: Bytes) -> Result<(), DriveError> {
         let document = v1::LayoutDocument { document };
         self.startup(|mut client| async move { client.commit(document).await }).await.map(drop)
@@ -170,6 +173,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node cannot be asked, or is of a release that knows no orders.
+    #[dyn_async]
     pub async fn witness(&self, order: String) -> Result<bool, DriveError> {
         let order = v1::Order { order };
         let answer = self.startup(|mut client| async move { client.witness(order).await }).await;
@@ -180,6 +184,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node cannot be reached, is of a release without levels, or could not mark a drive.
+    #[dyn_async]
     pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
         self.startup(|mut client| async move { client.level(request).await }).await
     }
@@ -189,6 +194,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// When the node cannot be asked, or is of a release that does not know the question.
+    #[dyn_async]
     pub async fn report(
         &self,
         question: String,
@@ -207,6 +213,7 @@ impl RemoteNode {
     ///
     /// # Errors
     /// As there.
+    #[dyn_async]
     pub async fn report_in_bulk(
         &self,
         question: String,

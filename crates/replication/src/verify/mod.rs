@@ -28,6 +28,7 @@ use std::{
 
 use holdfast_engine::{ChangeFeed, StoreError};
 use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobState, JobView};
 
@@ -124,6 +125,7 @@ impl Verifier {
     }
 
     /// The present recovery point (INV-REPAIR-1). It costs a short scan of every set.
+    #[dyn_async]
     pub async fn recovery_point(&self, id: &str) -> RecoveryPoint {
         let point = Box::pin(self.read_recovery_point(id)).await;
         point.unwrap_or_else(|error| RecoveryPoint::Unknown(error.to_string()))
@@ -133,6 +135,7 @@ impl Verifier {
     ///
     /// # Errors
     /// When the destination does not exist, or the job cannot be stored.
+    #[dyn_async]
     pub async fn verify(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         Box::pin(self.jobs.start(self.draft(VERIFY, &destination, content))).await
@@ -143,6 +146,7 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Self::verify`].
+    #[dyn_async]
     pub async fn resync(&self, id: &str) -> Result<JobView, StoreError> {
         self.repair(id, false).await
     }
@@ -151,6 +155,7 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Self::verify`].
+    #[dyn_async]
     pub async fn repair(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
@@ -169,6 +174,7 @@ impl Verifier {
     ///
     /// # Errors
     /// When that cannot be stored.
+    #[dyn_async]
     pub async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
         let losses = self.context.feed.losses();
@@ -183,6 +189,7 @@ impl Verifier {
     ///
     /// # Errors
     /// When the cluster's documents cannot be read.
+    #[dyn_async]
     pub async fn last_repair(&self, id: &str) -> Result<Option<JobView>, StoreError> {
         let ledger = self.ledger.read().await?;
         let Some(record) = ledger.get(id) else { return Ok(None) };
@@ -193,6 +200,7 @@ impl Verifier {
     ///
     /// # Errors
     /// When a set or a document cannot be read.
+    #[dyn_async]
     pub async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
         let destination = self.context.destination(id).await?;

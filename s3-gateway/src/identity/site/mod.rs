@@ -13,6 +13,7 @@ use holdfast_engine::{
     shared_settings::SITE_BUCKET,
 };
 use holdfast_iam::directory::SealingKeys;
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     ClusterLevel, OperationId,
     seam::{Clock, Random},
@@ -52,6 +53,7 @@ impl SiteDocument {
     ///
     /// # Errors
     /// When the store does not respond.
+    #[dyn_async]
     pub async fn read(&self) -> Result<Arc<SiteState>, StoreError> {
         Ok(Box::pin(self.document.read(self)).await?.content)
     }
@@ -82,6 +84,7 @@ impl SiteDocument {
     ///
     /// # Errors
     /// The error of `edit`, or when the store does not respond.
+    #[dyn_async]
     pub async fn change(
         &self,
         edit: &(dyn Fn(&mut SiteState) -> Result<(), StoreError> + Send + Sync),
@@ -132,6 +135,7 @@ impl SiteDocument {
     ///
     /// # Errors
     /// When the cluster is read-only, or as [`ObjectStore::create_bucket_with`].
+    #[dyn_async]
     pub async fn create_bucket(
         &self,
         name: &str,

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use actix::prelude::*;
 use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest, node::Node as _};
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, DriveState};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -161,6 +162,7 @@ impl NodeHandle {
 
     /// Waits until each drive serves or is known not to, at most for `timeout`. `false` when some
     /// are still being opened: they join when they are.
+    #[dyn_async]
     pub async fn opened(&self, timeout: Duration) -> bool {
         let wait = async {
             loop {
@@ -179,6 +181,7 @@ impl NodeHandle {
 
     /// Facts of every seat, in the order of the configuration; a drive that does not answer within
     /// `timeout` is listed with what is known of it.
+    #[dyn_async]
     pub async fn drives(&self, timeout: Duration) -> Vec<DriveFacts> {
         let routes = self.shared.routes();
         let seats: Vec<_> = routes.seats.iter().flatten().cloned().collect();
@@ -213,6 +216,7 @@ impl NodeHandle {
     /// Ends the node: new requests are refused, what is under way has `timeout` to end, each drive's
     /// log gets a last flush. `false` when some drive did not close in time: what it acknowledged is
     /// safe all the same.
+    #[dyn_async]
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         self.shared.close();
         let drained = self.shared.operations.acquire_many(self.shared.limits.operations as u32);

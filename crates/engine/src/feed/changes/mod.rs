@@ -21,6 +21,7 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 
 use crate::{
@@ -84,6 +85,7 @@ impl ChangeFeed {
     ///
     /// # Errors
     /// When no set accepts them. Some may be stored then.
+    #[dyn_async]
     pub async fn enqueue(
         &self,
         destination: &str,
@@ -104,6 +106,7 @@ impl ChangeFeed {
     ///
     /// # Errors
     /// When a set has no read quorum.
+    #[dyn_async]
     pub async fn delivered_before(&self, destination: &str) -> Result<u64, StoreError> {
         let mut before = self.sets.now_micros();
         // Other nodes may store records in a pool that this one has not heard of.
@@ -128,6 +131,7 @@ impl ChangeFeed {
     ///
     /// # Errors
     /// When a set has no read quorum.
+    #[dyn_async]
     pub async fn backlog(&self, destination: &str) -> Result<ChangeBacklog, StoreError> {
         let counts = self.ranges(destination).into_iter().map(count_in);
         let parts = try_join_all(counts).await?;
@@ -143,6 +147,7 @@ impl ChangeFeed {
     ///
     /// # Errors
     /// When a set has no read quorum.
+    #[dyn_async]
     pub async fn waiting(
         &self,
         destination: &str,
@@ -167,6 +172,7 @@ impl ChangeFeed {
     ///
     /// # Errors
     /// When a set has no write quorum. Some changes may be gone then.
+    #[dyn_async]
     pub async fn drop_backlog(&self, destination: &str) -> Result<u64, StoreError> {
         let mut dropped = 0;
         for (set, range) in self.ranges(destination) {
