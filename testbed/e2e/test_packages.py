@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import subprocess
+import urllib.request
 from pathlib import Path
 
 import pytest
@@ -186,6 +187,13 @@ def test_what_is_stored_outlives_the_package(machine, start):
     daemon = machine.serve()
     s3.create_bucket(Bucket="kept")
     s3.put_object(Bucket="kept", Key="k", Body=body)
+    # The S3 port redirects browsers to the console, whose files must be in the program.
+    browser = {"User-Agent": "Mozilla/5.0", "Accept": "text/html"}
+    request = urllib.request.Request(f"http://127.0.0.1:{machine.port}/", headers=browser)
+    with urllib.request.urlopen(request, timeout=TIMEOUT) as page:
+        assert page.read() == (ROOT / "crates/console/web/index.html").read_bytes()
+    version = run("dpkg-deb", "--field", first, "Version").stdout.strip()
+    assert machine.run("holdfastd", "--version").stdout.split()[1] == version
 
     install(second)
     assert machine.run(*CERTS).stdout == "holdfast:holdfast 750\n", "it stays as its owner left it"

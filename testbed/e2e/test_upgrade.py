@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import BIN, Cluster, Daemon, client, free_port, is_ready, until, wait_ready
+from event_targets import Webhook, set_rule
+from harness import BIN, Cluster, Daemon, client, free_port, is_ready, run, until, wait_ready
+from test_encryption import MODES, SETTINGS, SSE_C
 from test_pools import fill, is_formatted, operator, stored
 
 NEW = BIN / "holdfastd"
@@ -86,19 +88,22 @@ class Load:
         while not self.stopping.wait(0.05):
             with self.busy:
                 writer, reader = random.sample([s3 for n, s3 in enumerate(self.clients, 1) if n != self.avoided], 2)
-                key, body = f"key-{len(self.objects)}", os.urandom(random.choice([10, 5_000, 600_000]))
                 try:
-                    writer.put_object(Bucket="data", Key=key, Body=body, Tagging="from=load")
-                    self.objects[key] = body
-                    key = random.choice(list(self.objects))
-                    tags = [{"Key": "round", "Value": str(len(self.objects))}]
-                    writer.put_object_tagging(Bucket="data", Key=key, Tagging={"TagSet": tags})
-                    assert reader.get_object(Bucket="data", Key=key)["Body"].read() == self.objects[key], key
-                    assert reader.get_object_tagging(Bucket="data", Key=key)["TagSet"] == tags, key
-                    listed = reader.list_objects_v2(Bucket="data", Prefix=key)["Contents"][0]
-                    assert (listed["Key"], listed["Size"]) == (key, len(self.objects[key]))
+                    self.step(writer, reader)
                 except Exception as error:
                     self.failures.append(repr(error))
+
+    def step(self, writer, reader):
+        key, body = f"key-{len(self.objects)}", os.urandom(random.choice([10, 5_000, 600_000]))
+        writer.put_object(Bucket="data", Key=key, Body=body, Tagging="from=load")
+        self.objects[key] = body
+        key = random.choice(list(self.objects))
+        tags = [{"Key": "round", "Value": str(len(self.objects))}]
+        writer.put_object_tagging(Bucket="data", Key=key, Tagging={"TagSet": tags})
+        assert reader.get_object(Bucket="data", Key=key)["Body"].read() == self.objects[key], key
+        assert reader.get_object_tagging(Bucket="data", Key=key)["TagSet"] == tags, key
+        listed = reader.list_objects_v2(Bucket="data", Prefix=key)["Contents"][0]
+        assert (listed["Key"], listed["Size"]) == (key, len(self.objects[key]))
 
     def avoid(self, node):
         """Takes a node out of the rotation as a load balancer would, after some more requests to all."""
@@ -111,6 +116,57 @@ class Load:
     def stop(self):
         self.stopping.set()
         self.thread.join()
+
+
+class VersionLoad(Load):
+    """Adds versions in each encryption mode, and delete markers, to keys named after the modes."""
+
+    def __init__(self, cluster):
+        self.markers = set()
+        super().__init__(cluster)
+
+    def step(self, writer, reader):
+        # The periods 4, 3, 5 and 7 have no common factor, so every mode meets every case.
+        count = len(self.objects)
+        mode = list(MODES)[count % len(MODES)]
+        body = os.urandom([10, 5_000, 600_000][count % 3])
+        if count % 5 == 0:
+            self.complete(reader, self.upload(writer, mode, body), body)
+        else:
+            stored = writer.put_object(Bucket="data", Key=mode, Body=body, **MODES[mode])
+            self.objects[mode, stored["VersionId"]] = body
+        if count % 7 == 0:
+            self.markers.add((mode, writer.delete_object(Bucket="data", Key=mode)["VersionId"]))
+        self.check(reader, *list(self.objects)[-1])
+        self.check(reader, *random.choice(list(self.objects)))
+
+    @staticmethod
+    def address(mode):
+        return {"Bucket": "data", "Key": mode} | (SSE_C if mode == "customer" else {})
+
+    def upload(self, s3, mode, body):
+        """Begins a multipart upload, and returns the arguments that complete it."""
+        created = s3.create_multipart_upload(Bucket="data", Key=mode, **MODES[mode])
+        upload = self.address(mode) | {"UploadId": created["UploadId"]}
+        etag = s3.upload_part(**upload, PartNumber=1, Body=body)["ETag"]
+        return upload | {"MultipartUpload": {"Parts": [{"PartNumber": 1, "ETag": etag}]}}
+
+    def complete(self, s3, upload, body):
+        self.objects[upload["Key"], s3.complete_multipart_upload(**upload)["VersionId"]] = body
+
+    def check(self, s3, mode, version):
+        found = s3.get_object(**self.address(mode), VersionId=version)
+        assert found["Body"].read() == self.objects[mode, version], (mode, version)
+        for field in ("ServerSideEncryption", "SSECustomerAlgorithm"):
+            assert found.get(field) == MODES[mode].get(field), (mode, version)
+
+    def check_all(self, s3):
+        pages = list(s3.get_paginator("list_object_versions").paginate(Bucket="data"))
+        for kind, expected in [("Versions", self.objects), ("DeleteMarkers", self.markers)]:
+            listed = [(it["Key"], it["VersionId"]) for page in pages for it in page.get(kind, [])]
+            assert sorted(listed) == sorted(expected)
+        for mode, version in self.objects:
+            self.check(s3, mode, version)
 
 
 def test_a_new_cluster_starts_at_the_newest_level(make):
@@ -226,6 +282,67 @@ def check_the_old_release_leaves_the_drives_alone(cluster, old):
     assert [files(drive) for drive in node["drives"]] == before
     restart(cluster, 4, NEW, stop=False)
     cluster.wait_healthy()
+
+
+@pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
+def test_versions_encryption_and_waiting_events_survive_an_upgrade_under_load(old, make):
+    """The webhook fails until the level is raised, so the events of both releases have to wait."""
+    cluster = make(4, 1, holdfastd=old, tls=True, env=SETTINGS)
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="data")
+    s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+    with Webhook() as hook:
+        cluster.adminctl("events", "set", "hook:webhook", f"endpoint={hook.url}")
+        set_rule(s3, "data", "hook:webhook", "s3:ObjectCreated:*", "s3:ObjectRemoved:*")
+        hook.status = 503
+        load = VersionLoad(cluster)
+        try:
+            uploads = [load.upload(s3, mode, b"begun before") for mode in MODES]
+            until("events should wait", lambda: load.failures or waiting_events(cluster) > 30)
+            for node in (1, 2, 3, 4):
+                load.avoid(node)
+                restart(cluster, node, NEW)
+                check_reported_builds(cluster, [NEW] * node + [old] * (4 - node))
+            load.avoid(None)
+            cluster.adminctl("level", "raise", "--yes")
+            assert marks(cluster) == [4, 4, 4, 4]
+            load.avoid(None)
+        finally:
+            load.stop()
+        assert load.failures == []
+        for upload in uploads:
+            load.complete(cluster.s3(2), upload, b"begun before")
+        load.check_all(cluster.s3(3))
+
+        assert hook.messages == []
+        hook.status = 200
+        expected = set(load.objects) | load.markers
+
+        def difference():
+            objects = (message["Records"][0]["s3"]["object"] for message in hook.messages[:])
+            return expected ^ {(it["key"], it["versionId"]) for it in objects}
+
+        until("every event should arrive", lambda: not difference(), details=difference)
+        until("no event should wait", lambda: waiting_events(cluster) == 0)
+        print(f"{len(load.objects)} versions, {len(expected)} events")
+
+
+def waiting_events(cluster):
+    return cluster.ask("events", "status")[0]["waiting"]
+
+
+def check_reported_builds(cluster, programs):
+    """Old and new nodes both report each node's build as its `--version` prints it."""
+    cluster.wait_healthy()
+    builds = [run(program, "--version").stdout.strip().split(" ", 1)[1] for program in programs]
+    for node in (1, len(programs)):
+        reported = {
+            it["node"]: f"{it['version']} ({it['commit']})".removesuffix(" ()")
+            for it in cluster.ask("status", node=node)["versions"]
+        }
+        assert reported == dict(zip(cluster.endpoints, builds, strict=True))
+    line = cluster.adminctl("status").stdout.splitlines()[-1]
+    assert all(build in line for build in builds), line
 
 
 @pytest.mark.long("it needs the previous release; CI adds pools to new clusters")
