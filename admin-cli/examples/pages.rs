@@ -25,5 +25,6 @@ fn main() -> io::Result<()> {
         // A page for each command, as `man adminctl-drive-replace`.
         clap_mangen::generate_to(command, &folder)?;
     }
-    Ok(())
+    let page = folder.join("holdfastd.1");
+    fs::write(&page, fs::read_to_string(&page)? + &holdfast_settings::man_section())
 }

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, path::Path};
 
-use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
+use clap::{Command, CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 
 use super::{
     cli::{Cli, DaemonCommand},
@@ -25,7 +25,7 @@ impl Cli {
         if let Some(command) = command_at(&arguments) {
             arguments[1..=command].rotate_right(1);
         }
-        let cli = Self::try_parse_from(arguments)?;
+        let cli = Self::from_arg_matches(&command_with_help().try_get_matches_from(arguments)?)?;
         if cli.command.is_none() {
             cli.server.volumes.first().map_or(Ok(()), |word| check_word(word))?;
         }
@@ -39,6 +39,20 @@ impl Cli {
         minio_flags.extend(common.certs_dir.iter().map(|dir| dir.display().to_string()));
         Ok(Self { minio_flags, ..cli })
     }
+}
+
+/// The command line, with all settings in the long help of each role.
+fn command_with_help() -> Command {
+    let settings = holdfast_settings::help();
+    let with_settings = |command: Command| {
+        command
+            .after_help("--help also lists the environment variables.")
+            .after_long_help(&settings)
+    };
+    with_settings(Cli::command())
+        .max_term_width(holdfast_settings::HELP_COLUMNS)
+        .mut_subcommand("server", with_settings)
+        .mut_subcommand("gateway", with_settings)
 }
 
 /// Where the command stands behind flags that nodes and gateways have.

@@ -5,22 +5,6 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 /// Holdfast: an S3 object store for clusters of nodes with local drives.
-///
-/// Environment variables: HOLDFAST_VOLUMES, HOLDFAST_ADDRESS, HOLDFAST_CONSOLE_ADDRESS,
-/// HOLDFAST_CONSOLE_URL, HOLDFAST_PUBLIC_URL, HOLDFAST_OPENID_CLIENT_SECRET,
-/// HOLDFAST_OPENID_SCOPES, HOLDFAST_NODES, HOLDFAST_ROOT_USER, HOLDFAST_ROOT_PASSWORD,
-/// HOLDFAST_CLUSTER_SECRET, HOLDFAST_CLUSTER_SECRET_OLD, HOLDFAST_CERTS_DIR, HOLDFAST_DOMAIN,
-/// HOLDFAST_REGION, HOLDFAST_ARBITERS, HOLDFAST_MEMORY, HOLDFAST_REQUESTS, HOLDFAST_METRICS,
-/// HOLDFAST_READ_CACHE, HOLDFAST_AUDIT_FILE, HOLDFAST_AUDIT_WEBHOOK, HOLDFAST_AUDIT_WEBHOOK_TOKEN,
-/// HOLDFAST_CONSOLE_SESSION_DURATION, HOLDFAST_OPENID_CLAIM_USERINFO,
-/// HOLDFAST_OPENID_DISPLAY_NAME, HOLDFAST_OPENID_SIGN_OUT,
-/// HOLDFAST_OPENID_CONFIG_URL, HOLDFAST_OPENID_CLIENT_ID, HOLDFAST_OPENID_CLAIM_NAME,
-/// HOLDFAST_OPENID_ROLE_POLICY, HOLDFAST_PUBLIC_ACCESS, HOLDFAST_TRUSTED_PROXIES,
-/// HOLDFAST_KMS_KEY, HOLDFAST_RUNTIMES, HOLDFAST_DEFAULT_BUCKETS, HOLDFAST_PROVISION_FILE,
-/// HOLDFAST_LDAP_SERVER_ADDR and the other LDAP settings, HOLDFAST_HUB_BUCKET,
-/// HOLDFAST_CORS_ALLOW_ORIGIN, HOLDFAST_STALE_UPLOADS_EXPIRY, HOLDFAST_LOG, HOLDFAST_LOG_FORMAT.
-///
-/// Flags override environment variables. If a variable is not set, its MinIO equivalent is used.
 #[derive(Parser, Debug, Clone, Default)]
 #[command(name = "holdfastd", version = env!("BUILD_VERSION"))]
 #[command(args_conflicts_with_subcommands = true)]
@@ -98,8 +82,8 @@ pub struct CommonArgs {
     /// [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
-    /// Address of the web console, or off [default: :9001 for a node without arguments, otherwise a
-    /// free port, which is logged]
+    /// Address of the web console, or off [default: :9001 with the default volumes and S3 port,
+    /// otherwise a free port, which is logged]
     #[arg(long, value_name = "HOST:PORT", overrides_with = "console_address")]
     pub console_address: Option<String>,
     /// Enable TLS for clients and between nodes. The directory contains public.crt, private.key,

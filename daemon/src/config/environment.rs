@@ -4,7 +4,9 @@
 //! An ignored setting changes what a node is: a node without its volumes is an empty store. A name that is close to a
 //! known one is therefore refused, with the name that was probably meant. Other unknown names are reported.
 
-use std::{collections::HashMap, io};
+use std::{collections::HashMap, io, sync::LazyLock};
+
+use holdfast_settings::{PREFIX, Setting};
 
 use super::{
     minio,
@@ -13,85 +15,13 @@ use super::{
 };
 use crate::failure::FatalError;
 
-/// The prefix of all settings.
-const PREFIX: &str = "HOLDFAST_";
-
-/// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 73] = [
-    "ADDRESS",
-    "ARBITERS",
-    "AUDIT_FILE",
-    "AUDIT_WEBHOOK",
-    "AUDIT_WEBHOOK_TOKEN",
-    "CA",
-    "CERTS_DIR",
-    "CLUSTER_SECRET",
-    "CLUSTER_SECRET_OLD",
-    "CONSOLE_ADDRESS",
-    "CONSOLE_SESSION_DURATION",
-    "CONSOLE_URL",
-    "CORS_ALLOW_ORIGIN",
-    "DEFAULT_BUCKETS",
-    "DOMAIN",
-    "ENCRYPTION",
-    "ENDPOINT",
-    "FAULTS",
-    "HUB_BUCKET",
-    "IMPORT_FROM",
-    "KMS_CACHE_TTL",
-    "KMS_DEFAULT_KEY",
-    "KMS_KEY",
-    "KMS_KEY_OLD",
-    "KMS_VAULT_CA",
-    "KMS_VAULT_MOUNT",
-    "KMS_VAULT_NAMESPACE",
-    "KMS_VAULT_ROLE_ID",
-    "KMS_VAULT_SECRET_ID",
-    "KMS_VAULT_TOKEN_FILE",
-    "KMS_VAULT_URL",
-    "KMS_VAULT_URL_OLD",
-    "LDAP_GROUP_SEARCH_BASE_DN",
-    "LDAP_GROUP_SEARCH_FILTER",
-    "LDAP_LOOKUP_BIND_DN",
-    "LDAP_LOOKUP_BIND_PASSWORD",
-    "LDAP_REFRESH_INTERVAL",
-    "LDAP_SERVER_ADDR",
-    "LDAP_SERVER_INSECURE",
-    "LDAP_SERVER_STARTTLS",
-    "LDAP_TLS_SKIP_VERIFY",
-    "LDAP_USER_DN_SEARCH_BASE_DN",
-    "LDAP_USER_DN_SEARCH_FILTER",
-    "LOG",
-    "LOG_FORMAT",
-    "MEMORY",
-    "METRICS",
-    "NODES",
-    "OPENID_CLAIM_NAME",
-    "OPENID_CLAIM_USERINFO",
-    "OPENID_CLIENT_ID",
-    "OPENID_CLIENT_SECRET",
-    "OPENID_CONFIG_URL",
-    "OPENID_DISPLAY_NAME",
-    "OPENID_ROLE_POLICY",
-    "OPENID_SCOPES",
-    "OPENID_SIGN_OUT",
-    "OUTBOUND_ALLOW",
-    "PROVISION_FILE",
-    "PUBLIC_ACCESS",
-    "PUBLIC_URL",
-    "READ_CACHE",
-    "REGION",
-    "REQUESTS",
-    "ROOT_PASSWORD",
-    "ROOT_USER",
-    "RUNTIMES",
-    "SABOTAGE",
-    "SCALE",
-    "SESSION_TOKEN",
-    "STALE_UPLOADS_EXPIRY",
-    "TRUSTED_PROXIES",
-    "VOLUMES",
-];
+/// The settings of the daemon and of adminctl, without the prefix. They are sorted, so that the
+/// correction of a misspelt name does not depend on the order of the help.
+static KNOWN: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let mut names: Vec<_> = holdfast_settings::all().filter_map(Setting::short_name).collect();
+    names.sort_unstable();
+    names
+});
 
 /// Other names that people use, and the settings that they mean.
 const ELSEWHERE: [(&str, &str); 15] = [
@@ -116,18 +46,8 @@ const ELSEWHERE: [(&str, &str); 15] = [
 const IN_FILE: &str = "_FILE";
 
 /// The settings that may stand in a file.
-const SECRETS: [&str; 10] = [
-    "ROOT_USER",
-    "ROOT_PASSWORD",
-    "CLUSTER_SECRET",
-    "CLUSTER_SECRET_OLD",
-    "KMS_KEY",
-    "KMS_KEY_OLD",
-    "KMS_VAULT_SECRET_ID",
-    "LDAP_LOOKUP_BIND_PASSWORD",
-    "AUDIT_WEBHOOK_TOKEN",
-    "OPENID_CLIENT_SECRET",
-];
+static SECRETS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| holdfast_settings::secrets().filter_map(Setting::short_name).collect());
 
 /// The settings, and notes about them.
 #[derive(Debug, Default)]
@@ -159,11 +79,11 @@ impl Environment {
         for name in names.iter().filter(|name| !of_providers.contains(name)) {
             settled.check_name(name, &is_open)?;
         }
-        for secret in SECRETS {
+        for secret in SECRETS.iter() {
             settled.check_value(&format!("{secret}{IN_FILE}"))?;
             settled.read_file(&format!("{PREFIX}{secret}"), &read)?;
         }
-        for known in KNOWN {
+        for known in KNOWN.iter() {
             settled.check_value(known)?;
         }
         settled.note_known_password();
@@ -287,8 +207,8 @@ impl Environment {
         if let Some((right, _)) = theirs.filter(|_| !is_service_link(name, value)) {
             return Err(misspelt(name, right));
         }
-        let in_files = SECRETS.into_iter().map(|known| (known, IN_FILE));
-        let mut all = KNOWN.into_iter().map(|known| (known, "")).chain(in_files);
+        let in_files = SECRETS.iter().copied().map(|known| (known, IN_FILE));
+        let mut all = KNOWN.iter().copied().map(|known| (known, "")).chain(in_files);
         let found = all.find(|(known, in_file)| {
             let whole = format!("{PREFIX}{known}{in_file}");
             let slips = slips(upper, &whole);
@@ -409,7 +329,7 @@ fn meant(rest: &str) -> Option<&'static str> {
         return Some(known);
     }
     let slips = |known: &&str| slips(rest, known);
-    let nearest = KNOWN.into_iter().min_by_key(|known| slips(known))?;
+    let nearest = KNOWN.iter().copied().min_by_key(|known| slips(known))?;
     let bound = SLIPS_MAX.min(nearest.len() / 3);
     if slips(&nearest) <= bound {
         return Some(nearest);
@@ -422,7 +342,7 @@ fn meant(rest: &str) -> Option<&'static str> {
         rest.len() >= 4 && (ends || known.starts_with(rest))
             || known.len() >= 5 && rest.starts_with(known)
     };
-    KNOWN.into_iter().find(part)
+    KNOWN.iter().copied().find(part)
 }
 
 #[cfg(test)]

@@ -38,42 +38,6 @@ const SECRETS: &str = "/run/secrets";
 /// MinIO's certificates folder, below the user's.
 const HOME_CERTS: &str = ".minio/certs";
 
-/// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 32] = [
-    ("VOLUMES", &["MINIO_VOLUMES"]),
-    ("ADDRESS", &["MINIO_ADDRESS"]),
-    ("DEFAULT_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
-    ("DOMAIN", &["MINIO_DOMAIN"]),
-    ("REGION", &["MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"]),
-    ("CERTS_DIR", &["MINIO_CERTS_DIR"]),
-    ("CORS_ALLOW_ORIGIN", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
-    ("STALE_UPLOADS_EXPIRY", &["MINIO_API_STALE_UPLOADS_EXPIRY"]),
-    ("METRICS", &["MINIO_PROMETHEUS_AUTH_TYPE"]),
-    ("LDAP_GROUP_SEARCH_BASE_DN", &["MINIO_IDENTITY_LDAP_GROUP_SEARCH_BASE_DN"]),
-    ("LDAP_GROUP_SEARCH_FILTER", &["MINIO_IDENTITY_LDAP_GROUP_SEARCH_FILTER"]),
-    ("LDAP_LOOKUP_BIND_DN", &["MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN"]),
-    ("LDAP_LOOKUP_BIND_PASSWORD", &["MINIO_IDENTITY_LDAP_LOOKUP_BIND_PASSWORD"]),
-    ("LDAP_SERVER_ADDR", &["MINIO_IDENTITY_LDAP_SERVER_ADDR"]),
-    ("LDAP_SERVER_INSECURE", &["MINIO_IDENTITY_LDAP_SERVER_INSECURE"]),
-    ("LDAP_SERVER_STARTTLS", &["MINIO_IDENTITY_LDAP_SERVER_STARTTLS"]),
-    ("LDAP_TLS_SKIP_VERIFY", &["MINIO_IDENTITY_LDAP_TLS_SKIP_VERIFY"]),
-    ("LDAP_USER_DN_SEARCH_BASE_DN", &["MINIO_IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN"]),
-    ("LDAP_USER_DN_SEARCH_FILTER", &["MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER"]),
-    ("OPENID_CONFIG_URL", &["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
-    ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),
-    ("OPENID_CLAIM_NAME", &["MINIO_IDENTITY_OPENID_CLAIM_NAME"]),
-    ("OPENID_ROLE_POLICY", &["MINIO_IDENTITY_OPENID_ROLE_POLICY"]),
-    ("OPENID_CLIENT_SECRET", &["MINIO_IDENTITY_OPENID_CLIENT_SECRET"]),
-    ("OPENID_SCOPES", &["MINIO_IDENTITY_OPENID_SCOPES"]),
-    ("OPENID_CLAIM_USERINFO", &["MINIO_IDENTITY_OPENID_CLAIM_USERINFO"]),
-    ("OPENID_DISPLAY_NAME", &["MINIO_IDENTITY_OPENID_DISPLAY_NAME"]),
-    ("CONSOLE_SESSION_DURATION", &["MINIO_BROWSER_SESSION_DURATION", "MINIO_STS_DURATION"]),
-    ("CONSOLE_ADDRESS", &["MINIO_CONSOLE_ADDRESS"]),
-    ("CONSOLE_URL", &["MINIO_BROWSER_REDIRECT_URL"]),
-    ("PUBLIC_URL", &["MINIO_SERVER_URL"]),
-    ("KMS_KEY", &["MINIO_KMS_SECRET_KEY"]),
-];
-
 /// Settings that alone do not make a node look for MinIO's certificates and buckets.
 const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
@@ -129,7 +93,7 @@ impl Translated {
         let also = all.take_flags(options.split_whitespace(), " in MINIO_OPTS", flags, &is_open);
         let has_openid = all.get(OPENID_ENABLE).is_none_or(is_on);
         let has_ldap = all.get(LDAP_ENABLE).is_none_or(is_on);
-        for (ours, theirs) in SAME {
+        for (ours, theirs) in equivalents().filter(|setting| !KEYS.contains(setting)) {
             if ours.starts_with("OPENID") && !has_openid || ours.starts_with("LDAP") && !has_ldap {
                 continue;
             }
@@ -212,7 +176,7 @@ impl Translated {
             let enable = format!("{OPENID_ENABLE}{suffix}");
             let is_enabled = self.get(&enable).is_none_or(is_on);
             names.push(enable);
-            for (ours, theirs) in SAME.iter().filter(|(ours, _)| ours.starts_with("OPENID")) {
+            for (ours, theirs) in equivalents().filter(|(ours, _)| ours.starts_with("OPENID")) {
                 let name = format!("{}{suffix}", theirs[0]);
                 if let Some(value) = self.get(&name).filter(|_| is_enabled).map(str::to_owned) {
                     self.take(&format!("{ours}{suffix}"), &name, value, |_| true);
@@ -315,8 +279,7 @@ impl Translated {
 
     /// One line for all settings with the same meaning.
     fn tell_others(&mut self, of_providers: &[String]) {
-        let known: Vec<&str> =
-            SAME.iter().chain(&KEYS).flat_map(|(_, theirs)| *theirs).copied().collect();
+        let known: Vec<&str> = equivalents().flat_map(|(_, theirs)| theirs).copied().collect();
         let of_targets = EnvironmentTargets::read(&self.variables).used;
         let is_known = |name: &str| {
             ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE, LDAP_ENABLE].contains(&name)
@@ -342,6 +305,12 @@ impl Translated {
     }
 }
 
+/// Our settings that MinIO has too, without the prefix, each with MinIO's names.
+fn equivalents() -> impl Iterator<Item = (&'static str, &'static [&'static str])> + Clone {
+    let shared = holdfast_settings::all().filter(|setting| !setting.minio_names.is_empty());
+    shared.filter_map(|setting| Some((setting.short_name()?, setting.minio_names)))
+}
+
 fn is_on(word: &str) -> bool {
     ON.iter().any(|on| word.eq_ignore_ascii_case(on))
 }
@@ -350,8 +319,7 @@ fn is_on(word: &str) -> bool {
 /// another `_` is a setting of its own.
 pub(super) fn meant_by(name: &str) -> Option<(&'static str, &'static str)> {
     let upper = name.to_ascii_uppercase();
-    let mut known =
-        SAME.iter().chain(&KEYS).flat_map(|(ours, all)| all.iter().map(move |it| (*it, *ours)));
+    let mut known = equivalents().flat_map(|(ours, all)| all.iter().map(move |it| (*it, ours)));
     let is_own = |known: &str| {
         let rest = name.strip_prefix(known);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))

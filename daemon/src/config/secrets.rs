@@ -1,5 +1,7 @@
 //! Root's keys and the cluster secret, as operators set them.
 
+use std::path::PathBuf;
+
 use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
 
 use crate::failure::FatalError;
@@ -7,20 +9,8 @@ use crate::failure::FatalError;
 /// The fewest characters of a password. Shorter ones can be guessed from one signature.
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
 
-/// The settings that name a file with a secret.
-pub(crate) const FILES: [&str; 11] = [
-    "HOLDFAST_ROOT_USER_FILE",
-    "HOLDFAST_ROOT_PASSWORD_FILE",
-    "HOLDFAST_CLUSTER_SECRET_FILE",
-    "HOLDFAST_CLUSTER_SECRET_OLD_FILE",
-    "HOLDFAST_KMS_KEY_FILE",
-    "HOLDFAST_KMS_KEY_OLD_FILE",
-    "HOLDFAST_KMS_VAULT_SECRET_ID_FILE",
-    "HOLDFAST_KMS_VAULT_TOKEN_FILE",
-    "HOLDFAST_LDAP_LOOKUP_BIND_PASSWORD_FILE",
-    "HOLDFAST_AUDIT_WEBHOOK_TOKEN_FILE",
-    "HOLDFAST_OPENID_CLIENT_SECRET_FILE",
-];
+/// The one secret that can only be given in a file.
+pub(super) const VAULT_TOKEN_FILE: &str = "HOLDFAST_KMS_VAULT_TOKEN_FILE";
 
 /// The keys that sign everything.
 #[derive(Clone, PartialEq, Eq)]
@@ -45,6 +35,12 @@ impl std::fmt::Debug for NodeSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secret(..)")
     }
+}
+
+/// The files with secrets that the settings name.
+pub(super) fn files<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Vec<PathBuf> {
+    let paths = holdfast_settings::secrets().filter_map(|it| env(&format!("{}_FILE", it.name)));
+    paths.chain(env(VAULT_TOKEN_FILE)).map(PathBuf::from).collect()
 }
 
 /// Root's keys, if both are set.

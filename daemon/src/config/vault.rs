@@ -2,12 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::{secrets::NodeSecret, web_url::web_url};
+use super::{
+    secrets::{NodeSecret, VAULT_TOKEN_FILE as TOKEN_FILE},
+    web_url::web_url,
+};
 use crate::failure::FatalError;
 
 const URL: &str = "HOLDFAST_KMS_VAULT_URL";
 const OLD_URL: &str = "HOLDFAST_KMS_VAULT_URL_OLD";
-const TOKEN_FILE: &str = "HOLDFAST_KMS_VAULT_TOKEN_FILE";
 const ROLE_ID: &str = "HOLDFAST_KMS_VAULT_ROLE_ID";
 const SECRET_ID: &str = "HOLDFAST_KMS_VAULT_SECRET_ID";
 const SECRET_ID_FILE: &str = "HOLDFAST_KMS_VAULT_SECRET_ID_FILE";

@@ -13,7 +13,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 const IMAGE_BYTES: u64 = 1 << 30;
 
 /// The `HOLDFAST_SCALE` of such drives: with it their reserve is 8 MiB.
-pub const SCALE: &str = "1/32";
+pub(crate) const SCALE: &str = "1/32";
 
 /// What [`SmallDrives::fill`] leaves free on each: the reserve, and a few seconds of writes.
 const FREE_BYTES: u64 = 12 << 20;

@@ -42,6 +42,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/diagnosis", &["types"]),
     ("crates/provision", &["types"]),
     ("crates/archive", &[]),
+    ("crates/settings", &[]),
     ("crates/minio-drives", &["types"]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
@@ -104,6 +105,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
+            "settings",
             "replication",
             "provision",
             "admin",
@@ -131,6 +133,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "admin-cli",
         &[
+            "settings",
             "archive",
             "minio-drives",
             "hub-format",

@@ -109,27 +109,6 @@ fn foreign_names_are_told_and_service_links_are_not() {
     assert!(notes.contains("HOLDFAST_COLOUR") && notes.contains("default minioadmin"), "{notes}");
 }
 
-/// Goal: every setting that is read is known. Method: every name in the sources of settings.
-#[test]
-fn every_setting_is_known() {
-    let sources = [
-        include_str!("../audit.rs"),
-        include_str!("../cli.rs"),
-        include_str!("../ldap.rs"),
-        include_str!("../mod.rs"),
-        include_str!("../openid.rs"),
-        include_str!("../../main.rs"),
-    ];
-    for text in sources {
-        let names = text.split(PREFIX).skip(1).map(|rest| {
-            rest.split(|c: char| !c.is_ascii_uppercase() && c != '_').next().unwrap_or_default()
-        });
-        for name in names.filter(|name| !name.is_empty()) {
-            assert!(KNOWN.contains(&name), "{PREFIX}{name} is read and not known");
-        }
-    }
-}
-
 /// Goal: a secret may stand in a file. Method: a file that ends with a line end, one that is missing, both forms of
 /// a setting.
 #[test]

@@ -1,12 +1,12 @@
 //! Root's keys, which are taken together.
 
+use holdfast_settings::{ROOT_PASSWORD, ROOT_USER};
+
 use super::{Translated, secret_path};
 
 /// Our settings, and those of MinIO that mean the same, the newest name first: each beside the one that goes with it.
-pub(super) const KEYS: [(&str, &[&str]); 2] = [
-    ("ROOT_USER", &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY"]),
-    ("ROOT_PASSWORD", &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"]),
-];
+pub(super) const KEYS: [(&str, &[&str]); 2] =
+    [("ROOT_USER", ROOT_USER.minio_names), ("ROOT_PASSWORD", ROOT_PASSWORD.minio_names)];
 
 impl Translated {
     /// Root's keys, unless one of ours is set: half of each pair would be a third one.
