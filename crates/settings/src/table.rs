@@ -255,13 +255,13 @@ const ACCESS: SettingGroup = SettingGroup {
 
 const OPENID: SettingGroup = SettingGroup {
     title: "OpenID Connect",
-    note: "The variables of [further providers](users.md#several-providers) end in a name of your \
+    note: "The variables of [further providers](openid.md#several-providers) end in a name of your \
            choice, such as `_PODS`.",
     settings: &[
         Setting::new(
             "HOLDFAST_OPENID_CONFIG_URL",
             NONE,
-            "The discovery URL of an [OpenID Connect provider](users.md#openid-connect-oidc)",
+            "The discovery URL of an [OpenID Connect provider](openid.md)",
         )
         .minio(&["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
         Setting::new(
@@ -280,13 +280,13 @@ const OPENID: SettingGroup = SettingGroup {
             "HOLDFAST_OPENID_ROLE_POLICY",
             NONE,
             "Comma-separated [policies for every \
-             token](users.md#role-policy-tokens-without-a-policy-claim), in place of the claim",
+             token](openid.md#role-policy-tokens-without-a-policy-claim), in place of the claim",
         )
         .minio(&["MINIO_IDENTITY_OPENID_ROLE_POLICY"]),
         Setting::new(
             "HOLDFAST_OPENID_CLAIM_USERINFO",
             "`off`",
-            "`on` adds the claims of the provider's [UserInfo endpoint](users.md#userinfo-claims)",
+            "`on` adds the claims of the provider's [UserInfo endpoint](openid.md#userinfo-claims)",
         )
         .minio(&["MINIO_IDENTITY_OPENID_CLAIM_USERINFO"]),
         Setting::new(
