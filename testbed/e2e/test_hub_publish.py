@@ -184,6 +184,13 @@ def test_an_edited_commit_is_refused_until_it_is_imported_again(cluster, hub, up
     assert hub.files("o/edited") == FILES and "notes" in keys(cluster, prefix)
 
 
+def test_the_revision_head_means_main(cluster, hub, upstream):
+    imported(cluster, upstream, "o/head@HEAD")
+    cluster.adminctl("hub", "tag", "o/head@HEAD", "v1")
+    assert [it["tags"] for it in cluster.ask("hub", "list", "o/head")] == [["main", "v1"]]
+    assert hub.files("o/head") == FILES
+
+
 def test_push_tag_and_remove(cluster, hub, folder):
     model = write_files(folder / "model", {"config.json": b"1", "large": TWO_PARTS, ".git/config": b"private"})
     (model / "link").symlink_to("config.json")

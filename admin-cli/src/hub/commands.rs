@@ -167,6 +167,8 @@ fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
     if !revision.is_none_or(is_revision) {
         return Err("a revision is made of letters, digits, '-', '_', '.' and '/'");
     }
+    // The hub serves `main` for HEAD, so a tag of that name could never be read.
+    let revision = revision.map(|it| if it == "HEAD" { "main" } else { it });
     Ok(RevisionTarget { repository: parse_repository(name)?, revision: revision.map(Into::into) })
 }
 
