@@ -4,7 +4,9 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use holdfast_hub_format::CommitFile;
-use holdfast_remote::s3::{CallBody, CallError, S3Call, expect_root, retrying};
+use holdfast_remote::s3::{
+    CallBody, CallError, S3Call, UploadedPart, completion_document, expect_root, retrying,
+};
 use http::Method;
 
 use super::{
@@ -76,7 +78,7 @@ impl FileUpload<'_> {
             let parts = self.put_parts(upload, first, &mut reader).await?;
             self.verify(reader).await?;
             let call = self.call(Method::POST).query("uploadId", upload).header(condition, value);
-            expect_root(&s3.fetch(&call, parts.into()).await?, "CompleteMultipartUploadResult")
+            expect_root(&s3.fetch(&call, parts).await?, "CompleteMultipartUploadResult")
         };
         let completed = completing.await;
         if completed.is_err() {
@@ -92,18 +94,17 @@ impl FileUpload<'_> {
         upload: &str,
         mut part: Bytes,
         reader: &mut HashingReader<'_>,
-    ) -> Result<String, CallError> {
-        let mut parts = Vec::new();
+    ) -> Result<Bytes, CallError> {
+        let mut etags = Vec::new();
         while !part.is_empty() {
-            let number = (parts.len() + 1).to_string();
+            let number = (etags.len() + 1).to_string();
             let call =
                 self.call(Method::PUT).query("uploadId", upload).query("partNumber", &number);
             let (etag, next) = futures::try_join!(self.put(&call, part), reader.next_part())?;
-            parts
-                .push(format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"));
+            etags.push(etag);
             part = next;
         }
-        Ok(format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat()))
+        Ok(completion_document(&UploadedPart::numbered(&etags)))
     }
 
     async fn put(&self, call: &S3Call, body: Bytes) -> Result<String, CallError> {

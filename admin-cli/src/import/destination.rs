@@ -1,10 +1,13 @@
 //! The Holdfast cluster that is imported into.
 
-use std::{fmt::Write as _, ops::Range};
+use std::ops::Range;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, XmlElement, retrying};
+use holdfast_remote::s3::{
+    CallBody, CallError, PooledClient, S3Call, UploadedPart, XmlElement, completion_document,
+    retrying,
+};
 use holdfast_sigv4::sign::escape_path;
 use holdfast_types::{
     replica,
@@ -172,17 +175,12 @@ impl DestinationBucket<'_> {
         upload: &str,
         etags: &[String],
     ) -> Result<bool, CallError> {
-        let mut xml = String::from("<CompleteMultipartUpload>");
-        for (number, etag) in (1..).zip(etags) {
-            write!(xml, "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
-                .expect("writing to a string cannot fail");
-        }
-        xml.push_str("</CompleteMultipartUpload>");
+        let xml = completion_document(&UploadedPart::numbered(etags));
         let call = self
             .creating(Method::POST, placed)
             .query("uploadId", upload)
             .header("x-amz-mp-object-size", placed.version.size.to_string());
-        let outcome = self.http.fetch(&call, xml.into()).await;
+        let outcome = self.http.fetch(&call, xml).await;
         let is_completed = outcome.is_ok();
         stored(outcome).map(|()| is_completed)
     }

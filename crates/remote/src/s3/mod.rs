@@ -6,6 +6,7 @@
 //! | `endpoint` | a server with its keys, and signing |
 //! | `client` | sending, idle timeouts, retries, and the regions of buckets |
 //! | `error` | error responses, and which of them are transient |
+//! | `multipart` | the document that completes an upload |
 //! | `rotation` | the choice among several endpoints of one server |
 //! | `xml` | responses as trees |
 
@@ -13,6 +14,7 @@ mod call;
 mod client;
 mod endpoint;
 mod error;
+mod multipart;
 mod rotation;
 mod xml;
 
@@ -21,5 +23,6 @@ pub use self::{
     client::{PooledClient, retrying},
     endpoint::S3Endpoint,
     error::{CallError, ErrorDocument, ServerRole},
+    multipart::{UploadedPart, completion_document},
     xml::{XmlElement, expect_root},
 };

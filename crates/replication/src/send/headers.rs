@@ -64,7 +64,7 @@ pub(super) fn leaf(name: &str, text: &str) -> XmlElement {
     XmlElement { name: name.to_owned(), text: text.to_owned(), children: Vec::new() }
 }
 
-pub(super) fn element(name: &str, children: Vec<XmlElement>) -> XmlElement {
+fn element(name: &str, children: Vec<XmlElement>) -> XmlElement {
     XmlElement { children, ..leaf(name, "") }
 }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::replication::{ChangeQueue, LocalVersion};
-use holdfast_remote::s3::{S3Call, XmlElement, expect_root};
+use holdfast_remote::s3::{S3Call, UploadedPart, XmlElement, completion_document, expect_root};
 use holdfast_s3_gateway::destinations::DestinationKind;
 use holdfast_types::{limits::PARTS_MAX, replica};
 use http::Method;
@@ -16,7 +16,7 @@ use http::Method;
 use super::{
     body,
     error::{SendError, SendResult},
-    headers::{self, element, leaf},
+    headers,
     parts::{PlannedPart, plan, upload_checksum},
     saved_uploads::DestinationUpload,
     transfer::ChangeTransfer,
@@ -110,7 +110,7 @@ pub(super) async fn fill(
         }
     };
     let (sent, ()) = futures::join!(sending, saving);
-    Ok(FilledUpload { parts: headers::document("CompleteMultipartUpload", &sent?), id })
+    Ok(FilledUpload { parts: completion_document(&sent?), id })
 }
 
 impl FilledUpload {
@@ -197,14 +197,14 @@ async fn list_parts(transfer: &ChangeTransfer<'_>, id: &str) -> SendResult<Recei
     }
 }
 
-/// Sends a part unless it is there, and returns its element for the completion.
+/// Sends a part unless it is there.
 async fn send_part(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
     id: &str,
     part: PlannedPart,
     received: &ReceivedParts,
-) -> SendResult<XmlElement> {
+) -> SendResult<UploadedPart> {
     let PlannedPart { number, range, md5, checksum } = part;
     let etag = match received.get(&number) {
         Some((size, etag)) if *size == range.end - range.start => etag.clone(),
@@ -220,9 +220,7 @@ async fn send_part(
             body::put_range(transfer, call, state, range, md5).await?
         }
     };
-    let mut fields = vec![leaf("PartNumber", &number.to_string()), leaf("ETag", &etag)];
-    fields.extend(checksum.map(|sum| leaf(&format!("Checksum{}", sum.algorithm), &sum.value)));
-    Ok(element("Part", fields))
+    Ok(UploadedPart { number, etag, checksum: checksum.map(|sum| (sum.algorithm, sum.value)) })
 }
 
 /// Makes the saved entry equal to the open upload, and returns whether it is.
