@@ -23,9 +23,10 @@ const EXCLUSIONS: [(&str, &str); 4] = [
 ];
 
 /// The counters of problems, and their fixes.
-const FIXES: [(&str, &str); 5] = [
+const FIXES: [(&str, &str); 6] = [
     ("stalled_backlog", "The backlog does not shrink; see `adminctl replicate status`."),
     ("missing", "--repair sends missing versions."),
+    ("unstorable", "Rename keys that the destination cannot store, and do so only at the source."),
     ("different", "If --repair leaves a different version, delete that copy and repair again."),
     ("extra", "--repair removes extra versions only from a standby, and only without a lock."),
     ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),

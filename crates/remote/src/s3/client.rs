@@ -200,7 +200,9 @@ impl PooledClient {
         Ok(whole.into())
     }
 
-    fn refused(&self, status: StatusCode, body: &[u8]) -> CallError {
+    /// The error for a response with this status and body.
+    #[must_use]
+    pub fn refused(&self, status: StatusCode, body: &[u8]) -> CallError {
         let ErrorDocument { code, message, .. } = ErrorDocument::read(status, body);
         CallError::Refused { role: self.role, status, code, message }
     }

@@ -11,7 +11,7 @@ use super::{
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
-use crate::{client::object_call, refused_keys::refuses_key};
+use crate::refused_keys::{misreads_key, refuses_key};
 
 /// Attempts without a pause, after which the feed retries the change.
 const ATTEMPTS_MAX: usize = 4;
@@ -94,10 +94,7 @@ async fn unless_refused(
     sending: BoxFuture<'_, SendResult<Arrival>>,
 ) -> SendResult<Arrival> {
     let ChangeTransfer { client, destination, change, .. } = transfer;
-    // MinIO drops a leading slash, and would overwrite or delete another key. Its refusal of a
-    // double slash identifies it, also as a mirror.
-    let double_slash = || object_call(destination, Method::GET, &change.bucket, "a//b");
-    if !(change.key.starts_with(b"/") && refuses_key(client, double_slash()).await?) {
+    if !misreads_key(client, destination, &String::from_utf8_lossy(&change.key)).await? {
         let outcome = sending.await;
         let is_bad_request = outcome.as_ref().is_err_and(|error| error.status() == Some(400));
         if !(is_bad_request && refuses_key(client, transfer.key_call(Method::GET)).await?) {

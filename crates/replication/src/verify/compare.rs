@@ -43,6 +43,8 @@ pub(super) enum VersionVerdict {
     /// It changed between all comparisons, while the feed kept up.
     Changing,
     Missing,
+    /// It is missing because the destination cannot store its key.
+    Unstorable,
     Extra,
     /// The named property differs.
     Different(&'static str),

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     mirror_state::{is_bare_directory, is_copy_of},
-    refused_keys::refuses_key,
+    refused_keys::{misreads_key, refuses_key},
     send::has_lock_at_minio,
 };
 
@@ -60,10 +60,15 @@ async fn compare_key(
     pair: &BucketPair,
     mut listed: PairedVersions,
 ) -> Result<ComparedKey, JobError> {
+    let is_misread =
+        retrying(|| misreads_key(&pair.client, &pair.destination, &listed.key).boxed());
+    let mut is_unstorable = is_misread.await.map_err(remote_error)?;
     let mut mirrored = None;
     let may_be_extra = || !listed.copies.is_empty() && !pair.scope.allows_extra(&listed.key, false);
     if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra()) {
-        mirrored = Box::pin(head_at_mirror(pair, &listed.key)).await?;
+        if !is_unstorable {
+            (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed.key)).await?;
+        }
         let size = |found: &HeaderMap| found.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         let sizes = mirrored.iter().map(|found| size(found).unwrap_or(0));
         listed.copies = sizes.map(|size| VersionSummary { size, ..Default::default() }).collect();
@@ -76,6 +81,9 @@ async fn compare_key(
             Box::pin(check.compare_details(version, mirrored.take())).await?;
         }
         check.consult_record(version).await?;
+        if is_unstorable && version.verdict == VersionVerdict::Missing {
+            version.verdict = VersionVerdict::Unstorable;
+        }
         version.listed = Some(original);
     }
     Ok(ComparedKey { key: listed.key, versions })
@@ -87,12 +95,15 @@ async fn head(pair: &BucketPair, call: &S3Call) -> Result<Option<HeaderMap>, Job
     Ok(response.status.is_success().then_some(response.headers))
 }
 
-/// A key that the mirror cannot store is missing there, and does not end the job.
-async fn head_at_mirror(pair: &BucketPair, key: &str) -> Result<Option<HeaderMap>, JobError> {
+/// Also returns whether the mirror refuses the key, which does not end the job.
+async fn head_at_mirror(
+    pair: &BucketPair,
+    key: &str,
+) -> Result<(Option<HeaderMap>, bool), JobError> {
     let found = head(pair, &pair.call(Method::HEAD, key)).await;
     let is_refused = found.is_err()
         && refuses_key(&pair.client, pair.call(Method::GET, key)).await.unwrap_or(false);
-    if is_refused { Ok(None) } else { found }
+    Ok((if is_refused { None } else { found? }, is_refused))
 }
 
 /// The requests about one version of the source, and its copy.

@@ -169,6 +169,9 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
         VersionVerdict::Changing => return run.add("changing", 1),
         VersionVerdict::Equal => None,
         VersionVerdict::Missing => Some(("missing", "missing at the destination".to_owned())),
+        VersionVerdict::Unstorable => {
+            Some(("unstorable", "the destination cannot store this key".to_owned()))
+        }
         VersionVerdict::Extra => Some(("extra", "only at the destination".to_owned())),
         VersionVerdict::Different(what) => Some(("different", format!("different {what}"))),
         VersionVerdict::Unreadable(why) => Some(("unreadable", format!("unreadable ({why})"))),
