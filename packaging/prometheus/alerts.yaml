@@ -103,7 +103,8 @@ groups:
         annotations:
           summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has less than 10% free space'
           description: >-
-            A full drive accepts only deletes. Delete objects, or free space in its file system.
+            A full drive accepts only deletes. Free space in its file system, add a pool, or delete
+            objects.
 
       - alert: HoldfastClusterAlmostFull
         expr: max by (job) (1 - holdfast_cluster_usable_free_bytes / holdfast_cluster_usable_bytes) >= 0.85

@@ -83,7 +83,8 @@ pub(super) fn status(view: &PoolsView) -> String {
     lines.extend(active.map(|it| format!("{} is moving {}/{}", it.node, it.bucket, it.position)));
     lines.extend(view.obstacles.iter().map(|obstacle| format!("waiting: {obstacle}")));
     if view.progress.blockers.iter().any(|blocker| !blocker.key.is_empty()) {
-        let advice = "these keys are retried; `adminctl pool accept-loss` gives up unreadable ones";
+        let advice = "these keys are retried, so bring offline drives back; as a last resort, \
+                      `adminctl pool accept-loss` gives up unreadable versions for good";
         lines.push(advice.to_owned());
     }
     if view.progress.versions_lost > 0 {

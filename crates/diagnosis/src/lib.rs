@@ -205,7 +205,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
             found.push(problem(
                 Area::Drives,
                 format!("set {} is {full} % full", set.set),
-                "delete objects, or add capacity with `adminctl pool add`",
+                "add capacity with `adminctl pool add`, or delete objects",
             ));
         }
     }

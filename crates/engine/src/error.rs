@@ -110,7 +110,7 @@ pub enum StoreError {
     /// MinIO: XMinioAdminBucketQuotaExceeded.
     #[error(
         "bucket quota exceeded: {used} of {quota} bytes are used, and the request adds {bytes}; \
-         delete objects or old versions, or raise the quota"
+         raise the quota, or delete objects or old versions"
     )]
     QuotaExceeded {
         /// The bucket's quota.

@@ -85,7 +85,7 @@ pub enum PlanError {
     /// No drive of the pool reports its size.
     #[error(
         "the size of pool {0} is unknown, because its drives are offline; start its nodes or, if \
-         they are gone for good, run `adminctl pool abandon {0}`"
+         they are gone for good, give up their objects with `adminctl pool abandon {0}`"
     )]
     UnknownSize(usize),
     /// There is no command to undo.

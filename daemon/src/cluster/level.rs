@@ -75,7 +75,7 @@ fn is_older(name: &str) -> String {
 fn is_unreachable(name: &str) -> String {
     format!(
         "{name} is unreachable, so its release is unknown; start it with the new release or, if \
-         its pool is gone for good, run `adminctl pool abandon`"
+         its pool is gone for good, give up its objects with `adminctl pool abandon`"
     )
 }
 

@@ -176,8 +176,8 @@ impl AbandonCommand<'_> {
             "set {index} stores the only copy of the bucket registry, the users and the key ring, \
              so it cannot be abandoned, and no other set can while it is offline; bring back at \
              least {} of its {} drives, in any node, and run `adminctl set recover {index}` for \
-             the others; if that is impossible, create a new cluster (\"Start over\" in deploy.md) \
-             and restore it from a backup",
+             the others; if that is impossible, create a new cluster (\"Start over\" in deploy.md, \
+             which deletes all objects) and restore it from a backup",
             quorum_of(set).read(),
             set.drives.len(),
             index = set.index

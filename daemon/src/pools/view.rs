@@ -215,7 +215,7 @@ fn move_obstacles(layout: &Layout, status: &MoveStatus) -> Vec<String> {
     obstacles.extend(failed.map(|proof| {
         format!(
             "pool {0} still has {1} keys after the move, such as {2}; \
-             `adminctl pool discard {0}` retires it without them",
+             `adminctl pool discard {0}` retires it, and loses them for good",
             proof.pool,
             proof.left,
             proof.left_keys.join(", ")

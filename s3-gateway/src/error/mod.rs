@@ -80,7 +80,7 @@ fn message_of(error: &StoreError) -> String {
         }
         // What to do comes first: every drive of the set has a line in what follows.
         StoreError::Full { message } => {
-            format!("no space: delete objects, or add a pool to the cluster ({message})")
+            format!("no space: add a pool to the cluster, or delete objects ({message})")
         }
         StoreError::ConditionalConflict => {
             format!("{error}; check the object's current state, then retry")
@@ -246,7 +246,7 @@ mod tests {
         let (message, _) =
             messages::message_and_detail("ServiceUnavailable", answer.message().unwrap());
         assert!(
-            message.starts_with("no space: delete objects") && message.contains("set 3"),
+            message.starts_with("no space: add a pool") && message.contains("set 3"),
             "{message}"
         );
     }

@@ -152,9 +152,9 @@ function moveSection(view, can) {
     h(
       "p",
       {},
-      "These keys are retried. ",
+      "These keys are retried, so bring offline drives back. As a last resort, ",
       mono("adminctl pool accept-loss"),
-      " gives up unreadable ones.",
+      " gives up unreadable versions for good.",
     );
   return section("Move", actions, state, obstacles, advice);
 }

@@ -32,7 +32,8 @@ fn of_space(core: &Core) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "it is full and accepts {takes}; delete objects, or free up space in its file system"
+        "it is full and accepts {takes}; free up space in its file system, add a pool, or delete \
+         objects"
     ))
 }
 

@@ -34,10 +34,14 @@ pub(super) fn hand_over(
 
 /// The blocker of a bucket whose record is full.
 pub(super) fn record_full(may_compress: bool) -> String {
-    let remedy = if may_compress { "pool accept-loss" } else { "level raise" };
+    let remedy = if may_compress {
+        "give up the unreadable versions for good with `adminctl pool accept-loss`"
+    } else {
+        "run `adminctl level raise`"
+    };
     format!(
         "too many keys cannot be copied, so the keys after them wait; bring offline drives back, \
-         or run `adminctl {remedy}`"
+         or {remedy}"
     )
 }
 

@@ -180,8 +180,8 @@ fn too_full(sets: &Sets, set: &Set, slot: usize) -> StoreError {
     let drive = set.drives.place(slot);
     let message = format!(
         "{WAITS_FOR_SPACE} in set {index} of pool {pool}, because the last \
-         {MOVE_FREE_PERCENT}% are kept for clients' writes (the fullest drive is {drive}); delete \
-         objects, add capacity with `adminctl pool add`, or run `adminctl pool cancel`"
+         {MOVE_FREE_PERCENT}% are kept for clients' writes (the fullest drive is {drive}); add \
+         capacity with `adminctl pool add`, run `adminctl pool cancel`, or delete objects"
     );
     StoreError::Full { message }
 }

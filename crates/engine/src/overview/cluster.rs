@@ -214,8 +214,8 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
     if left < quorum.write() && !named.is_empty() {
         return format!(
             "{count} of its drives are out of service, more than it tolerates; bring them back \
-             (`adminctl drive list` shows the causes) or, if they are permanently lost, run: \
-             adminctl set recover {index} --dead {named}"
+             (`adminctl drive list` shows the causes) or, if they are permanently lost, give up \
+             the objects that need them with: adminctl set recover {index} --dead {named}"
         );
     }
     let hanging = drives.iter().filter(|drive| hangs(set, drive)).count();
@@ -229,7 +229,7 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
         return "drives have no free inodes: delete other files in their file systems".to_owned();
     }
     if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
-        return "drives are full: delete objects, or free up space in their file systems"
+        return "drives are full: free up space in their file systems, add a pool, or delete objects"
             .to_owned();
     }
     if count > 0 {

@@ -306,7 +306,7 @@ pub(super) async fn check_space(set: &Set, size: u64) -> Result<(), StoreError> 
     }
     let drive = set.drives.place(space.fullest_slot());
     let message =
-        format!("drive {drive} is nearly full; delete objects, or run `adminctl pool add`");
+        format!("drive {drive} is nearly full; run `adminctl pool add`, or delete objects");
     Err(StoreError::Full { message })
 }
 
