@@ -1,5 +1,5 @@
 """Measures moves between pools: the bytes moved, the rate, clients' latency and the mover's memory. Exits with 1 if an
-aim is missed. docs/pools.md describes the method.
+aim is missed. docs/benchmarks.md describes the method.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_pools.py
 """

@@ -1,5 +1,6 @@
 """Measures how fast one bucket moves over narrow links, between pools of one node and between pools of four nodes.
-Needs root. Exits with 1 if four nodes are less than three times as fast. docs/pools.md describes the method.
+Needs root. Exits with 1 if four nodes are less than three times as fast.
+docs/benchmarks.md describes the method.
 
     python testbed/e2e/bench_shared_move.py
 """

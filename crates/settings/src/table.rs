@@ -75,7 +75,7 @@ const DRIVES: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_CERTS_DIR",
             "No TLS",
-            "The directory with the [TLS certificates](operations.md#tls)",
+            "The directory with the [TLS certificates](tls.md#tls)",
         )
         .flag("--certs-dir")
         .minio(&["MINIO_CERTS_DIR"]),
@@ -116,7 +116,7 @@ const CREDENTIALS: SettingGroup = SettingGroup {
             "HOLDFAST_CLUSTER_SECRET_OLD",
             NONE,
             "The previous cluster secret, during a \
-             [rotation](operations.md#rotate-certificates-and-secrets)",
+             [rotation](tls.md#rotate-certificates-and-secrets)",
         )
         .secret(),
     ],
@@ -188,7 +188,7 @@ const VAULT: SettingGroup = SettingGroup {
         Setting::new("HOLDFAST_KMS_VAULT_NAMESPACE", NONE, "The Vault namespace"),
         Setting::new(
             "HOLDFAST_KMS_VAULT_CA",
-            "The [node's CAs](operations.md#private-cas)",
+            "The [node's CAs](tls.md#private-cas)",
             "A PEM file with the CA of Vault's certificate",
         ),
     ],
@@ -399,7 +399,7 @@ const OUTBOUND: SettingGroup = SettingGroup {
         Setting::new(
             "HTTPS_PROXY",
             NONE,
-            "The [proxy](operations.md#http-proxies) for `https://` URLs outside the cluster",
+            "The [proxy](tls.md#http-proxies) for `https://` URLs outside the cluster",
         ),
         Setting::new("HTTP_PROXY", NONE, "The proxy for `http://` URLs outside the cluster"),
         Setting::new(
@@ -410,7 +410,7 @@ const OUTBOUND: SettingGroup = SettingGroup {
         Setting::new(
             "SSL_CERT_FILE",
             NONE,
-            "A PEM file with [more CAs](operations.md#private-cas) to trust",
+            "A PEM file with [more CAs](tls.md#private-cas) to trust",
         ),
         Setting::new(
             "SSL_CERT_DIR",
@@ -526,7 +526,7 @@ const TRACES: SettingGroup = SettingGroup {
             "OTEL_EXPORTER_OTLP_ENDPOINT",
             NONE,
             "The endpoint of an [OpenTelemetry \
-             collector](operations.md#tracing-with-opentelemetry)",
+             collector](requests.md#tracing-with-opentelemetry)",
         ),
         Setting::new(
             "OTEL_EXPORTER_OTLP_PROTOCOL",
@@ -540,7 +540,7 @@ const TRACES: SettingGroup = SettingGroup {
         ),
         Setting::new(
             "OTEL_EXPORTER_OTLP_CERTIFICATE",
-            "The [node's CAs](operations.md#private-cas)",
+            "The [node's CAs](tls.md#private-cas)",
             "A PEM file with the collector's CA",
         ),
         Setting::new(
@@ -585,7 +585,7 @@ const TESTS: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_SCALE",
             "`1`",
-            "`1/N` [simulates large drives](sizing.md#simulate-large-drives-on-a-small-machine)",
+            "`1/N` [simulates large drives](internals/sizes.md#simulate-large-drives)",
         ),
         Setting::new(
             "HOLDFAST_FAULTS",

@@ -1,5 +1,5 @@
 //! The availability check: a request may fail only if the faults at that time exceed what its set
-//! tolerates, or in a case that docs/operations.md lists under "When requests get 503".
+//! tolerates, or in a case that docs/troubleshooting.md lists under "When requests get 503".
 //!
 //! Times are microseconds of [`Book::now`](super::book::Book::now). Nodes and drives count from 1.
 
