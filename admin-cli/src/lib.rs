@@ -93,8 +93,8 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Inspect and manage a Holdfast cluster.
 ///
 /// Exit code 0 means that the command ran, even if it reports an unhealthy cluster. The checks
-/// `health`, `status stop`, `preflight`, `perf` and `import` exit with code 1 when they fail.
-/// So does a command that did only part of its work.
+/// `health`, `status stop`, `preflight`, `perf`, `kms status`, `replicate verify` and `import` exit
+/// with code 1 when they fail. So does a command that did only part of its work.
 #[derive(Parser)]
 #[command(name = "adminctl", version = env!("BUILD_VERSION"))]
 struct Arguments {
