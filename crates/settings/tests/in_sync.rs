@@ -11,8 +11,10 @@ const END: &str = "<!-- End of the generated part. -->";
 /// The ways in which the code looks up a variable by name.
 const LOOKUPS: [&str; 6] = ["env(\"", "env.get(\"", "set(\"", "var(\"", "var_os(\"", "first([\""];
 
-/// Variables that systemd sets, and one that is read only to warn that it is not supported.
-const NOT_SETTINGS: [&str; 6] = [
+/// Variables that are set for child processes or by systemd, and one that only causes a warning.
+const NOT_SETTINGS: [&str; 8] = [
+    "LC_ALL",
+    "PATH",
     "INVOCATION_ID",
     "NOTIFY_SOCKET",
     "STATE_DIRECTORY",
