@@ -123,7 +123,6 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let within = runtimes.first.enter();
     let telemetry = telemetry::start(&env, config.listen.port, config.connector())?;
     drop(within);
-    tracing::info!("starting holdfastd {}", env!("BUILD_VERSION"));
     for proxy in config.outbound_proxies.describe() {
         match proxy {
             Ok(name) => tracing::info!("using {name}, except for NO_PROXY and the cluster's nodes"),

@@ -515,6 +515,9 @@ impl Process {
         listener: Listener,
         router: &Arc<RequestRouter>,
     ) -> (JoinHandle<()>, watch::Sender<bool>) {
+        // Not earlier, so that a refused start prints only its cause and fix.
+        let commit = Some(self.config.commit).filter(|commit| !commit.is_empty());
+        tracing::info!(commit, "starting holdfastd {}", env!("CARGO_PKG_VERSION"));
         let stop = watch::Sender::new(false);
         let acceptor = self.certs.as_ref().map(|certs| TlsAcceptor::from(certs.server_config()));
         let serving = listener::serve(

@@ -11,6 +11,7 @@ import pytest
 from console import console_url, root_keys
 from harness import BIN, ROOT, run, shared
 from test_console_sessions import send, sign_in
+from test_minio_admin import call
 
 MANIFEST = '[package]\nname = "probe"\nversion = "1.2.3"\nedition = "2024"\n[workspace]\n'
 
@@ -22,7 +23,9 @@ def test_the_programs_status_log_bundle_and_console_show_the_same_build(folder):
     assert commit or not (ROOT / ".git").exists()
     assert run(BIN / "adminctl", "--version").stdout == f"adminctl {build}\n"
     with shared(1, 1) as cluster:
-        assert f"starting holdfastd {build}" in cluster.log(1)
+        assert re.search(f"starting holdfastd {version}.*{commit}", cluster.log(1))
+        [server] = call(cluster, "GET", "v3/info")["servers"]
+        assert (server["version"], server.get("commitID", "")) == (version, commit)
         assert f"\nversion   {build}\n" in cluster.adminctl("status").stdout
         [node] = cluster.ask("status")["versions"]
         assert (node["version"], node["commit"]) == (version, commit)
