@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
+from destination_proxy import proxy_to
 from harness import BIN, client, free_port, is_ready, run, shared, until
 from replication import create_versioned, root_keys, two_clusters, versions, with_keys
 
@@ -269,6 +270,47 @@ def test_buckets_that_are_deleted_during_a_partition_lose_their_objects(paired):
     wait_caught_up(paired.a)
     assert "deleted" not in bucket_names(paired.b)
     assert keys_in(paired.b, "recreated") == {"new"}
+
+
+@pytest.mark.long("CI plants differences in a standby's objects")
+def test_verify_finds_users_and_settings_that_have_not_arrived(own_pair):
+    def refuse_updates(request):
+        """The sites encrypt their messages, so only the size tells an update from a query."""
+        if len(request.body) > 300:
+            request.refusal = (400, "InvalidRequest")
+
+    a, b = own_pair
+    a.s3().create_bucket(Bucket="data")
+    for name in ("ann", "bob", "revoked"):
+        add_user(a, name)
+    with proxy_to(b.endpoints[0]) as proxy:
+        with_keys(a, root_keys(b), "site", "add", proxy.url)
+        wait_caught_up(a)
+        proxy.intercept = refuse_updates
+        a.adminctl("user", "remove", "revoked")
+        revoked_micros = time.time() * 1e6
+        a.s3().put_bucket_tagging(Bucket="data", Tagging={"TagSet": [{"Key": "k", "Value": "v" * 256}]})
+        verified = a.adminctl("replicate", "verify", check=False)
+        assert verified.returncode == 1
+        assert "user revoked is only at the standby" in verified.stdout
+        assert "setting tagging of bucket data is only at the primary" in verified.stdout
+        assert status(b)["recovery_point_micros"] < revoked_micros
+        proxy.intercept = lambda _: None
+        wait_caught_up(b)
+        a.adminctl("replicate", "verify")
+
+
+def test_a_forced_delete_reaches_the_standby(paired):
+    s3 = paired.a.s3()
+    create_versioned(s3, "forced")
+    for key in ("dir/key", "kept"):
+        s3.put_object(Bucket="forced", Key=key)
+    wait_caught_up(paired.a)
+    forced = {"x-minio-force-delete": "true"}
+    s3.meta.events.register("before-call.s3.DeleteObject", lambda params, **_: params["headers"].update(forced))
+    s3.delete_object(Bucket="forced", Key="dir/")
+    wait_caught_up(paired.a)
+    assert keys_in(paired.b, "forced") == {"kept"}
 
 
 def test_add_refuses_wrong_clusters_with_the_cause(paired):
