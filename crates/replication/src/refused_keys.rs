@@ -7,8 +7,6 @@ use http::{Method, header::ETAG};
 
 use crate::client::object_call;
 
-const MINIO_INVALID_NAME: &str = "XMinioInvalidObjectName";
-
 /// MinIO stores the key `a/` as `a` with this suffix.
 const MINIO_DIRECTORY_SUFFIX: &str = "__XLDIR__";
 
@@ -28,7 +26,7 @@ enum KeyHandling {
 
 /// Whether the error says that no object can have this key or prefix.
 pub(crate) fn is_key_refusal(error: &CallError) -> bool {
-    let codes = [MINIO_INVALID_NAME, "XMinioInvalidResourceName", "KeyTooLongError"];
+    let codes = ["XMinioInvalidObjectName", "XMinioInvalidResourceName", "KeyTooLongError"];
     codes.iter().any(|code| error.has_code(code))
 }
 
@@ -44,7 +42,7 @@ pub(crate) async fn refuses_key(client: &PooledClient, get: S3Call) -> Result<bo
 /// Whether the destination would read this key as a path, and refuse it or take it for another key.
 /// No request may name such a key, because it could read, overwrite or delete another object.
 ///
-/// Only an unusual key costs requests: two GETs that show how the server treats slashes.
+/// Only an unusual key costs requests: up to two GETs that show how the server treats slashes.
 pub(crate) async fn misreads_key(
     client: &PooledClient,
     destination: &RemoteDestination,
@@ -75,7 +73,8 @@ async fn probe_key_handling(
     // A server that drops the slash returns the bucket's listing, which has no ETag.
     let lists_bucket = match client.send(&get("/"), CallBody::Whole(Bytes::new())).await {
         Ok(response) => !response.headers().contains_key(ETAG),
-        Err(error) if error.has_code("NoSuchKey") || is_key_refusal(&error) => false,
+        Err(error) if error.has_code("NoSuchKey") => false,
+        Err(error) if is_key_refusal(&error) => return Ok(KeyHandling::Minio),
         Err(error) => return Err(error),
     };
     let response = client.exchange(&get(PROBE_KEY), CallBody::Whole(Bytes::new())).await?;
@@ -83,7 +82,6 @@ async fn probe_key_handling(
     let body = client.read_whole(response.into_body()).await?;
     let error = XmlElement::parse(&body).unwrap_or_default();
     match (error.text_of("Code"), error.text_of("Key")) {
-        (MINIO_INVALID_NAME, _) => Ok(KeyHandling::Minio),
         ("NoSuchKey", "" | PROBE_KEY) if lists_bucket => Ok(KeyHandling::DropsLeadingSlashes),
         ("NoSuchKey", "" | PROBE_KEY) => Ok(KeyHandling::Exact),
         ("NoSuchKey", _) => Ok(KeyHandling::CleansPaths),
