@@ -24,6 +24,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The longest first: at the end no worker has much to do while the others have nothing."""
     longest = [
         "test_road",
+        "test_a_ten_minute_transfer_survives_restarts_and_is_sent_about_once",
         "test_services",
         "test_packages",
         "test_processors",
@@ -31,7 +32,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         "test_reliability",
         "test_rot",
     ]
-    items.sort(key=lambda item: [*longest, item.path.stem].index(item.path.stem))
+    items.sort(key=lambda item: min([*longest, name].index(name) for name in (item.name, item.path.stem)))
 
 
 @pytest.fixture
