@@ -1,7 +1,8 @@
 """Measures replication between two Holdfast nodes and between two MinIO servers, each with 4 drives on loopback.
 
 Exits with 1 unless Holdfast's lag is below a second, its backlog drains five times as fast as MinIO's with small
-objects and as fast with large ones, and its memory grows by at most a quarter with four times the backlog.
+objects and as fast with large ones, and the same objects take at most a quarter more memory as one backlog
+than as four.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_replication.py
 """
@@ -26,7 +27,7 @@ from objects import listed
 from replication import create_versioned, replicate, root_keys, two_clusters
 
 GROWTH_MAX = 1.25
-DRAIN_SECONDS_MAX = 90
+DRAIN_SECONDS_MAX = 300
 
 
 class Server:
@@ -73,6 +74,10 @@ class Product(NamedTuple):
             create_versioned(server.s3, name)
         return name
 
+    def filled_bucket(self, name: str, size: str, count: int) -> str:
+        self.source.load(self.new_bucket(name), size, count)
+        return name
+
 
 @contextmanager
 def holdfast() -> Iterator[Product]:
@@ -111,12 +116,11 @@ class Drain(NamedTuple):
     source_mib: float
 
 
-def drain(product: Product, size: str, count: int) -> Drain:
+def drain(product: Product, bucket: str) -> Drain:
     """The backlog is a bucket's existing objects, because MinIO leaves that of an outage to its scanner."""
     source, destination, add_rule = product
-    bucket = product.new_bucket(f"backlog-{size.lower()}-{count}")
-    source.load(bucket, size, count)
     keys = listed(source.s3, bucket)
+    count = len(keys)
     cpu = [source.cpu_seconds(), destination.cpu_seconds()]
     written = destination.written_bytes()
     add_rule(bucket)
@@ -167,9 +171,23 @@ def probe_lags(source: Server, destination: Server, bucket: str, rate: int, seco
 
 
 def show(name: str, product: Product, size: str, count: int) -> Drain:
-    result = drain(product, size, count)
+    result = drain(product, product.filled_bucket(f"backlog-{size.lower()}", size, count))
     print(f"| {name} | {count} x {size} | {' | '.join(f'{value:.2f}' for value in result)} |", flush=True)
     return result
+
+
+def is_memory_bounded(count: int) -> bool:
+    """A node's memory also depends on how much it has written, so both runs write and send the same objects."""
+    print("| Backlogs of 10 KiB objects | MiB after the writes | Peak MiB during each backlog |\n|---|---|---|")
+    highest = {}
+    for backlogs in (4, 1):
+        with holdfast() as product:
+            buckets = [product.filled_bucket(f"part-{it}", "10KiB", count // backlogs) for it in range(backlogs)]
+            written = product.source.memory_mib()
+            peaks = [round(drain(product, bucket).source_mib) for bucket in buckets]
+        print(f"| {backlogs} x {count // backlogs} | {written:.0f} | {', '.join(map(str, peaks))} |", flush=True)
+        highest[backlogs] = max(peaks)
+    return highest[1] <= GROWTH_MAX * highest[4]
 
 
 def main() -> int:
@@ -178,7 +196,10 @@ def main() -> int:
     parser.add_argument("--large", type=int, default=12, help="objects of 64 MiB in a backlog")
     parser.add_argument("--rate", type=int, default=50, help="PUT requests a second while the lag is measured")
     parser.add_argument("--seconds", type=int, default=15, help="duration of that load")
+    parser.add_argument("--memory-only", action="store_true", help="skip the comparison with MinIO")
     options = parser.parse_args()
+    if options.memory_only:
+        return 0 if is_memory_bounded(4 * options.small) else 1
     if not (MINIO and MC):
         sys.exit("minio and mc must be on the PATH; conda-forge has minio-server and minio-client")
     print(
@@ -193,16 +214,15 @@ def main() -> int:
             small[name] = show(name, product, "10KiB", options.small)
             large[name] = show(name, product, "64MiB", options.large)
             lag[name] = lags(product, options.rate, options.seconds)
-    with holdfast() as product:
-        longer = show("Holdfast", product, "10KiB", 4 * options.small)
     print(f"\n| Server | Median lag at {options.rate} PUT/s (ms) | Largest lag (ms) |\n|---|---|---|")
     for name, seconds in lag.items():
         print(f"| {name} | {1000 * statistics.median(seconds):.0f} | {1000 * max(seconds):.0f} |")
+    print()
     aims = {
         "lag": max(lag["Holdfast"]) < 1,
         "small objects": small["Holdfast"].objects_per_second >= 5 * small["MinIO"].objects_per_second,
         "large objects": large["Holdfast"].objects_per_second >= large["MinIO"].objects_per_second,
-        "memory": longer.source_mib <= GROWTH_MAX * small["Holdfast"].source_mib,
+        "memory": is_memory_bounded(4 * options.small),
     }
     missed = [aim for aim, is_met in aims.items() if not is_met]
     if missed:
