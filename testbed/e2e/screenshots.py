@@ -1,13 +1,12 @@
 """Takes screenshots of every console page: light, dark and on a phone; empty, healthy and degraded.
 
-    python testbed/e2e/screenshots.py DIRECTORY [SECONDS_OF_TRAFFIC]
+python testbed/e2e/screenshots.py DIRECTORY [SECONDS_OF_TRAFFIC]
+python testbed/e2e/screenshots.py --manual docs/images    # only the manual's images"""
 
-The images in docs/images are crops of some of them."""
-
+import argparse
 import json
 import random
 import struct
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -35,6 +34,14 @@ PAGES: dict[str, dict[str, str]] = {
     "replication": {},
     "jobs": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
+}
+# The manual's images of a healthy cluster, with their pages.
+MANUAL = {
+    "overview": "overview",
+    "objects": "objects",
+    "preview": "object",
+    "settings": "settings",
+    "versions": "object.versions",
 }
 DIALOGS = {
     "buckets": "Create bucket",
@@ -105,8 +112,30 @@ def make_traffic(cluster: Cluster, seconds: float) -> None:
         time.sleep(0.15 + time.monotonic() % 70 / 100)
 
 
-def main(directory: Path) -> None:
-    directory.mkdir(parents=True, exist_ok=True)
+def save(tab: Tab, path: Path) -> None:
+    tab.page.mouse.move(0, 0)
+    tab.page.wait_for_timeout(500)
+    tab.page.screenshot(path=path)
+
+
+def shoot_manual(directory: Path, seconds: float) -> None:
+    with shared(4, 2) as cluster, chromium() as browser:
+        keys = add_user(cluster, "maria", allow("s3:*", "*"), allow("admin:*"))
+        tab = Tab(browser, console_url(cluster.log(1)), **LOOKS["light"]).sign_in(*keys)
+        # The overview's list of risks begins below this, and names temporary directories.
+        tab.page.set_viewport_size({"width": 1200, "height": 644})
+        fill(cluster)
+        make_traffic(cluster, seconds)
+        for name, page in MANUAL.items():
+            tab.open(page.split(".")[0], **PAGES[page])
+            save(tab, directory / f"{name}.png")
+        cluster.fault("kill-node", 3)
+        tab.page.get_by_text("is unreachable").wait_for()
+        tab.open("drives")
+        save(tab, directory / "drives.png")
+
+
+def shoot_all(directory: Path, seconds: float) -> None:
     with shared(4, 2) as cluster, chromium() as browser:
         keys = add_user(cluster, "maria", allow("s3:*", "*"), allow("admin:*"))
         tabs = {look: Tab(browser, console_url(cluster.log(1)), **options) for look, options in LOOKS.items()}
@@ -117,9 +146,7 @@ def main(directory: Path) -> None:
                     tab.open(page.split(".")[0], **PAGES[page])
                     if page == "trace":
                         make_traffic(cluster, 2)
-                    tab.page.mouse.move(0, 0)
-                    tab.page.wait_for_timeout(500)
-                    tab.page.screenshot(path=directory / f"{state}-{page}-{look}.png")
+                    save(tab, directory / f"{state}-{page}-{look}.png")
                 tab.open("keys")
 
         for look, tab in tabs.items():
@@ -129,7 +156,7 @@ def main(directory: Path) -> None:
             tab.sign_in(*keys)
         shoot("empty", "buckets", "overview", "groups", "keys")
         fill(cluster)
-        make_traffic(cluster, float(sys.argv[2]) if sys.argv[2:] else 240)
+        make_traffic(cluster, seconds)
         shoot("healthy", *PAGES)
         for look, tab in tabs.items():
             for page, button in DIALOGS.items():
@@ -149,4 +176,9 @@ def main(directory: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    parser = argparse.ArgumentParser(description="Takes screenshots of the web console.")
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("seconds", type=float, nargs="?", default=240, help="seconds of traffic")
+    parser.add_argument("--manual", action="store_true", help="take only the manual's images")
+    args = parser.parse_args()
+    (shoot_manual if args.manual else shoot_all)(args.directory, args.seconds)
