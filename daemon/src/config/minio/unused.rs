@@ -31,7 +31,7 @@ const OTHERS: [(&str, &str); 36] = [
     ("AUTO_ENCRYPTION", OWN_ENCRYPTION),
     ("SSE", OWN_ENCRYPTION),
     ("COMPRESS", AS_THEY_CAME),
-    ("CACHE", "there is no cache to configure"),
+    ("CACHE", "HOLDFAST_READ_CACHE sets the size of the cache, which is in memory"),
     ("HEAL", NO_UPKEEP),
     ("SCANNER", NO_UPKEEP),
     ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),
