@@ -34,7 +34,7 @@ impl DestinationMonitor {
         loop {
             let began = self.clock.monotonic_micros();
             let views = match measures() {
-                true => Box::pin(watch_destinations(admin)).await,
+                true => watch_destinations(admin).await,
                 false => self.registry.refresh().await.map(|()| Vec::new()).map_err(Into::into),
             };
             match views {

@@ -91,7 +91,7 @@ impl SiteWorker<'_> {
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();
-                Box::pin(self.verifier.read_recovery_point(&id)).await.map(|it| it.micros())
+                self.verifier.read_recovery_point(&id).await.map(|it| it.micros())
             }
             false => Ok(None),
         };

@@ -127,7 +127,7 @@ impl Verifier {
     /// The present recovery point (INV-REPAIR-1). It costs a short scan of every set.
     #[dyn_async]
     pub async fn recovery_point(&self, id: &str) -> RecoveryPoint {
-        let point = Box::pin(self.read_recovery_point(id)).await;
+        let point = self.read_recovery_point(id).await;
         point.unwrap_or_else(|error| RecoveryPoint::Unknown(error.to_string()))
     }
 
@@ -138,7 +138,7 @@ impl Verifier {
     #[dyn_async]
     pub async fn verify(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
-        Box::pin(self.jobs.start(self.draft(VERIFY, &destination, content))).await
+        self.jobs.start(self.draft(VERIFY, &destination, content)).await
     }
 
     /// Starts a repair from the beginning. The recovery point is unknown until it has ended and

@@ -32,7 +32,7 @@ pub(super) struct ComparisonContext {
 
 impl ComparisonContext {
     pub(super) async fn destination(&self, id: &str) -> Result<Arc<RemoteDestination>, StoreError> {
-        Box::pin(self.registry.find(id)).await?.ok_or_else(|| StoreError::InvalidArgument {
+        self.registry.find(id).await?.ok_or_else(|| StoreError::InvalidArgument {
             message: format!("replication destination {id} was removed"),
         })
     }

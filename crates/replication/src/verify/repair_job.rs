@@ -59,7 +59,7 @@ impl JobWork for RepairWork {
             };
             let changes = Box::pin(plan_changes(&pair, &keys, &blank, removes)).await?;
             if !changes.is_empty() {
-                Box::pin(feed.enqueue(&pair.destination.id, changes)).await?;
+                feed.enqueue(&pair.destination.id, changes).await?;
             }
             for version in keys.iter().flat_map(|key| &key.versions) {
                 count(run, version, removes);
