@@ -123,7 +123,7 @@ impl ClientError {
                  certificate), or pass another node as --endpoint"
             }
             Self::Refused { message, .. } if message.contains("adminctl level raise") => {
-                "then run the command again; see docs/upgrade.md"
+                "repeat this command after the raise; see docs/upgrade.md"
             }
             Self::Refused { code, .. } => fix_for_code(code),
             Self::Strange { .. } => {

@@ -30,9 +30,10 @@ pub(crate) async fn run(
     command: &LevelCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let view: LevelView = client.view("/_admin/v1/level").await?;
+    let reported: LevelView = client.view("/_admin/v1/level").await?;
+    let view = with_older_node(&reported);
     match command {
-        LevelCommand::Show => print(json, &view, || describe(&view)),
+        LevelCommand::Show => print(json, &reported, || describe(&view)),
         LevelCommand::Raise { .. } if view.level >= view.newest => {
             Ok(format!("the cluster is already at level {}", view.level))
         }
@@ -53,6 +54,15 @@ pub(crate) async fn run(
     }
 }
 
+/// A node of an older release takes its own highest level for the newest, and sees no obstacle.
+fn with_older_node(view: &LevelView) -> LevelView {
+    if view.level < view.newest || view.level >= ClusterLevel::NEWEST {
+        return view.clone();
+    }
+    let obstacle = "the node at --endpoint runs an older release; upgrade it".to_owned();
+    LevelView { level: view.level, newest: ClusterLevel::NEWEST, obstacles: vec![obstacle] }
+}
+
 fn describe(view: &LevelView) -> String {
     let LevelView { level, newest, obstacles } = view;
     if level >= newest {
@@ -71,7 +81,7 @@ fn describe(view: &LevelView) -> String {
 pub(crate) fn summary(level: ClusterLevel) -> String {
     match level < ClusterLevel::NEWEST {
         true => format!(
-            "{level} of {}; upgrade all nodes, then run `adminctl level raise`",
+            "{level} of {}; when all nodes are upgraded, run `adminctl level raise`",
             ClusterLevel::NEWEST
         ),
         false => level.to_string(),

@@ -7,7 +7,7 @@ import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from harness import BIN, run, shared, until
 
-NOISE = re.compile("transport error|os error|upgrade all nodes|set recover|pool abandon|lost drive")
+NOISE = re.compile("transport error|os error|upgrade all nodes|are upgraded|set recover|pool abandon|lost drive")
 
 
 def check_status(cluster, sentence):

@@ -327,6 +327,14 @@ def test_versions_encryption_and_waiting_events_survive_an_upgrade_under_load(ol
         print(f"{len(load.objects)} versions, {len(expected)} events")
 
 
+@pytest.mark.long("needs the last release")
+def test_a_raise_that_is_sent_to_an_old_node_fails(old, make):
+    cluster = make(1, 1, holdfastd=old)
+    done = cluster.adminctl("level", "raise", "--yes", check=False)
+    assert done.returncode == 1 and "runs an older release" in done.stderr, done
+    assert "cannot be raised to 4" in cluster.adminctl("level", "show").stdout
+
+
 def waiting_events(cluster):
     return cluster.ask("events", "status")[0]["waiting"]
 

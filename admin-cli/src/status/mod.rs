@@ -323,7 +323,7 @@ mod tests {
         let stop = StopCheck::new("n2".to_owned(), stopped_sets, Vec::new());
         let text = overview(&full, &[], &stop, &cluster);
         assert_eq!(text.lines().count(), 4);
-        assert!(text.ends_with("then run `adminctl level raise`"), "{text}");
+        assert!(text.ends_with("upgraded, run `adminctl level raise`"), "{text}");
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");
         cluster.sets[0].write_failures_left = None;
         let text = overview(&full, &[], &stop, &cluster);

@@ -229,8 +229,9 @@ fn failures(node: &NodeConditionView) -> Vec<Problem> {
     }
     if *failed_requests > 0 {
         let least = if *failed_requests < REMEMBERED_MAX { "" } else { "at least " };
+        let requests = if *failed_requests == 1 { "request" } else { "requests" };
         let what =
-            format!("{least}{failed_requests} requests failed at {url} in the last 15 minutes");
+            format!("{least}{failed_requests} {requests} failed at {url} in the last 15 minutes");
         found.push(problem(Area::Other, what, "`adminctl status request` lists them"));
     }
     found
