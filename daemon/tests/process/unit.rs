@@ -86,6 +86,7 @@ fn every_default_is_a_setting() {
         "config/console.rs",
         "config/kms.rs",
         "config/openid.rs",
+        "config/secrets.rs",
         "config/vault.rs",
         "observe/collector.rs",
         "observe/telemetry.rs",
