@@ -199,18 +199,30 @@ def test_a_node_that_is_away(measured):
     assert cluster[f'minio_cluster_health_status{{server="{here}"}}'] == 0
 
 
+def seconds_since_healing(cluster):
+    found = samples(scrape(cluster, "/minio/v2/metrics/cluster")[1]).items()
+    return [value / 1e9 for name, value in found if name.startswith("minio_heal_time_last_activity_nano_seconds")]
+
+
+def test_a_node_that_never_healed_reports_no_healing():
+    with shared(1, 1) as made:
+        made.s3(1).create_bucket(Bucket="intact")
+        made.s3(1).put_object(Bucket="intact", Key="k", Body=b"x" * 300_000)
+        assert seconds_since_healing(made) == []
+
+
 def test_the_last_healing_is_told():
     """A node misses an upload and comes back: some node heals that, and says for how long nothing was to be healed."""
     with shared(4, 1) as made:
-
-        def healed():
-            found = samples(scrape(made, "/minio/v2/metrics/cluster")[1]).items()
-            return [value for name, value in found if name.startswith("minio_heal_time_last_activity_nano_seconds")]
-
         made.s3(1).create_bucket(Bucket="healed")
         made.fault("stop-node", 4)
         made.s3(1).put_object(Bucket="healed", Key="k", Body=b"x" * 300_000)
-        assert healed() == []
+        restarted = time.monotonic()
         made.fault("start-node", 4)
-        until("a node should have healed the upload", healed)
-        assert 0 <= min(healed()) < 600e9
+
+        # A new cluster may have healed its own records before.
+        def has_healed_since_restart():
+            elapsed = time.monotonic() - restarted
+            return any(0 <= age < elapsed for age in seconds_since_healing(made))
+
+        until("a node should have healed the upload", has_healed_since_restart)
