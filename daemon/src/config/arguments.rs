@@ -75,7 +75,7 @@ fn command_at(arguments: &[OsString]) -> Option<usize> {
 /// Refuses a misspelt command, which would be a drive's folder otherwise.
 fn check_word(word: &str) -> Result<(), clap::Error> {
     let is_meant = |command: &&&str| slips(word, command) <= SLIPS_MAX;
-    match ["server", "gateway"].iter().find(is_meant) {
+    match ["server", "gateway", "--version"].iter().find(is_meant) {
         Some(command) if word == *command || !Path::new(word).is_dir() => {
             let message =
                 format!("{word} is not a command; use {command}, or ./{word} for a directory\n");
@@ -139,6 +139,7 @@ mod tests {
         for line in [
             "holdfastd server --adress :9000 /data",
             "holdfastd sever /data",
+            "holdfastd version",
             "holdfastd --allow-root-disk getaway /data",
             "holdfastd --allow-root-disk -- server /data",
         ] {
