@@ -3,7 +3,6 @@
 use std::{
     fs,
     os::unix::net::UnixDatagram,
-    path::Path,
     process::Command,
     time::{Duration, Instant},
 };
@@ -77,24 +76,9 @@ fn systemd_verifies_the_units() {
 }
 
 /// Goal: the variables of the defaults file are ones that the process reads. Method: each name stands in
-/// the product's own sources.
+/// the table of settings.
 #[test]
 fn every_default_is_a_setting() {
-    let readers = [
-        "config/mod.rs",
-        "config/audit.rs",
-        "config/console.rs",
-        "config/kms.rs",
-        "config/openid.rs",
-        "config/secrets.rs",
-        "config/vault.rs",
-        "observe/collector.rs",
-        "observe/telemetry.rs",
-    ];
-    let sources = readers.map(|name| {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(name);
-        fs::read_to_string(path).expect("a source")
-    });
     let names = DEFAULTS.lines().filter_map(|line| {
         let name = line.trim_start_matches('#').split_once('=')?.0;
         name.chars().all(|c| c.is_ascii_uppercase() || c == '_').then_some(name)
@@ -102,7 +86,7 @@ fn every_default_is_a_setting() {
     let names: Vec<_> = names.collect();
     assert!(names.len() >= 8, "{names:?}");
     for name in names {
-        let known = sources.iter().any(|text| text.contains(name));
+        let known = holdfast_settings::all().any(|setting| setting.name == name);
         assert!(known, "{name} is read nowhere");
     }
 }
