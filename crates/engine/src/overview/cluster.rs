@@ -161,9 +161,11 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     let works = |drive: &DriveView| drive.state.serves() && !hangs(set, drive);
     // A drive that is being rebuilt takes writes. It does not count for reads yet: it holds nothing that may be lost.
     let counting = count(&|drive| works(drive) && drive.state != DriveState::Rebuilding);
-    let writing = count(&|drive| works(drive) && !is_full(drive));
+    let full = count(&|drive| works(drive) && is_full(drive));
+    let down = quorum.n().saturating_sub(count(&works));
     let left = |have: u8, need: u8| have.checked_sub(need).map(u32::from);
-    let write_failures_left = left(writing, quorum.write()).min(left(counting, quorum.read()));
+    let write_failures_left =
+        quorum.write_failures_left(down, full).map(u32::from).min(left(counting, quorum.read()));
     let read_failures_left = left(counting, quorum.n() - quorum.parity());
     SetView {
         set: set.index().0.into(),
