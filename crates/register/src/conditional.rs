@@ -385,6 +385,9 @@ impl Conditional {
         let quorum = self.drives.quorum;
         let is_unchosen = self.is_new_version()
             && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed);
+        if is_unchosen {
+            self.failed.note_unchosen_below(ballot);
+        }
         let ballots: Vec<_> = self.attempts.iter().flat_map(|it| &it.ballots).copied().collect();
         let is_unchanged = is_unchanged_since(quorum, &round.answers, self.version, &ballots);
         let mut unknown = false;

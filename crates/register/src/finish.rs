@@ -24,18 +24,29 @@ pub(crate) enum OperationEffect {
 /// never asked. The replies to a Prepare cannot show this while a drive is offline.
 #[derive(Clone, Default, Debug, Hash)]
 pub(crate) struct FailedRounds {
-    /// The latest of them that was not an adoption.
-    write: Option<Ballot>,
     ballots: Vec<Ballot>,
+    /// Those of them whose entry was not chosen under a lower ballot either.
+    unchosen: Vec<Ballot>,
+    /// The latest Prepare for which [`is_unchosen`] held.
+    unchosen_below: Option<Ballot>,
 }
 
 impl FailedRounds {
     pub(crate) fn note_write(&mut self, ballot: Ballot) {
-        self.write = Some(ballot);
+        self.unchosen.push(ballot);
         self.ballots.push(ballot);
     }
 
+    /// Records that [`is_unchosen`] holds for the Prepare of `ballot`. The drives have promised to
+    /// accept nothing lower, so this stays true.
+    pub(crate) const fn note_unchosen_below(&mut self, ballot: Ballot) {
+        self.unchosen_below = Some(ballot);
+    }
+
     pub(crate) fn note_adoption(&mut self, ballot: Ballot) {
+        if self.unchosen_below == Some(ballot) && !planted(Bug::FailedRoundsForgotten) {
+            self.unchosen.push(ballot);
+        }
         self.ballots.push(ballot);
     }
 }
@@ -83,8 +94,8 @@ pub(crate) fn effect(
 /// Whether the replies to a Prepare show that a new version was never chosen. This needs no memory,
 /// because only a tombstone removes an entry from a version's register.
 ///
-/// `seal` is the writer's own tombstone. A failed adoption proves nothing here, because its ballot
-/// replaces the one under which the entry may have been chosen.
+/// `seal` is the writer's own tombstone. An adoption's ballot replaces the one under which the
+/// entry may have been chosen, so a failed adoption counts only if its Prepare ruled that out.
 pub(crate) fn is_unchosen(
     quorum: Quorum,
     answers: &[Answer],
@@ -98,7 +109,7 @@ pub(crate) fn is_unchosen(
     let has_only_failed = |answer: &Answer| {
         let Answer::View(view) = answer else { return true };
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
-        entries.all(|held| Some(held.entry.ballot) == failed.write || held.entry.operation == seal)
+        entries.all(|it| failed.unchosen.contains(&it.entry.ballot) || it.entry.operation == seal)
     };
     match judge(Basis::Prepare, quorum, answers, version) {
         Judgement::Absent => true,

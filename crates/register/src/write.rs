@@ -331,7 +331,7 @@ impl Blind {
             self.phase = BlindPhase::Asking { round, ballot };
             return Step::Wait;
         }
-        let effect = self.effect(&round);
+        let effect = self.effect(&round, ballot);
         let by_us = matches!(&effect, OperationEffect::Took(ballots) if self.is_own(ballots));
         if let Judgement::Found(head) = judge_latest(Basis::Prepare, quorum, &round.answers)
             && self.is_mine(head.entry.operation)
@@ -367,11 +367,12 @@ impl Blind {
     }
 
     /// What this write did, in whatever shape.
-    fn effect(&self, round: &ViewRound) -> OperationEffect {
+    fn effect(&mut self, round: &ViewRound, ballot: Ballot) -> OperationEffect {
         let quorum = self.drives.quorum;
         if self.is_new_version()
             && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed)
         {
+            self.failed.note_unchosen_below(ballot);
             return OperationEffect::None;
         }
         let shapes = self.earlier.iter().chain([&self.entry.operation]);

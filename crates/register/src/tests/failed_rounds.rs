@@ -2,10 +2,19 @@
 
 use super::*;
 
+/// What the two drives that accept the write report to its two Prepares.
+#[derive(Clone, Copy)]
+struct History {
+    /// The ticks at which they have accepted it by the first Prepare, and by the second.
+    ticks: [&'static [u64]; 2],
+    /// Whether all drives have just restarted, so that their memory proves nothing.
+    restarted: bool,
+}
+
 /// The reply of a drive that accepted operation 1 at each of `ticks`. With `newer`, it also holds
 /// another client's settled version.
-fn reply(ticks: &[u64], newer: bool) -> Reply {
-    let mut view = view(&[]);
+fn reply(ticks: &[u64], newer: bool, restarted: bool) -> Reply {
+    let mut view = KeyView { remembers: !restarted, ..view(&[]) };
     if let Some(last) = ticks.last() {
         let mut own = held(1, ballot(10));
         own.entry.ballot = ballot(*last);
@@ -26,15 +35,16 @@ fn reply(ticks: &[u64], newer: bool) -> Reply {
 }
 
 /// Two of the three online drives accept the write at tick 10, and its adoption at tick 30. A newer
-/// version then wins. `history` is what those two drives remember. Returns the writer's next step.
-fn lose_twice<M: Machine>(machine: &mut M, write_round: u32, history: &[u64]) -> Step<M::Outcome> {
+/// version then wins. Returns the writer's next step.
+fn lose_twice<M: Machine>(machine: &mut M, write_round: u32, history: History) -> Step<M::Outcome> {
     let accepted = || Reply::Accepted(ShardStatus::Present);
     let refused = |tick| Reply::Refused(Refusal::Promised { promise: ballot(tick) });
+    let views = |own, newer| [own, own, &[][..]].map(|it| reply(it, newer, history.restarted));
     let rounds = [
         (None, [accepted(), accepted(), refused(20)]),
-        (Some(30), [reply(&[10], false), reply(&[10], false), reply(&[], false)]),
+        (Some(30), views(history.ticks[0], false)),
         (None, [accepted(), accepted(), refused(40)]),
-        (Some(50), [reply(history, true), reply(history, true), reply(&[], true)]),
+        (Some(50), views(history.ticks[1], true)),
     ];
     let mut last = Step::Wait;
     for (round, (tick, replies)) in (write_round..).zip(rounds) {
@@ -55,7 +65,7 @@ fn three_of_four() -> Drives {
     Drives { up: HolderMask(0b111), ..Drives::all_up(4) }
 }
 
-fn unconditional(history: &[u64]) -> Step<WriteOutcome> {
+fn unconditional(history: History) -> Step<WriteOutcome> {
     let drives = three_of_four();
     let entry = entry(1, Ballot::ZERO);
     let mut machine = Blind::new(drives, Destination::NewVersion, entry, drives.up);
@@ -64,14 +74,14 @@ fn unconditional(history: &[u64]) -> Step<WriteOutcome> {
     lose_twice(&mut machine, 1, history)
 }
 
-fn with_condition(history: &[u64]) -> Step<DecideOutcome> {
+fn with_condition(history: History) -> Step<DecideOutcome> {
     let drives = three_of_four();
     let seal = OperationId(99);
     let mut machine = Conditional::new(drives, Destination::NewVersion, Subject::Latest, seal);
     machine.start();
     machine.on_ballot(ballot(10));
     for drive in 0..3 {
-        machine.on_reply(Round(1), drive, reply(&[], false));
+        machine.on_reply(Round(1), drive, reply(&[], false, history.restarted));
     }
     let entry = entry(1, Ballot::ZERO);
     machine.on_decision(Decision::Write { entry, own: drives.up, keeps_order: false });
@@ -89,17 +99,27 @@ fn is_seal<O>(step: &Step<O>) -> bool {
 
 #[test]
 fn a_version_that_only_its_writer_tried_to_adopt_is_sealed() {
-    let step = unconditional(&[10, 30]);
-    assert!(is_seal(&step), "{step:?}");
-    let step = with_condition(&[10, 30]);
-    assert!(is_seal(&step), "{step:?}");
+    for restarted in [false, true] {
+        let history = History { ticks: [&[10], &[10, 30]], restarted };
+        let step = unconditional(history);
+        assert!(is_seal(&step), "{step:?}");
+        let step = with_condition(history);
+        assert!(is_seal(&step), "{step:?}");
+    }
 }
 
-/// A reader's adoption at tick 25 may have reached the offline drive as well.
+/// A reader's adoption, at tick 25 or 35, may have reached the offline drive as well.
 #[test]
 fn a_version_that_a_reader_may_have_adopted_is_not_sealed() {
-    let step = unconditional(&[10, 25, 30]);
-    assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
-    let step = with_condition(&[10, 25, 30]);
-    assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
+    for history in [
+        History { ticks: [&[10, 25], &[10, 25, 30]], restarted: false },
+        History { ticks: [&[25], &[30]], restarted: true },
+        History { ticks: [&[10], &[10, 30, 35]], restarted: false },
+        History { ticks: [&[10], &[35]], restarted: true },
+    ] {
+        let step = unconditional(history);
+        assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
+        let step = with_condition(history);
+        assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
+    }
 }
