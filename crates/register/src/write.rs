@@ -245,6 +245,11 @@ impl Blind {
         self.end(Tail::default(), Err(failure))
     }
 
+    /// Ends with an unknown outcome, although enough drives have answered the Prepare.
+    fn fail_undetermined(&mut self, round: &ViewRound) -> Step<WriteOutcome> {
+        self.fail(Failure::Unknown { need: self.drives.quorum.read(), have: round.counting() })
+    }
+
     /// Accept of the own entry. Its place among the key's versions is `order`: the ballot, unless it takes
     /// the place of what may have been chosen already.
     fn send_own(&mut self, ballot: Ballot, order: Ballot) -> Step<WriteOutcome> {
@@ -340,9 +345,7 @@ impl Blind {
                 !by_us && effect != OperationEffect::None && self.was_outranked(&round, &head);
             return match (hidden, idle) {
                 (false, _) => self.confirm(round, ballot, head, by_us),
-                (true, true) => {
-                    self.fail(Failure::Unknown { need: self.needed(), have: head.shards.count() })
-                }
+                (true, true) => self.fail_undetermined(&round),
                 (true, false) => {
                     self.phase = BlindPhase::Asking { round, ballot };
                     Step::Wait
@@ -353,7 +356,7 @@ impl Blind {
             OperationEffect::None if self.destination.is_ranked() => self.seal(round, ballot),
             OperationEffect::None => self.send_own(ballot, ballot),
             OperationEffect::Took(_) => self.took(round, ballot, by_us),
-            OperationEffect::Unknown if idle => self.fail(Failure::Unknown { need, have }),
+            OperationEffect::Unknown if idle => self.fail_undetermined(&round),
             OperationEffect::Unknown => {
                 self.phase = BlindPhase::Asking { round, ballot };
                 Step::Wait
@@ -415,10 +418,13 @@ impl Blind {
             Judgement::Found(head) if self.is_mine(head.entry.operation) => {
                 let gives_up = planted(Bug::ReencodeOnlyLatest)
                     && head.entry.operation != self.entry.operation;
-                if gives_up || (!by_us && self.was_outranked(&round, &head)) {
+                if gives_up {
                     let need = self.needed();
                     let failure = Failure::Unknown { need, have: head.shards.count() };
                     return self.fail(failure);
+                }
+                if !by_us && self.was_outranked(&round, &head) {
+                    return self.fail_undetermined(&round);
                 }
                 self.confirm(round, ballot, head, by_us)
             }
@@ -428,7 +434,7 @@ impl Blind {
                     && head.entry.order == self.entry.order
                     && self.was_outranked(&round, &head) =>
             {
-                self.fail(Failure::Unknown { need: self.needed(), have: head.shards.count() })
+                self.fail_undetermined(&round)
             }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
             // Overtaken, for drives that lost what they had accepted do not vouch for it (INV-REG-4): too

@@ -123,3 +123,25 @@ fn a_version_that_a_reader_may_have_adopted_is_not_sealed() {
         assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
     }
 }
+
+/// The fourth drive never replies, so it may have accepted the write. A newer version has been
+/// written and deleted since. The error must not blame missing drives, because three are online.
+#[test]
+fn an_undetermined_version_does_not_report_missing_drives() {
+    let drives = Drives::all_up(4);
+    let own = entry(1, Ballot::ZERO);
+    let mut machine = Blind::new(drives, Destination::NewVersion, own, drives.up);
+    machine.start();
+    machine.on_ballot(ballot(10));
+    machine.on_reply(Round(1), 3, Reply::Silent);
+    machine.on_reply(Round(1), 2, Reply::Refused(Refusal::Promised { promise: ballot(20) }));
+    machine.on_ballot(ballot(50));
+    for (drive, ticks) in (0..).zip([&[10][..], &[10], &[]]) {
+        let Reply::View(mut view) = reply(ticks, true, false) else { unreachable!() };
+        let newer = view.registers.get_mut(&VersionId::of(ballot(40))).unwrap();
+        newer.entries[0].entry.kind = EntryKind::Tombstone;
+        machine.on_reply(Round(2), drive, Reply::View(view));
+    }
+    let step = machine.on_reply(Round(2), 3, Reply::Silent);
+    assert!(matches!(step, Step::Done(Err(Failure::Unknown { need: 2, have: 3 }))), "{step:?}");
+}
