@@ -22,8 +22,8 @@ pub mod v1 {
 /// The oldest protocol version this build speaks.
 pub const PROTOCOL_MIN: u32 = 3;
 
-/// The newest protocol version this build speaks. Versions 4 to 6 come with cluster levels 2 to 4.
-pub const PROTOCOL_MAX: u32 = 6;
+/// The newest protocol version this build speaks. Versions 4 to 7 come with cluster levels 2 to 5.
+pub const PROTOCOL_MAX: u32 = 7;
 
 /// The oldest protocol version that a cluster at `level` allows (INV-LEVEL-2).
 #[must_use]
@@ -32,7 +32,8 @@ pub const fn protocol_min(level: holdfast_types::ClusterLevel) -> u32 {
         ..=1 => PROTOCOL_MIN,
         2 => 4,
         3 => 5,
-        _ => 6,
+        4 => 6,
+        _ => 7,
     }
 }
 

@@ -35,8 +35,11 @@ impl ClusterLevel {
     /// Adds the records of recovery commands, and moves that several nodes share.
     pub const RECOVERY: Self = Self(4);
 
+    /// Adds the records with which a cluster checks its drives and its copies at other sites.
+    pub const INTEGRITY: Self = Self(5);
+
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::RECOVERY;
+    pub const NEWEST: Self = Self::INTEGRITY;
 }
 
 impl Default for ClusterLevel {
