@@ -209,12 +209,14 @@ def test_pools_that_died_before_an_upgrade_are_abandoned(start, folder):
     site.kill(0)
     site.serve(0)
     until("the way out should be named", lambda: "pool abandon" in admin("level", "show", check=False).stdout)
-    assert "level is raised to 4" in admin("pool", "abandon", 1, "--yes").stderr
+    needs_raise = json.loads(admin("--json", "level", "show", check=False).stdout)["level"] < 4
+    assert ("level is raised to 4" in admin("pool", "abandon", 1, "--yes").stderr) == needs_raise
     admin("pool", "abandon", 2, "--yes")
+    until("the level should be raised", lambda: admin("level", "raise", "--yes", check=False).returncode == 0)
     site.wait_ready(0)
     assert stored(site.s3()) == kept
     site.serve(1, binary=old)
-    until("the old node should be refused", lambda: "the cluster is at level 4" in site.daemons[1].output())
+    until("the old node should be refused", lambda: "the cluster is at level 5" in site.daemons[1].output())
     assert not is_ready(site.ports[1])
 
 

@@ -172,11 +172,11 @@ class VersionLoad(Load):
 def test_a_new_cluster_starts_at_the_newest_level(make):
     cluster = make(2, 1)
     for node in (1, 2):
-        assert cluster.ask("status", node=node)["level"] == 4
-    assert cluster.ask("level", "show") == {"level": 4, "newest": 4, "obstacles": []}
-    assert marks(cluster) == [4, 4]
-    assert "already at level 4" in cluster.adminctl("level", "raise").stdout
-    assert "\nholdfast_cluster_level 4\n" in cluster.adminctl("metrics", "show").stdout
+        assert cluster.ask("status", node=node)["level"] == 5
+    assert cluster.ask("level", "show") == {"level": 5, "newest": 5, "obstacles": []}
+    assert marks(cluster) == [5, 5]
+    assert "already at level 5" in cluster.adminctl("level", "raise").stdout
+    assert "\nholdfast_cluster_level 5\n" in cluster.adminctl("metrics", "show").stdout
 
 
 def test_a_new_cluster_has_object_lock_as_soon_as_mc_finds_it_ready(folder, start):
@@ -235,7 +235,7 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
     check_old_objects_get_versions(cluster, load.objects)
 
     gateway = start("gateway", *address, env=cluster.facts["env"], binary=old)
-    until("the old gateway should be told why", lambda: "the cluster is at level 4" in gateway.output())
+    until("the old gateway should be told why", lambda: "the cluster is at level 5" in gateway.output())
     assert not is_ready(port)
     check_the_old_release_leaves_the_drives_alone(cluster, old)
 
@@ -244,13 +244,13 @@ def raise_with_a_drive_offline(cluster, old_level):
     away = cluster.drive(3, 2)
     cluster.adminctl("drive", "offline", away)
     until("the drive should be offline", lambda: cluster.ask("drive", "show", away)["state"] == "offline")
-    assert "level 4" in cluster.adminctl("level", "raise", "--yes").stdout
-    assert marks(cluster) == [4, 4, 4, 4, 4, old_level, 4, 4]
+    assert "level 5" in cluster.adminctl("level", "raise", "--yes").stdout
+    assert marks(cluster) == [5, 5, 5, 5, 5, old_level, 5, 5]
     cluster.adminctl("drive", "online", away)
     cluster.wait_healthy()
-    assert mark(away) == 4
+    assert mark(away) == 5
     until(
-        "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 4 for n in (2, 3, 4))
+        "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 5 for n in (2, 3, 4))
     )
 
 
@@ -276,7 +276,7 @@ def check_the_old_release_leaves_the_drives_alone(cluster, old):
     before = [files(drive) for drive in node["drives"]]
     daemon = Daemon(node["dir"], *node["args"], env=cluster.facts["env"], binary=old)
     try:
-        until("the old node should be told why", lambda: "the cluster is at level 4" in daemon.output())
+        until("the old node should be told why", lambda: "the cluster is at level 5" in daemon.output())
     finally:
         daemon.stop()
     assert [files(drive) for drive in node["drives"]] == before
@@ -305,7 +305,7 @@ def test_versions_encryption_and_waiting_events_survive_an_upgrade_under_load(ol
                 check_reported_builds(cluster, [NEW] * node + [old] * (4 - node))
             load.avoid(None)
             cluster.adminctl("level", "raise", "--yes")
-            assert marks(cluster) == [4, 4, 4, 4]
+            assert marks(cluster) == [5, 5, 5, 5]
             load.avoid(None)
         finally:
             load.stop()
@@ -332,7 +332,7 @@ def test_a_raise_that_is_sent_to_an_old_node_fails(old, make):
     cluster = make(1, 1, holdfastd=old)
     done = cluster.adminctl("level", "raise", "--yes", check=False)
     assert done.returncode == 1 and "runs an older release" in done.stderr, done
-    assert "cannot be raised to 4" in cluster.adminctl("level", "show").stdout
+    assert "cannot be raised to 5" in cluster.adminctl("level", "show").stdout
 
 
 def waiting_events(cluster):
@@ -385,12 +385,12 @@ def test_an_interrupted_raise_finishes_by_itself(old, make):
     cluster.fault("hang-drive", 2, 1)
     said = refused_raise(cluster, "--yes")
     assert "has begun" in said and str(cluster.drive(2, 1)) in said, said
-    assert marks(cluster) == [4, old_level, 4, 4]
+    assert marks(cluster) == [5, old_level, 5, 5]
     cluster.fault("kill-node", 2)
     cluster.fault("resume-drive", 2, 1)
     cluster.fault("start-node", 2)
-    until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 4)
-    assert marks(cluster) == [4, 4, 4, 4]
+    until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 5)
+    assert marks(cluster) == [5, 5, 5, 5]
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
@@ -430,4 +430,4 @@ def test_a_single_node_raises_its_level_and_the_old_release_refuses_its_drive(ol
     until("it should refuse the drive", lambda: "written by a newer version" in node.output(), details=node.output)
     assert not is_ready(port)
     node.stop()
-    assert mark(drive) == 4 and files(drive) == before
+    assert mark(drive) == 5 and files(drive) == before
