@@ -139,7 +139,9 @@ fn is_our_file(parts: &[&str]) -> bool {
         ["log"] => ends(".seg"),
         ["volumes"] => ends(".vol"),
         ["runs"] => ends(".run"),
-        ["manifest"] => ends(".manifest") || [IDENTITY, "pages", "segments", "new"].contains(&name),
+        ["manifest"] => {
+            ends(".manifest") || [IDENTITY, "layout", "pages", "segments", "new"].contains(&name)
+        }
         ["index" | "index.aside"] => name == "certificate",
         ["index" | "index.aside", "sled"] => {
             ["conf", "db"].contains(&name) || name.starts_with("snap.")
@@ -224,7 +226,8 @@ mod tests {
         // File systems make this one, and people those with a dot.
         let is_made_by_others = |name: &str| name == "lost+found" || name.starts_with('.');
         for name in names.into_iter().filter(|name| !is_made_by_others(name)) {
-            assert!(is_our_file(&[name]) || is_our_folder(&[name]), "{name}");
+            let path: Vec<&str> = name.split('/').collect();
+            assert!(is_our_file(&path) || is_our_folder(&path), "{name}");
         }
     }
 

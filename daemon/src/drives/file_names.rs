@@ -8,6 +8,8 @@ pub(crate) const QUARANTINE: &str = "quarantine";
 
 /// The layout in force.
 pub(crate) const LAYOUT: &str = "layout";
+/// A second copy, for a node whose only drive has a corrupt layout.
+pub(crate) const LAYOUT_COPY: &str = "manifest/layout";
 /// The proposed layout. A drive keeps it until it is formatted.
 pub(crate) const PROPOSED: &str = "layout.proposed";
 

@@ -9,7 +9,7 @@ use holdfast_placement::layout::DOCUMENT_BYTES_MAX;
 use holdfast_types::{ClusterId, DriveId};
 
 use crate::drives::{
-    file_names::{HARMLESS, LAYOUT, PROPOSED, is_ours},
+    file_names::{HARMLESS, LAYOUT, LAYOUT_COPY, PROPOSED, is_ours},
     layout_document::LayoutDocument,
     storage::Storage,
 };
@@ -104,12 +104,12 @@ fn look(storage: &dyn Storage, path: &str) -> FolderContents {
     };
     match Identity::load(&*disk) {
         Err(fault) => unusable(&fault),
-        Ok(Some(Identity { drive, cluster, .. })) => match document(&*disk, &[LAYOUT, PROPOSED]) {
-            Ok(document) => FolderContents::Formatted { drive, cluster, document },
-            // The drive's own copy of the layout is damaged. Other drives have it.
-            Err(_) => FolderContents::Formatted { drive, cluster, document: None },
-        },
-        Ok(None) => match document(&*disk, &[PROPOSED]) {
+        Ok(Some(Identity { drive, cluster, .. })) => {
+            let intact = |name| read_layout(&*disk, name).ok().flatten();
+            let document = [LAYOUT, PROPOSED, LAYOUT_COPY].into_iter().find_map(intact);
+            FolderContents::Formatted { drive, cluster, document }
+        }
+        Ok(None) => match read_layout(&*disk, PROPOSED) {
             Ok(Some(document)) => FolderContents::Proposed(document),
             // A damaged proposal was never acknowledged, so that it counts as none.
             Err(_) if storage.permission_obstacle(path).is_none() => FolderContents::Blank,
@@ -140,19 +140,15 @@ fn is_remains(name: &str) -> bool {
     is_ours(name) || HARMLESS.contains(&name)
 }
 
-/// Reads the first of the named documents that exists.
-fn document(disk: &dyn Disk, names: &[&str]) -> Result<Option<LayoutDocument>, String> {
-    for name in names {
-        match read_file(disk, name, DOCUMENT_BYTES_MAX as u64) {
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.to_string()),
-            Ok(bytes) => {
-                let document = LayoutDocument::read(Bytes::from(bytes));
-                return document.map(Some).map_err(|error| error.to_string());
-            }
+/// Reads a layout file; `None` if it does not exist.
+pub(super) fn read_layout(disk: &dyn Disk, name: &str) -> Result<Option<LayoutDocument>, String> {
+    match read_file(disk, name, DOCUMENT_BYTES_MAX as u64) {
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.to_string()),
+        Ok(bytes) => {
+            LayoutDocument::read(Bytes::from(bytes)).map(Some).map_err(|error| error.to_string())
         }
     }
-    Ok(None)
 }
 
 #[cfg(test)]

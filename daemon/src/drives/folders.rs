@@ -19,8 +19,8 @@ use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam:
 use crate::{
     drives::{
         covering_mounts::KnownLocations,
-        file_names::{LAYOUT, PROPOSED},
-        folder_contents::{FolderContents, SurveyedFolder, may_format, survey_folder},
+        file_names::{LAYOUT, LAYOUT_COPY, PROPOSED},
+        folder_contents::{FolderContents, SurveyedFolder, may_format, read_layout, survey_folder},
         layout_document::LayoutDocument,
         path_checks::{FolderRules, MissingDisk, PreviousDrive},
         storage::Storage,
@@ -333,21 +333,23 @@ impl Folders {
         self.storage.set_aside(path)
     }
 
-    /// Writes the layout in force to every drive of the cluster that has another one.
+    /// Writes the layout in force to every drive of the cluster where a copy is corrupt,
+    /// missing or outdated.
     pub(crate) fn rewrite_layout(&self, document: &LayoutDocument) {
         let _alone = self.alone();
         for surveyed in self.survey() {
-            let FolderContents::Formatted { cluster, document: known, .. } = &surveyed.found else {
-                continue;
-            };
-            let same = known.as_ref().is_some_and(|known| known.layout == document.layout);
-            if *cluster != document.layout.cluster || same {
+            let FolderContents::Formatted { cluster, .. } = &surveyed.found else { continue };
+            if *cluster != document.layout.cluster {
                 continue;
             }
-            let written = self
-                .storage
-                .open(&surveyed.path)
-                .and_then(|disk| replace_file(&*disk, LAYOUT, &document.bytes));
+            let written = self.storage.open(&surveyed.path).and_then(|disk| {
+                [LAYOUT, LAYOUT_COPY].into_iter().try_for_each(|name| {
+                    match read_layout(&*disk, name) {
+                        Ok(Some(known)) if known.layout == document.layout => Ok(()),
+                        _ => replace_file(&*disk, name, &document.bytes),
+                    }
+                })
+            });
             if let Err(error) = written {
                 tracing::warn!(path = surveyed.path, %error, "cannot write the layout");
             }

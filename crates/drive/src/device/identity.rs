@@ -103,7 +103,7 @@ impl Identity {
         };
         let unreadable = |cause| DriveFault::unreadable(disk.name(), "the identity", cause);
         let found = Self::decode(&bytes).or_else(|cause| match Self::copy_on(disk) {
-            Some(copy) if !is_of_another_version(&bytes) => Ok(copy),
+            Some(copy) if !is_of_another_version(&bytes, &copy.0.encode(copy.1)) => Ok(copy),
             _ => Err(cause),
         });
         found.map(Some).map_err(unreadable)
@@ -140,9 +140,13 @@ impl Identity {
     }
 }
 
-/// Whether a newer version wrote it: what an older one left beside it is no word on it.
-fn is_of_another_version(bytes: &[u8]) -> bool {
-    bytes.strip_prefix(&MAGIC).is_some_and(|rest| !rest.first().copied().is_some_and(is_supported))
+/// Whether a newer version wrote the file, so that an older `copy` must not replace it. The
+/// checksum covers the level, so a file with the copy's checksum has only a corrupt level.
+fn is_of_another_version(bytes: &[u8], copy: &[u8]) -> bool {
+    bytes.last_chunk::<16>() != copy.last_chunk()
+        && bytes
+            .strip_prefix(&MAGIC)
+            .is_some_and(|rest| !rest.first().copied().is_some_and(is_supported))
 }
 
 fn is_supported(level: u8) -> bool {
@@ -171,9 +175,7 @@ mod tests {
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         for at in 0..IDENTITY_BYTES {
             disk.rot(IDENTITY_FILE, at, 0x10);
-            let found = Identity::load(&disk);
-            let of_another_version = at == MAGIC.len() as u64;
-            assert_eq!(found.ok(), (!of_another_version).then_some(Some(identity)), "byte {at}");
+            assert_eq!(Identity::load(&disk), Ok(Some(identity)), "byte {at}");
             disk.rot(IDENTITY_COPY, at, 0x10);
             assert!(Identity::load(&disk).is_err(), "byte {at}");
             identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
@@ -183,5 +185,9 @@ mod tests {
         identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
         disk.spoil(IDENTITY_COPY, 0);
         assert_eq!(Identity::load(&disk), Ok(Some(identity)), "it was written anew");
+        identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
+        let newer = identity.encode(ClusterLevel(ClusterLevel::NEWEST.0 + 1));
+        replace_file(&disk, IDENTITY_FILE, &newer).unwrap();
+        assert!(Identity::load(&disk).is_err(), "the copy does not replace a newer file");
     }
 }

@@ -66,8 +66,8 @@ fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: in a run it hides the keys of its block, in what frames a run the run's, and neither keeps the drive from merging, serving
-/// and opening. Method: a block of registers, then the footer; merges are due all the while.
+/// Goal: in a run it hides the keys of its block, in the footer none, and neither keeps the drive from merging, serving
+/// and opening. Method: a block of registers, then the footer too, then only the footer; merges are due all the while.
 #[test]
 fn a_bad_sector_in_a_run_is_a_range_of_rot() {
     let mut rig = Rig::with(patient());
@@ -86,8 +86,16 @@ fn a_bad_sector_in_a_run_is_a_range_of_rot() {
     let run = rig.largest_run();
     rig.sim.spoil(&run, rig.sim.len_of(&run).unwrap() - 1);
     rig.reopen();
-    let lost = objects.iter().filter(|object| rig.held(object).is_none()).count();
-    assert!(lost > 1000 && rig.drive.facts().state.serves(), "{lost}");
+    assert!(objects.iter().all(|object| rig.held(object) != Some(false)));
+    assert!(rig.drive.facts().state.serves());
+
+    let mut rig = Rig::with(patient());
+    objects.iter().for_each(|object| rig.put(object));
+    rig.checkpoint_twice();
+    let run = rig.largest_run();
+    rig.sim.spoil(&run, rig.sim.len_of(&run).unwrap() - 1);
+    rig.reopen();
+    assert!(objects.iter().all(|object| rig.held(object) == Some(true)));
 }
 
 /// Goal: the older manifest and a longer replay give the same state (INV-MANIFEST-1). Method: the newest one's first sector.

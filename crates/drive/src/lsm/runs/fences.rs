@@ -239,6 +239,12 @@ impl FencesWriter {
         &self.fences
     }
 
+    /// The fences, as a reader keeps them.
+    pub(super) fn into_keys(mut self) -> FenceKeys {
+        self.fences.shrink();
+        self.fences
+    }
+
     /// Blocks so far.
     #[must_use]
     pub const fn blocks(&self) -> u64 {

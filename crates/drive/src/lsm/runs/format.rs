@@ -164,6 +164,11 @@ impl BlockItems {
         Self { block, at: 0, key: Vec::new() }
     }
 
+    /// The offset of the next item.
+    pub(super) const fn position(&self) -> usize {
+        self.at
+    }
+
     /// Goes to the next item, whose key is in `self.key` then; `None` at the end.
     fn advance(&mut self) -> Result<Option<Passed>, CodecError> {
         let rest = &self.block[self.at..];

@@ -79,6 +79,10 @@ impl Run {
     /// When the device fails.
     pub(crate) fn verify_frame(&self) -> Result<Option<u64>, DiskError> {
         let Some(body) = &self.body else { return Ok(None) };
+        // The spans of a footer that was rejected at opening may point anywhere.
+        if self.needs_rewrite() {
+            return Ok(None);
+        }
         let frame = self.meta.bytes.saturating_sub(body.fences.end());
         let mut bytes = [0; FOOTER_BYTES];
         match body.file.read_medium(self.meta.bytes.saturating_sub(FOOTER_BYTES as u64), &mut bytes)

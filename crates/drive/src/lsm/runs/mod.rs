@@ -20,6 +20,7 @@
 //! | [`cache`] | blocks in memory, within a byte budget |
 //! | [`writer`] | [`RunWriter`]: a run from items in key order |
 //! | [`reader`] | [`Run`], one open run: get and cursor |
+//! | `reframe` | fences and filter rebuilt from the blocks |
 //! | `decoded` | long values of those blocks, decoded |
 //! | [`medium`] | a run read back past all caches: by the scrub, and before anything goes that it replaces |
 //! | [`set`] | [`RunSet`]: the runs of a drive, newest first, as one ordered map |
@@ -36,6 +37,7 @@ pub(crate) mod medium;
 pub(crate) mod merging;
 pub(crate) mod plan;
 pub(crate) mod reader;
+mod reframe;
 pub(crate) mod section;
 pub mod set;
 pub(crate) mod store;

@@ -1,6 +1,9 @@
 //! [`Run`]: one open run, and [`RunCursor`] over its items.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,10 +18,11 @@ use super::{
     fences::{FenceKeys, FencesReader},
     filter::{Filter, Probe},
     format::{BlockItems, FOOTER_BYTES, Footer, RunPart, RunSalt},
+    reframe::rebuild_frame,
     section::{SectionSpan, read_section},
 };
 
-/// An open run. Answers from verified blocks only; a run whose frame is unreadable answers
+/// An open run. Answers from verified blocks only; a run whose blocks cannot be located answers
 /// [`RunError::Rotten`] for the whole range that the manifest knows of it.
 pub struct Run {
     pub(crate) meta: RunMeta,
@@ -33,11 +37,13 @@ pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
     pub fences: FenceKeys,
     filter: Option<Filter>,
+    /// Whether the fences, the filter or the footer are corrupt on the medium.
+    has_corrupt_frame: AtomicBool,
 }
 
 impl Run {
-    /// Opens the run that the manifest describes as `meta`. One that is missing or whose footer or
-    /// fences are rotten is still a run: it refuses for its whole range.
+    /// Opens the run that the manifest describes as `meta`. A corrupt footer or corrupt fences are
+    /// rebuilt from the blocks. A missing file is still a run: it refuses for its whole range.
     ///
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
@@ -60,7 +66,19 @@ impl Run {
         &self.meta
     }
 
-    /// Whether footer and fences could be read.
+    /// Whether the run should be written again because its fences, filter or footer are corrupt.
+    pub(crate) fn needs_rewrite(&self) -> bool {
+        self.body.as_ref().is_some_and(|body| body.has_corrupt_frame.load(Ordering::Relaxed))
+    }
+
+    /// Has the run written again while its fences are still in memory.
+    pub(crate) fn note_corrupt_frame(&self) {
+        if let Some(body) = &self.body {
+            body.has_corrupt_frame.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether its fences could be read or rebuilt.
     #[must_use]
     pub const fn is_readable(&self) -> bool {
         self.body.is_some()
@@ -207,10 +225,33 @@ fn just_after(key: &[u8]) -> Bytes {
     next.into()
 }
 
-/// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
-/// done without. Nothing but the file's own length bounds them.
+/// Opens the file; `None` if its blocks cannot be located.
 fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
+    let mut frame = match read_frame(env, &*file, seal, meta) {
+        Err(error) if error.means_rot() => None,
+        other => other?,
+    };
+    let has_corrupt_frame = AtomicBool::new(!matches!(frame, Some((_, Some(_)))));
+    if frame.is_none() {
+        tracing::warn!(
+            drive = %env.drive,
+            run = meta.id.0,
+            "the footer or the fences of a sorted run are corrupt; rebuilding them from its blocks"
+        );
+        frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes)?;
+    }
+    Ok(frame.map(|(fences, filter)| RunFile { file, fences, filter, has_corrupt_frame }))
+}
+
+/// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
+/// done without. Nothing but the file's own length bounds them.
+fn read_frame(
+    env: &RunEnv,
+    file: &dyn DiskFile,
+    seal: RunSalt,
+    meta: &RunMeta,
+) -> Result<Option<(FenceKeys, Option<Filter>)>, DiskError> {
     let Some(at) = meta.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
     let mut bytes = vec![0; FOOTER_BYTES];
     file.read_at(at, &mut bytes)?;
@@ -223,7 +264,7 @@ fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFi
     }
     let mut fences = FencesReader::new(footer.blocks);
     let take = |piece: &[u8]| fences.take(piece).is_ok();
-    if !read_section(&*file, (seal, RunPart::FenceKeys), footer.fences, piece, take)? {
+    if !read_section(file, (seal, RunPart::FenceKeys), footer.fences, piece, take)? {
         return Ok(None);
     }
     let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };
@@ -235,10 +276,10 @@ fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFi
             lines.extend_from_slice(piece);
             true
         };
-        is_whole = read_section(&*file, (seal, RunPart::Filter), footer.filter, piece, take)?;
+        is_whole = read_section(file, (seal, RunPart::Filter), footer.filter, piece, take)?;
     }
     let filter = is_whole.then(|| Filter::from_bytes(lines)).flatten();
-    Ok(Some(RunFile { file, fences, filter }))
+    Ok(Some((fences, filter)))
 }
 
 /// Walks a run's items in key order.

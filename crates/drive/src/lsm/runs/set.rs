@@ -100,7 +100,9 @@ impl RunSet {
             let start = end;
             end = start + stretch.len() + 1;
             let sizes: Vec<u64> = stretch.iter().map(|run| run.meta().bytes).collect();
-            if let Some(window) = plan_merge(&sizes, fan_in, &may_begin) {
+            let is_due = |run: &Arc<Run>| run.needs_rewrite() && may_begin(run.meta().bytes);
+            let rewrite = || stretch.iter().position(is_due).map(|at| at..at + 1);
+            if let Some(window) = plan_merge(&sizes, fan_in, &may_begin).or_else(rewrite) {
                 let reaches_oldest = start + window.end == self.runs.len();
                 return Some((stretch[window].to_vec(), reaches_oldest));
             }

@@ -465,3 +465,48 @@ fn the_writer_checks_its_items() {
     assert!(matches!(store.write(falling, 2), Err(RunError::Unwritable { .. })));
     assert!(store.write([], 0).unwrap().is_none());
 }
+
+/// A bad byte anywhere behind the blocks costs no key, and the run is then written again.
+#[test]
+fn a_corrupt_frame_is_rebuilt_from_the_blocks() {
+    let random = SeededRandom::new(6);
+    let model = changes(&random, 300);
+    for step in 0..=20 {
+        let disk = SimDisk::new(1 << 40);
+        let written = add(&open_sized(&disk, &[], TINY), 3, &model);
+        let meta = written.meta().clone();
+        let fences = &written.body.as_ref().unwrap().fences;
+        disk.rot(&meta.id.path(), fences.end() + (meta.bytes - 1 - fences.end()) * step / 20, 1);
+        let store = open_sized(&disk, &[meta], TINY);
+        assert_eq!(store.set().runs()[0].body.as_ref().unwrap().fences, *fences);
+        check(&store.set(), &model, &random);
+        let known = RotRanges::default();
+        let (inputs, oldest) = store.next_merge(&known).expect("the run is written again");
+        assert!(store.install_merged(&inputs, store.merge(&inputs, oldest, &known).unwrap()));
+        assert!(store.next_merge(&known).is_none());
+        check(&store.set(), &model, &random);
+    }
+}
+
+/// INV-RUN-1: with the footer and a block corrupt, earlier keys are served and later ones fail.
+#[test]
+fn keys_that_a_rebuilt_frame_cannot_locate_are_never_called_absent() {
+    let disk = SimDisk::new(1 << 40);
+    let model = changes(&SeededRandom::new(6), 300);
+    let written = add(&store(&disk), 3, &model);
+    let meta = written.meta().clone();
+    let fences = &written.body.as_ref().unwrap().fences;
+    let block = fences.blocks() / 2;
+    for at in [fences.places(block).next().unwrap().offset + 9, meta.bytes - 1] {
+        disk.rot(&meta.id.path(), at, 1);
+    }
+    let set = open_sized(&disk, &[meta], TINY).set();
+    for (key, value) in &model {
+        let found = set.get(key, ReadMode::Waits).map(|found| found.map(value_of));
+        if fences.upto(key) <= block {
+            assert_eq!(found.as_ref(), Ok(value));
+        } else {
+            assert!(matches!(found, Err(RunError::Rotten(_))), "{found:?}");
+        }
+    }
+}

@@ -124,8 +124,10 @@ pub(crate) fn read_run(
         }
         match run.verify_frame() {
             Ok(Some(len)) => bytes += len,
-            // In memory it is whole: the next merge writes it anew.
-            rotten => tracing::error!(run = run.meta().id.0, ?rotten, "a run's frame is corrupt"),
+            rotten => {
+                tracing::error!(run = run.meta().id.0, ?rotten, "a run's frame is corrupt");
+                run.note_corrupt_frame();
+            }
         }
         end = Some(run.meta().bytes);
         break;

@@ -1,0 +1,107 @@
+//! Rebuilds the fences and the filter of a run from its blocks, if its footer or fences are corrupt.
+//!
+//! Blocks are contiguous from offset 0, and each ends with a checksum that covers its number. A
+//! block therefore ends after the first item that is followed by the checksum of the bytes so far.
+
+use bytes::Bytes;
+use holdfast_types::{Ballot, codec::CodecError};
+
+use crate::device::{DiskError, DiskFile};
+
+use super::{
+    RunMeta,
+    fences::{FenceKeys, FencesWriter, fence_key},
+    filter::{Filter, FilterBuilder},
+    format::{BLOCK_BYTES_MAX, BlockItems, CHECKSUM_BYTES, RunPart, RunSalt},
+};
+
+/// Reads the whole run. If a block is corrupt too, the following ones cannot be located, so they
+/// all become one last block that fails its checksum. There is no filter in that case, because it
+/// would call the keys of that block absent (INV-RUN-1).
+///
+/// Returns `None` if not even the first block is intact.
+pub(super) fn rebuild_frame(
+    file: &dyn DiskFile,
+    salt: RunSalt,
+    meta: &RunMeta,
+    io_bytes: usize,
+) -> Result<Option<(FenceKeys, Option<Filter>)>, DiskError> {
+    let end = file.len()?.min(meta.bytes);
+    let mut blocks = BlockScanner { file, salt, io_bytes, offset: 0, end, window: Bytes::new() };
+    let mut fences = FencesWriter::default();
+    let mut filter = FilterBuilder::for_keys(meta.items.min(end));
+    let mut previous: Option<Bytes> = None;
+    while let Some(FoundBlock { len, keys }) = blocks.read_block(fences.blocks())? {
+        let fence = match &previous {
+            None => keys[0].to_vec(),
+            Some(previous) if *previous < keys[0] => fence_key(previous, &keys[0]),
+            Some(_) => return Ok(None),
+        };
+        fences.push(len as u32, &fence, Ballot::ZERO);
+        keys.iter().for_each(|key| filter.add(key));
+        previous = keys.last().cloned();
+        if previous.as_ref() >= Some(&meta.last) {
+            return Ok(Some((fences.into_keys(), Filter::from_bytes(filter.into_bytes()))));
+        }
+    }
+    let Some(previous) = previous else { return Ok(None) };
+    // A block without room for a checksum never passes verification.
+    fences.push(1, &[&previous[..], &[0]].concat(), Ballot::ZERO);
+    Ok(Some((fences.into_keys(), None)))
+}
+
+/// A block that passed its checksum. It has at least one key.
+struct FoundBlock {
+    len: usize,
+    keys: Vec<Bytes>,
+}
+
+struct BlockScanner<'a> {
+    file: &'a dyn DiskFile,
+    salt: RunSalt,
+    io_bytes: usize,
+    /// Where the next block starts.
+    offset: u64,
+    end: u64,
+    /// The bytes that have been read from `offset` on.
+    window: Bytes,
+}
+
+impl BlockScanner<'_> {
+    /// Returns the next block, or `None` if it is corrupt.
+    fn read_block(&mut self, number: u64) -> Result<Option<FoundBlock>, DiskError> {
+        let len_max = (self.end - self.offset).min(BLOCK_BYTES_MAX as u64) as usize;
+        loop {
+            match self.parse_block(number) {
+                Ok(block) => {
+                    self.offset += block.len as u64;
+                    self.window = self.window.slice(block.len..);
+                    return Ok(Some(block));
+                }
+                Err(CodecError::Truncated) if self.window.len() < len_max => {
+                    let len = (2 * self.window.len()).max(self.io_bytes).min(len_max);
+                    let mut bytes = vec![0; len];
+                    self.file.read_medium(self.offset, &mut bytes)?;
+                    self.window = bytes.into();
+                }
+                Err(_) => return Ok(None),
+            }
+        }
+    }
+
+    fn parse_block(&self, number: u64) -> Result<FoundBlock, CodecError> {
+        let mut items = BlockItems::new(self.window.clone());
+        let mut hash = self.salt.begin(RunPart::Block(number));
+        let mut keys = Vec::new();
+        loop {
+            let start = items.position();
+            keys.push(items.next_from(b"")?.ok_or(CodecError::Truncated)?.key);
+            let end = items.position();
+            hash.update(&self.window[start..end]);
+            let len = end + CHECKSUM_BYTES;
+            if self.window.get(end..len).ok_or(CodecError::Truncated)? == hash.checksum() {
+                return Ok(FoundBlock { len, keys });
+            }
+        }
+    }
+}
