@@ -57,6 +57,13 @@ pub(crate) enum UserCommand {
         /// User name.
         name: String,
     },
+    /// Give all users and access keys new secret keys after the cluster secret was lost. Names,
+    /// groups and policies are kept.
+    Reset {
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Import users, groups, policies and access keys that were exported from MinIO or another
     /// cluster. Existing entries are kept.
     Import {

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::commands::{AccessKeyCommand, GroupCommand, PolicyCommand, UserCommand};
 use crate::{
     client::{Client, ClientError},
+    confirm::is_confirmed,
     tables::print,
 };
 
@@ -46,6 +47,7 @@ pub(crate) async fn user(
             return print(json, &users, || tables::users(&users));
         }
         UserCommand::Show { name } => return show_user(client, &name, json).await,
+        UserCommand::Reset { yes } => return reset_users(client, yes, json).await,
         UserCommand::Import { archive, roots } => {
             let bytes = fs::read(&archive).map_err(|error| input::unreadable(&archive, &error))?;
             let roots: Vec<_> = roots.iter().map(|root| ("root", root.as_str())).collect();
@@ -78,6 +80,24 @@ pub(crate) async fn user(
         UserCommand::EndSessions { name } => UserOrder::EndSessions { user: name },
     };
     send(client, &order, json).await
+}
+
+async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, ClientError> {
+    let request = async |confirm: &str| -> Result<Vec<MadeKeyView>, ClientError> {
+        let query = [("confirm", confirm)];
+        let response = client.order(&call("users/reset"), &query, Bytes::new()).await?;
+        Ok(serde_json::from_slice(&response)?)
+    };
+    eprintln!(
+        "The secret keys of all {} users and access keys will be replaced, which cannot be undone. \
+         If you still have the previous cluster secret, set HOLDFAST_CLUSTER_SECRET_OLD instead.",
+        request("false").await?.len()
+    );
+    if !yes && !is_confirmed() {
+        return Err(ClientError::NotConfirmed);
+    }
+    let keys = request("true").await?;
+    print(json, &keys, || tables::new_secrets(&keys))
 }
 
 async fn show_user(client: &Client, name: &str, json: bool) -> Result<String, ClientError> {

@@ -1,6 +1,6 @@
 //! Users, groups, policies and access keys as tables for people.
 
-use comfy_table::Cell;
+use comfy_table::{Cell, ContentArrangement};
 use holdfast_types::view::{
     AccessKeyView, DecisionView, GroupView, ImportedView, MadeKeyView, PolicyView, UserView,
 };
@@ -107,6 +107,16 @@ pub(super) fn made(made: &MadeKeyView) -> String {
         "access key: {}\nsecret key: {}\nsave the secret key now; it will not be shown again",
         made.access_key, made.secret_key.0
     )
+}
+
+pub(super) fn new_secrets(keys: &[MadeKeyView]) -> String {
+    let mut rows = table(&["USER", "ACCESS KEY", "SECRET KEY"]);
+    // A wrapped secret key could not be copied.
+    rows.set_content_arrangement(ContentArrangement::Disabled);
+    for key in keys {
+        rows.add_row([&key.user, &key.access_key, &key.secret_key.0].map(Cell::new));
+    }
+    format!("{rows}\nsave the secret keys now; they will not be shown again")
 }
 
 pub(super) fn decision(decision: &DecisionView) -> String {

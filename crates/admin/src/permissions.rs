@@ -96,6 +96,7 @@ const CALLS: &[(&str, &str)] = &[
     ("set-user-or-group-policy", "admin:AttachUserOrGroupPolicy"),
     ("v1/import/check", "admin:ImportBucketMetadata"),
     ("v1/users/import", "admin:ImportIAM"),
+    ("v1/users/reset", "admin:ImportIAM"),
     ("v1/site/add", "admin:SiteReplicationAdd"),
     ("v1/site/pair", "admin:SiteReplicationAdd"),
 ];

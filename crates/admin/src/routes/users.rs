@@ -14,6 +14,7 @@
 //! | `users?ldap=true` | the same, but the holder of policies is never a local user or group |
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
 //! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
+//! | `users/reset?confirm=` | replaces secret keys that cannot be decrypted; returns [`MadeKeyView`]s |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
 //! | `decision?any=true` | the same, but a final `*` in the resource means "at least one name" |
 //!
@@ -72,6 +73,7 @@ pub(crate) async fn answer(
             let imported = users.import(request, body, import_options(request)?).await?;
             Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
         }
+        (&Method::POST, "users/reset") => Ok(json(&users.reset(request).await?)),
         (&Method::POST, "decision") => {
             Ok(json(&decide(users, request, &parsed(&body, "InvalidArgument")?).await?))
         }

@@ -8,6 +8,7 @@
 //! | [`order`] | changes that belong together |
 //! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | users that a cluster has exported |
+//! | `reset` | new secret keys after a lost cluster secret |
 //! | [`views`] | the directory as adminctl shows it |
 //! | [`reach`] | the buckets and prefixes that the caller may use |
 //! | [`decision`] | why somebody may do something, or not |
@@ -17,6 +18,7 @@ pub(crate) mod external;
 pub(crate) mod import;
 pub(crate) mod order;
 pub(crate) mod reach;
+mod reset;
 pub(crate) mod rights;
 pub(crate) mod views;
 

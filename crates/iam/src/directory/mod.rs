@@ -106,7 +106,20 @@ impl Directory {
     /// # Errors
     /// [`DirectoryError`] says whether the bytes are damaged, of a newer release, or of another cluster secret.
     pub fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<Self, DirectoryError> {
-        stored::read(bytes, keys, roots)
+        stored::read(bytes, stored::SecretSource::Stored(keys), roots)
+    }
+
+    /// Reads a directory whose cluster secret is lost. `create` returns the new secret key of each
+    /// user and access key, and everything else is kept.
+    ///
+    /// # Errors
+    /// [`DirectoryError`] if the bytes are damaged or of a newer release.
+    pub fn read_with_new_secrets(
+        bytes: &[u8],
+        roots: &[&str],
+        create: &mut dyn FnMut(&str) -> Secret,
+    ) -> Result<Self, DirectoryError> {
+        stored::read(bytes, stored::SecretSource::New(create), roots)
     }
 
     /// The stored form. `random` fills what it is given with bytes that nobody can guess.

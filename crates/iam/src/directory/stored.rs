@@ -12,7 +12,7 @@ use super::{
         write_text,
     },
     records::{AccessKey, Group, KeptSecret, NamedPolicy, Parent, SortedNames, User},
-    sealing::{FillRandom, SealingKey, SealingKeys},
+    sealing::{FillRandom, SealingKeys, Secret},
 };
 use crate::Policy;
 
@@ -43,7 +43,8 @@ pub enum DirectoryError {
     /// None of the keys sealed it.
     #[error(
         "read users: they were encrypted with a different cluster secret; set \
-         HOLDFAST_CLUSTER_SECRET_OLD to the previous secret"
+         HOLDFAST_CLUSTER_SECRET_OLD to the previous secret, or run `adminctl user reset` if it \
+         is lost"
     )]
     OtherSecret,
     /// As it was written, and yet not what the format says.
@@ -179,8 +180,16 @@ fn write_names(out: &mut Writer, names: &SortedNames) {
     write_all(out, names.iter(), |out, name| write_text(out, name));
 }
 
+/// Where the secret keys of a directory come from when it is read.
+pub(super) enum SecretSource<'a> {
+    /// The stored ones are decrypted.
+    Stored(&'a SealingKeys),
+    /// The function returns a new one for each access key.
+    New(&'a mut dyn FnMut(&str) -> Secret),
+}
+
 /// Reads what [`write`] wrote.
-pub(super) fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<Directory> {
+pub(super) fn read(bytes: &[u8], secrets: SecretSource<'_>, roots: &[&str]) -> Result<Directory> {
     let end = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or(DirectoryError::Foreign)?;
     let (content, checksum) = bytes.split_at(end);
     let content_behind = content.strip_prefix(MAGIC).ok_or(DirectoryError::Foreign)?;
@@ -194,10 +203,16 @@ pub(super) fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<D
         return Err(DirectoryError::Newer { version });
     }
     let number = u64::from_be_bytes(from.array()?);
-    let key = keys.find(number).ok_or(DirectoryError::OtherSecret)?;
+    let open_secret: OpenSecret<'_> = match secrets {
+        SecretSource::Stored(keys) => {
+            let key = keys.find(number).ok_or(DirectoryError::OtherSecret)?;
+            Box::new(move |name, sealed| KeptSecret::open(name, key, sealed))
+        }
+        SecretSource::New(create) => Box::new(move |name, _| Some(KeptSecret::new(create(name)))),
+    };
 
     let mut reading =
-        Reading { from, key, directory: Directory::new(roots), parsed: HashMap::new() };
+        Reading { from, open_secret, directory: Directory::new(roots), parsed: HashMap::new() };
     reading.each(Reading::policy)?;
     reading.each(Reading::group)?;
     reading.each(Reading::user)?;
@@ -212,10 +227,13 @@ pub(super) fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<D
     Ok(reading.directory)
 }
 
+/// Returns the secret key for an access key and its stored bytes.
+type OpenSecret<'a> = Box<dyn FnMut(&str, &[u8]) -> Option<KeptSecret> + 'a>;
+
 /// A directory that is being read.
 struct Reading<'a> {
     from: Reader<'a>,
-    key: &'a SealingKey,
+    open_secret: OpenSecret<'a>,
     directory: Directory,
     /// Policies of keys by their text: many have the same.
     parsed: HashMap<&'a str, Arc<Policy>>,
@@ -335,7 +353,7 @@ impl<'a> Reading<'a> {
     }
 
     fn secret(&mut self, access_key: &str) -> Result<KeptSecret> {
-        let secret = KeptSecret::open(access_key, self.key, self.from.blob()?);
+        let secret = (self.open_secret)(access_key, self.from.blob()?);
         secret.ok_or_else(|| malformed(format!("cannot decrypt the secret key of `{access_key}`")))
     }
 

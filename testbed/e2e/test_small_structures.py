@@ -1,0 +1,91 @@
+"""A store with one drive survives the loss of a small structure on which all of its data depends."""
+
+import json
+import os
+
+import pytest
+from botocore.exceptions import ClientError
+from harness import BIN, client, free_port, run, until, wait_ready
+
+ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
+
+
+class Store:
+    def __init__(self, start, folder):
+        self.start = start
+        self.drive = folder / "drive"
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.s3 = client(self.url, *ROOT.values())
+
+    def serve(self, secret="the first cluster secret"):
+        options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk", self.drive]
+        daemon = self.start("server", *options, env=ROOT | {"HOLDFAST_CLUSTER_SECRET": secret})
+        wait_ready(daemon, self.port)
+        return daemon
+
+    def adminctl(self, *args, check=True):
+        return run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | ROOT, input="", check=check)
+
+    def ask(self, *args):
+        return json.loads(self.adminctl("--json", *args).stdout)
+
+    def client(self, credentials):
+        return client(self.url, credentials["access_key"], credentials["secret_key"])
+
+
+def flip(path, at):
+    data = bytearray(path.read_bytes())
+    data[at] ^= 0x40
+    path.write_bytes(data)
+
+
+def test_a_bad_byte_in_the_layout_the_identity_or_a_footer_loses_nothing(start, folder):
+    store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="data")
+    bodies = {f"key-{n:03}": os.urandom(100) for n in range(100)}
+    for key, body in bodies.items():
+        store.s3.put_object(Bucket="data", Key=key, Body=body)
+    for pattern, at in [("layout", 40), ("manifest/layout", 40), ("identity", 7), ("runs/*.run", -20)]:
+        daemon.stop()
+        path = max(store.drive.glob(pattern), key=lambda path: path.stat().st_size)
+        intact = path.read_bytes()
+        flip(path, at)
+        daemon = store.serve()
+        assert [it["Key"] for it in store.s3.list_objects_v2(Bucket="data")["Contents"]] == list(bodies)
+        for key, body in bodies.items():
+            assert store.s3.get_object(Bucket="data", Key=key)["Body"].read() == body
+        if path.suffix != ".run":
+            until(f"{pattern} should be repaired", lambda path=path, intact=intact: path.read_bytes() == intact)
+
+
+def test_user_reset_keeps_names_and_permissions_after_a_lost_cluster_secret(start, folder):
+    store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="data")
+    store.s3.put_object(Bucket="data", Key="key", Body=b"kept")
+    old = store.ask("user", "add", "reader", "--policy", "readonly", "--group", "staff")
+    store.ask("user", "add", "former", "--policy", "readwrite")
+    store.adminctl("user", "disable", "former")
+    key = store.ask("accesskey", "create")["access_key"]
+    before = [store.ask(kind, "list") for kind in ("user", "group", "policy", "accesskey")]
+    assert "do not need a reset" in store.adminctl("user", "reset", "--yes", check=False).stderr
+    store.client(old).head_object(Bucket="data", Key="key")
+    daemon.stop()
+
+    store.serve("the second cluster secret")
+    unconfirmed = store.adminctl("user", "reset", check=False)
+    assert unconfirmed.returncode == 1 and "all 3 users and access keys" in unconfirmed.stderr
+    assert "adminctl user reset" in store.adminctl("user", "list", check=False).stderr
+    new = {it["access_key"]: it for it in store.ask("user", "reset", "--yes")}
+
+    assert [store.ask(kind, "list") for kind in ("user", "group", "policy", "accesskey")] == before
+    assert {name: it["user"] for name, it in new.items()} == {"reader": "reader", "former": "former", key: "root-user"}
+    for name in ("reader", key):
+        assert store.client(new[name]).get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
+    refusals = [(old, "SignatureDoesNotMatch"), (new["reader"], "AccessDenied"), (new["former"], "InvalidAccessKeyId")]
+    for credentials, code in refusals:
+        with pytest.raises(ClientError, match=code):
+            store.client(credentials).put_object(Bucket="data", Key="key", Body=b"changed")
+    store.ask("user", "add", "later")
