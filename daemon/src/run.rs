@@ -27,7 +27,8 @@ use holdfast_drive_api::{
 };
 use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
 use holdfast_fabric::{
-    FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
+    FabricService, Host, HostConfig, LocalNodeInfo, ProgressWitness, RemoteNode,
+    wire::auth::CallKey,
 };
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
@@ -59,6 +60,7 @@ use crate::{
         incarnations::{self, Incarnations},
         layout_document::LayoutDocument,
         path_checks::FolderRules,
+        progress::ProgressWatch,
     },
     failure::FatalError,
     node_sizes::{NodeSizes, transfer_sizes},
@@ -121,6 +123,7 @@ struct Running {
     listener: JoinHandle<()>,
     stop_listener: watch::Sender<bool>,
     drives: Option<NodeHandle>,
+    progress: Option<Arc<ProgressWatch>>,
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
@@ -262,7 +265,7 @@ impl Process {
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
         router.set_importing(self.config.import_from.is_some());
         let (listener, stop_listener) = self.listen(listener, &router);
-        let peers = self.peers(&url, here.subscribe());
+        let peers = self.peers(&url, here.subscribe(), Some(startup.progress.clone()));
         let named = peers.others(&urls, me);
         let others = PeerList::default();
         others.set(named.clone());
@@ -305,6 +308,7 @@ impl Process {
                 tokio::spawn(PoolUpkeep { manager }.run()),
             ],
             asking: startup.folders.asking(),
+            progress: Some(startup.progress.clone()),
         })
     }
 
@@ -342,6 +346,7 @@ impl Process {
             sizes: startup.sizes.clone(),
             desired_states: Arc::default(),
             incarnations: startup.incarnations.clone(),
+            progress: startup.progress.clone(),
             peers: pools.nodes.others.clone(),
             volumes: pools.volumes.clone(),
             is_ready: Box::new(takes_writes(pools.nodes.clone(), pools.engine.clone())),
@@ -378,6 +383,9 @@ impl Process {
         mut folders: Folders,
     ) -> Arc<LocalStartup> {
         let incarnations = Incarnations::load(folders.storage(), folders.paths());
+        let progress =
+            ProgressWatch::new(self.platform.storage(), self.clock.clone(), incarnations.clone());
+        progress.read(folders.paths());
         let sizes = NodeSizes::new(&*self.platform, &self.config, url, folders.paths()).await;
         folders.limit_segment_bytes(&sizes.current());
         Arc::new(LocalStartup {
@@ -385,6 +393,7 @@ impl Process {
             arguments: pools.iter().flat_map(PoolSpec::arguments).collect(),
             folders: Arc::new(folders),
             incarnations,
+            progress,
             sizes,
             level: NodeLevel {
                 storage: self.platform.storage(),
@@ -436,7 +445,7 @@ impl Process {
         let listener = self.platform.bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);
-        let peers = self.peers(&name, here.subscribe());
+        let peers = self.peers(&name, here.subscribe(), None);
         let nodes: Vec<_> = urls.iter().map(|url| peers.reach(url)).collect();
         let document = fetch_layout(&nodes, self.clock.as_ref()).await?;
         here.send_modify(|here| belong(here, &document));
@@ -461,6 +470,7 @@ impl Process {
             level,
             background,
             asking,
+            progress: None,
         })
     }
 
@@ -487,7 +497,12 @@ impl Process {
         find_me(urls, self.config.listen, &known)
     }
 
-    fn peers(&self, name: &str, here: watch::Receiver<LocalNodeInfo>) -> Arc<Peers> {
+    fn peers(
+        &self,
+        name: &str,
+        here: watch::Receiver<LocalNodeInfo>,
+        progress: Option<Arc<dyn ProgressWitness>>,
+    ) -> Arc<Peers> {
         Arc::new(Peers::new(Links {
             key: self.key.clone(),
             here,
@@ -497,6 +512,7 @@ impl Process {
             dialer: self.platform.fabric_dialer(name, self.certs.clone()),
             read_chunk_bytes: transfer_sizes(&*self.platform, &self.config).chunk_bytes,
             other_runtimes: self.other_runtimes.clone(),
+            progress,
         }))
     }
 
@@ -586,6 +602,9 @@ impl Process {
             tracing::warn!("the listener failed while stopping: {error}");
         }
         running.background.iter().for_each(JoinHandle::abort);
+        if let Some(progress) = &running.progress {
+            progress.publish(&running.members.others.now()).await;
+        }
         self.audit.finish().await;
         if let Some(drives) = running.drives
             && !drives.shutdown(CLOSE_TIMEOUT).await

@@ -140,7 +140,8 @@ fn is_our_file(parts: &[&str]) -> bool {
         ["volumes"] => ends(".vol"),
         ["runs"] => ends(".run"),
         ["manifest"] => {
-            ends(".manifest") || [IDENTITY, "layout", "pages", "segments", "new"].contains(&name)
+            ends(".manifest")
+                || [IDENTITY, "layout", "pages", "segments", "new", "progress"].contains(&name)
         }
         ["index" | "index.aside"] => name == "certificate",
         ["index" | "index.aside", "sled"] => {
@@ -185,6 +186,7 @@ mod tests {
             "manifest/0000000000000001.manifest",
             "manifest/identity",
             "manifest/pages",
+            "manifest/progress",
             "manifest/new.tmp",
             "index/certificate",
             "index/sled/db",

@@ -16,6 +16,8 @@ pub struct DriveOptions {
     pub level: SharedLevel,
     /// How often others know it was opened: an opening not behind those is of an older drive, its memory is lost (INV-MEMBER-3).
     pub opened_before: u64,
+    /// A batch that others know to have been durable under that open count.
+    pub batch_before: u64,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// Segments written when a drive is formatted.
@@ -62,6 +64,7 @@ impl Default for DriveOptions {
             cluster: None,
             level: SharedLevel::new(ClusterLevel::NEWEST),
             opened_before: 0,
+            batch_before: 0,
             segment_bytes: 16 << 20,
             segments_first: 2,
             segments_spare: 2,

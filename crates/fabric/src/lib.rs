@@ -10,9 +10,11 @@
 //! | [`server`] | [`FabricService`]: who is let in, and what a node answers its peers |
 //! | [`wire`] | commands, replies and errors as messages; frames, keys and signatures |
 //! | [`settings`] | every number, with its reason |
+//! | `progress` | the hook that finds stale drives before a session is used |
 //! | `shared_settings` | settings that all nodes must have alike |
 
 pub mod client;
+mod progress;
 pub mod server;
 pub mod settings;
 mod shared_settings;
@@ -22,6 +24,7 @@ pub use client::{
     LocalNodeInfo, RemoteConfig, RemoteNode,
     dial::{Connection, Dialer, TcpDialer},
 };
+pub use progress::ProgressWitness;
 pub use server::{
     FabricService,
     host::{Host, HostConfig, PeerLimits, Startup},

@@ -34,6 +34,9 @@ pub const BULK_CONNECTIONS: usize = 4;
 /// The first protocol version with read streams. Older peers get one gRPC stream for each read.
 pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
 
+/// The first protocol version with reports of the drives' progress.
+pub(crate) const PROGRESS_PROTOCOL: u32 = 7;
+
 /// The first protocol version with packed calls.
 pub(crate) const PACKED_CALLS_PROTOCOL: u32 = 6;
 

@@ -136,7 +136,7 @@ fn seat(root: &Path, n: u128) -> Seat {
 async fn overhear(root: &Path) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let (hanging, in_memory) = Hanging::format(&identity(9), &options());
     let handle = start_supervisor(NodeConfig {
-        remembered: Arc::new(|_| 0),
+        remembered: Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "http://node1:9000".to_owned(),
         cluster: ClusterId(1),
         seats: (1..=2).map(|n| seat(root, n)).chain([in_memory]).collect(),

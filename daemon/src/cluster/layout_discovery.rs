@@ -13,7 +13,7 @@ use holdfast_admin::{
     reports::{ReportStream, cluster::ReportSource, documents::why},
 };
 use holdfast_drive_api::{DriveError, node::Node};
-use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
+use holdfast_fabric::{ProgressWitness, RemoteNode, Startup, wire::auth::SKEW_MARK};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
 use holdfast_proto::{v1, value};
@@ -37,6 +37,7 @@ use crate::{
         folders::Folders,
         incarnations::Incarnations,
         layout_document::LayoutDocument,
+        progress::ProgressWatch,
     },
     failure::FatalError,
     node_sizes::NodeSizes,
@@ -65,6 +66,8 @@ pub(crate) struct LocalStartup {
     pub folders: Arc<Folders>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
+    /// The progress of all drives.
+    pub progress: Arc<ProgressWatch>,
     /// The sizes of its drives.
     pub sizes: Arc<NodeSizes>,
     /// The cluster level that its drives are marked with.
@@ -177,6 +180,10 @@ impl Startup for LocalStartup {
         }
         let level = ClusterLevel(u8::try_from(request.mark).unwrap_or(u8::MAX));
         self.level.mark(level).await.map_err(conflict)
+    }
+
+    fn progress(&self) -> &dyn ProgressWitness {
+        &*self.progress
     }
 
     fn witness(&self, order: &str) -> bool {

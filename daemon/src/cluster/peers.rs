@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use holdfast_admin::{OrderWitness, reports::cluster::PeerList};
-use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::CallKey};
+use holdfast_fabric::{
+    Dialer, LocalNodeInfo, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
+};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Scheme, endpoint::authority_of};
 use holdfast_types::seam::{Clock, Random};
@@ -32,6 +34,8 @@ pub struct Links {
     pub read_chunk_bytes: usize,
     /// The other runtimes of this process, each of which gets its own connections.
     pub other_runtimes: Vec<Handle>,
+    /// The marks of this process, if it has drives.
+    pub progress: Option<Arc<dyn ProgressWitness>>,
 }
 
 /// Makes and keeps one link to each of the other nodes.
@@ -70,6 +74,7 @@ impl Peers {
             random: links.random.clone(),
             dialer: links.dialer.clone(),
             read_chunk_bytes: links.read_chunk_bytes,
+            progress: links.progress.clone(),
         };
         Arc::new(RemoteNode::start_with_runtimes(config, &links.other_runtimes))
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! serves, its identity is gone or another's ----> closed
-//! does not serve, amnesic ----------------------> set aside, a new drive takes the slot over: joining
+//! does not serve, amnesic ----------------------> set aside and replaced, if the set can spare it
 //! bad sectors keep it closed for long ----------> the same, once all others of its set are whole
 //! does not serve, blank or remains -------------> the same for the drive that is missing, if one is
 //! its disk is not mounted, or closed to us -----> told, and looked at again: served as soon as it is there
@@ -109,11 +109,6 @@ impl ObservedState<'_> {
                 let reason = TAKEN_OFFLINE.to_owned();
                 SeatAction::Fail { drive, state: DriveState::Offline, reason }
             }
-            (true, Some(drive), Some(DesiredState::Renew)) => {
-                let reason = "its data is older than the other drives expect, so it is being \
-                              replaced with a new drive";
-                SeatAction::Fail { drive, state: DriveState::Faulty, reason: reason.to_owned() }
-            }
             (true, Some(drive), desired) => match self.layout.slot_of(drive) {
                 Some((set, _)) if desired == Some(DesiredState::Replace) => {
                     SeatAction::Replace { set: set.index, gone: drive, set_aside: true }
@@ -122,7 +117,7 @@ impl ObservedState<'_> {
             },
             (_, _, Some(DesiredState::Offline)) => SeatAction::Nothing,
             (_, Some(drive), Some(DesiredState::Online)) => SeatAction::Reseat(drive),
-            (_, Some(gone), Some(DesiredState::Replace | DesiredState::Renew)) => {
+            (_, Some(gone), Some(DesiredState::Replace)) => {
                 match self.layout.slot_of(gone) {
                     Some((set, _)) => SeatAction::Replace { set: set.index, gone, set_aside: true },
                     // The drive was given up meanwhile, and its files are still there.
@@ -231,8 +226,8 @@ impl ObservedState<'_> {
             (_, None) => SeatAction::Nothing,
             (true, Some((set, _))) if set.drives.len() == 1 => SeatAction::Explain(format!(
                 "drive {drive} has lost part of its data, and no other copy exists, so its files \
-                 are left untouched; `adminctl drive replace` moves them aside and starts with \
-                 an empty drive"
+                 are left untouched; `adminctl drive accept` uses them as they are, and `adminctl \
+                 drive replace` moves them aside and starts with an empty drive"
             )),
             (true, Some((set, _))) => {
                 SeatAction::Replace { set: set.index, gone: drive, set_aside: true }

@@ -28,6 +28,9 @@ const UNLISTED_WAIT: Duration = Duration::from_secs(5);
 const UNREAD_KEPT: &str = "bad sectors keep it from opening; it is replaced once all other drives \
     of its set are healthy (`adminctl drive list`)";
 
+/// Separates the cause from the advice in the status of an amnesic drive.
+const UNTOUCHED: &str = "; its files are left untouched";
+
 impl Reconciler {
     /// Carries out what was decided about a seat.
     pub(super) async fn carry_out(
@@ -68,6 +71,9 @@ impl Reconciler {
             SeatAction::Replace { set, gone, set_aside } => {
                 // Nothing is moved before the engine agrees to the replacement.
                 let holdings = self.holdings(at, seat, is_ordered);
+                if holdings == Holdings::Lost && set_aside && !is_ordered {
+                    self.check_spare(seat, set, gone).await?;
+                }
                 let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
                 can.map_err(|error| match (holdings, &error) {
                     (Holdings::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
@@ -96,6 +102,34 @@ impl Reconciler {
                 Ok(())
             }
         }
+    }
+
+    /// Checks that a set can spare an amnesic drive, whose older shards are intact (INV-MEMBER-6).
+    async fn check_spare(
+        &self,
+        seat: &SeatReport,
+        set: SetIndex,
+        gone: DriveId,
+    ) -> Result<(), String> {
+        if seat.trouble != Trouble::Amnesic {
+            return Ok(());
+        }
+        let membership = &self.engine.membership;
+        let obstacle = match membership.check_replaceable(set, gone, Holdings::Lost).await {
+            Ok(()) if membership.check_restorable(set).await.is_ok() => return Ok(()),
+            Ok(()) => format!(
+                "some objects may need its shards; unless healing ends that, use it as it is with \
+                 `adminctl drive accept`, or give its shards up with `adminctl drive replace \
+                 {gone}`"
+            ),
+            Err(StoreError::BelowQuorum { need, have, .. }) => format!(
+                "set {set} has {have} of the {need} other drives needed for that; bring the \
+                 missing drives back, or use the drives as they are with `adminctl drive accept`"
+            ),
+            Err(other) => other.to_string(),
+        };
+        let cause = seat.reason.split(UNTOUCHED).next().unwrap_or_default();
+        Err(format!("{cause}{UNTOUCHED}, and it cannot be rebuilt yet: {obstacle}"))
     }
 
     /// Checks that the successor of `gone` may be created in a seat's directory.
@@ -142,7 +176,13 @@ impl Reconciler {
     /// Opens a drive in a seat, by what is mounted there now.
     async fn open(&self, at: usize, seat: &SeatReport, drive: DriveId) {
         let (known, path) = (self.incarnations.clone(), seat.path.clone());
-        self.blocking(move |folders| known.read(folders.storage(), &[path])).await;
+        let progress = self.progress.clone();
+        self.blocking(move |folders| {
+            let paths = [path];
+            known.read(folders.storage(), &paths);
+            progress.read(&paths);
+        })
+        .await;
         self.sizes.measure().await;
         self.drives.reseat(at, drive);
     }

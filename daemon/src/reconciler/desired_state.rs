@@ -21,8 +21,6 @@ pub(crate) enum DesiredState {
     Online,
     /// Replaced: its files are set aside and a new drive takes its place, as soon as its set can do without it.
     Replace,
-    /// Replaced at once, because it is older than other drives remember it, and must not serve.
-    Renew,
 }
 
 /// The desired states of a node's drives.

@@ -33,6 +33,7 @@ use crate::{
         folders::Folders,
         incarnations::{self, Incarnations},
         layout_document::LayoutDocument,
+        progress::{ProgressWatch, WENT_BACK},
         quarantine_file,
     },
     node_sizes::NodeSizes,
@@ -91,6 +92,8 @@ pub(crate) struct Reconciler {
     pub desired_states: Arc<DesiredStates>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
+    /// The progress of all drives.
+    pub progress: Arc<ProgressWatch>,
     /// The other nodes.
     pub peers: PeerList,
     /// The volumes that this node was started with.
@@ -105,7 +108,12 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     /// Runs until it is dropped.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
+        let progress = self.progress.clone().run(self.peers.clone());
+        futures::future::join(progress, self.reconcile()).await;
+    }
+
+    async fn reconcile(mut self) {
         let places = self.incarnations.places(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
@@ -387,8 +395,7 @@ impl Reconciler {
     }
 
     /// Exchanges incarnations with the peers, also with those that were away when drives were opened. A drive of this
-    /// node that is older than others remember is replaced, though it served. When the newer one is at another node,
-    /// this one is closed.
+    /// node that is older than others remember is closed.
     async fn compare_opens(&mut self, layout: &Layout) {
         let announced = self.serving();
         let url = &layout.nodes[self.me.get()].url;
@@ -398,6 +405,7 @@ impl Reconciler {
         self.blocking(move |folders| known.see(folders.storage(), &seen)).await;
         incarnations::exchange(&self.incarnations, &self.peers.now(), &own, COMPARE_WAIT).await;
         self.incarnations.retain(layout);
+        self.progress.retain(layout);
         let known = self.incarnations.clone();
         if let Err(why) = self.blocking(move |folders| known.keep(folders)).await {
             tracing::warn!("{why}");
@@ -407,15 +415,8 @@ impl Reconciler {
             if last.count <= count {
                 continue;
             }
-            let remembered = last.count;
             match last.place.filter(|place| layout.node(&place.node) != Some(self.me)) {
-                None => {
-                    tracing::error!(
-                        %drive, count, remembered, "a drive's data is older than the other \
-                             drives expect; replacing it"
-                    );
-                    self.desired_states.set(drive, Some(DesiredState::Renew));
-                }
+                None => self.drives.fail_now(drive, WENT_BACK),
                 Some(place) => {
                     let reason = format!(
                         "this is an outdated copy of a drive that was later opened at {}{}; \

@@ -32,14 +32,14 @@ fn open(
     surveyed: &[SurveyedFolder],
     arbiters: Option<usize>,
     platform: &Arc<dyn Platform>,
-    incarnations: &Arc<Incarnations>,
+    startup: &LocalStartup,
     sizes: &Arc<NodeSizes>,
     level: &SharedLevel,
 ) -> Result<NodeHandle, FatalError> {
     let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
         path: surveyed.path.clone(),
         disk: platform.disk_factory(&surveyed.path),
-        expected: expected(layout, me, incarnations, surveyed),
+        expected: expected(layout, me, &startup.incarnations, surveyed),
         options: Some(Arc::new({
             let sizes = sizes.clone();
             let level = level.clone();
@@ -56,8 +56,8 @@ fn open(
         seats: surveyed.iter().enumerate().map(seat).collect(),
         options: DriveOptions { level: level.clone(), ..DriveOptions::default() },
         remembered: Arc::new({
-            let incarnations = incarnations.clone();
-            move |drive| incarnations.of(drive).count
+            let progress = startup.progress.clone();
+            move |drive| progress.expected(drive)
         }),
         limits: sizes.current().limits(),
         arbiters: arbiters.or(Some(sizes.current().arbiters)),
@@ -121,10 +121,12 @@ impl DriveOpener<'_> {
         incarnations::exchange(&startup.incarnations, self.peers, &[], incarnations::TIMEOUT).await;
         let (folders, wanted, me) = (startup.folders.clone(), document.clone(), self.me);
         let known = startup.incarnations.clone();
+        let progress = startup.progress.clone();
         let look = move || {
             folders.belong(wanted.layout.cluster);
             // Disks may have been mounted since the process began.
             known.read(folders.storage(), folders.paths());
+            progress.read(folders.paths());
             if let Err(why) = folders.commit(&wanted, me) {
                 tracing::warn!("cannot format the drives: {why}");
             }
@@ -133,19 +135,12 @@ impl DriveOpener<'_> {
         let surveyed = holdfast_blocking::spawn(look).await;
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");
-        let (layout, incarnations) = (&document.layout, &startup.incarnations);
+        let layout = &document.layout;
         let level = &startup.level.level;
-        let drives = open(
-            layout,
-            me,
-            &surveyed,
-            self.arbiters,
-            self.platform,
-            incarnations,
-            self.sizes,
-            level,
-        )?;
+        let drives =
+            open(layout, me, &surveyed, self.arbiters, self.platform, startup, self.sizes, level)?;
         assert!(startup.level.drives.set(drives.clone()).is_ok(), "a node opens its drives once");
+        startup.progress.attach(drives.clone());
         if !drives.opened(OPEN_TIMEOUT).await {
             tracing::warn!(
                 "some drives are still being opened; they will join when they are ready"
@@ -157,6 +152,7 @@ impl DriveOpener<'_> {
                 tracing::error!(path = facts.path, state = facts.state.name(), "{}", facts.reason);
             }
         }
+        startup.progress.publish(self.peers).await;
         tell_opens(startup, layout, me, &drives, self.peers).await;
         Ok(drives)
     }

@@ -108,7 +108,7 @@ impl Subject {
         }
         let seat = named.clone();
         let config = NodeConfig {
-            remembered: Arc::new(|_| 0),
+            remembered: Arc::new(|_| holdfast_drive::DriveProgress::default()),
             name: "http://power:9000".to_owned(),
             cluster: CLUSTER,
             seats: vec![Seat {

@@ -43,6 +43,7 @@ pub(crate) async fn former_ones_are_refused(
             random: Arc::new(SeededRandom::new(clock.wall_micros())),
             dialer: host.dialer.clone(),
             read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
+            progress: None,
         });
         for drive in drives.iter().filter(|drive| drive["node"] == url) {
             let id = drive["drive"].as_str().unwrap_or_default();

@@ -29,6 +29,7 @@ use crate::{
         runs::{RUNS_FOLDER, RunStore},
     },
     options::DriveOptions,
+    progress::DriveProgress,
     requests::parked::Parked,
     state::{
         account,
@@ -135,6 +136,11 @@ impl Drive {
         Ok(drive)
     }
 
+    /// The end of the previous opening.
+    pub(crate) const fn previous_progress(&self) -> DriveProgress {
+        self.parts.core.previous
+    }
+
     /// The first batch of this open: its generation was never used before.
     fn raise_open_count(&mut self) -> Result<(), DriveFault> {
         let Parts { core, log_segments, .. } = &mut self.parts;
@@ -184,7 +190,7 @@ fn recover(
     }
     let volumes = Arc::new(volumes);
     let open_count = table.facts.open_count.max(replayed.generation) + 1;
-    check_age(&*disk, open_count, options.opened_before)?;
+    let previous = check_age(&*disk, &table.facts, &replayed, open_count, &options)?;
     identity.keep(&*disk, level)?;
     let commits = Arc::new(CommitWaiters::new(identity.drive, replayed.end.batch - 1));
     let (batch_bytes, highest) =
@@ -220,6 +226,7 @@ fn recover(
         deleted_buckets: Vec::new(),
         unsynced: Unsynced::default(),
         wants_scrub,
+        previous,
         last_failure: None,
     })
 }
@@ -233,15 +240,31 @@ fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
 }
 
 /// Refuses a drive that is older than others remember it, before anything is written: an opening that counted
-/// would hide it from the next one.
-fn check_age(disk: &dyn Disk, open_count: u64, opened_before: u64) -> Result<(), DriveFault> {
-    if open_count > opened_before {
-        return Ok(());
+/// would hide it from the next one. Returns the end of the previous opening.
+fn check_age(
+    disk: &dyn Disk,
+    facts: &DurableFacts,
+    replayed: &Replayed,
+    open_count: u64,
+    options: &DriveOptions,
+) -> Result<DriveProgress, DriveFault> {
+    let recovered = DriveProgress {
+        open_count: facts.open_count.max(replayed.generation),
+        batch: replayed.end.batch - 1,
+    };
+    let previous = recovered.before_opening(open_count);
+    let seen = DriveProgress { open_count: options.opened_before, batch: options.batch_before };
+    if previous >= seen {
+        return Ok(previous);
     }
+    let (what, own, seen) = match recovered.open_count == seen.open_count {
+        true => ("last log batch", recovered.batch, seen.batch),
+        false => ("open count", recovered.open_count, seen.open_count),
+    };
     let path = disk.name().to_owned();
     let cause = format!(
-        "its data is older than the other drives expect: its open count is {open_count}, but \
-         they have seen {opened_before}; was it restored from a copy?"
+        "its data is older than the other drives expect: its {what} is {own}, but they expect \
+         {seen}; was it restored from a copy or snapshot?"
     );
     Err(DriveFault::Amnesic { path, cause })
 }

@@ -99,6 +99,8 @@ pub(crate) struct Core {
     pub unsynced: Unsynced,
     /// A file is lost in which shards live: a pass of the scrub finds them.
     pub wants_scrub: bool,
+    /// The end of the previous opening.
+    pub previous: crate::progress::DriveProgress,
     /// The last failure that was logged, and when.
     pub last_failure: Option<(String, u64)>,
 }

@@ -75,7 +75,7 @@ fn seat(path: PathBuf, expected: Option<DriveId>) -> Seat {
 
 pub(crate) fn config(seats: Vec<Seat>, clock: &ManualClock) -> NodeConfig {
     NodeConfig {
-        remembered: Arc::new(|_| 0),
+        remembered: Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "http://node1:9000".to_owned(),
         cluster: CLUSTER,
         seats,

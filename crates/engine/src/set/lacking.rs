@@ -15,7 +15,20 @@ const PAGE: u32 = 1000;
 /// # Errors
 /// The slot of a drive that does not tell.
 pub(super) async fn besides(drives: &Arc<SetDrives>, gone: usize) -> Result<Option<usize>, usize> {
-    for slot in (0..usize::from(drives.n())).filter(|slot| *slot != gone) {
+    let others: Vec<_> = (0..usize::from(drives.n())).filter(|slot| *slot != gone).collect();
+    among(drives, &others, 0).await
+}
+
+/// One of `slots` that lacks a version which more than `spare` of them lack.
+///
+/// # Errors
+/// The slot of a drive that does not list its repair records.
+pub(super) async fn among(
+    drives: &Arc<SetDrives>,
+    slots: &[usize],
+    spare: usize,
+) -> Result<Option<usize>, usize> {
+    for &slot in slots {
         let mut after = None;
         loop {
             let (kind, age_micros) = (PendingKind::Repairs, 0);
@@ -24,7 +37,7 @@ pub(super) async fn besides(drives: &Arc<SetDrives>, gone: usize) -> Result<Opti
             let Some((_, Ok(DriveReply::Pending(page)))) = answers.into_iter().next() else {
                 return Err(slot);
             };
-            if let Some(other) = page.iter().find_map(|item| another(drives, item, gone)) {
+            if let Some(other) = page.iter().find_map(|item| excess(drives, item, slots, spare)) {
                 return Ok(Some(other));
             }
             match page.last() {
@@ -36,9 +49,8 @@ pub(super) async fn besides(drives: &Arc<SetDrives>, gone: usize) -> Result<Opti
     Ok(None)
 }
 
-/// The drive other than that of `gone` that lacks the item.
-fn another(drives: &SetDrives, item: &PendingItem, gone: usize) -> Option<usize> {
+/// The first of `slots` that lacks the item, after `spare` others that do.
+fn excess(drives: &SetDrives, item: &PendingItem, slots: &[usize], spare: usize) -> Option<usize> {
     let route = drives.route(&item.key).ok()?;
-    let others = (0..usize::from(drives.n())).filter(|slot| *slot != gone);
-    others.into_iter().find(|slot| item.missing.has(route.shard_of(*slot)))
+    slots.iter().copied().filter(|slot| item.missing.has(route.shard_of(*slot))).nth(spare)
 }

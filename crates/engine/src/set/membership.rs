@@ -340,6 +340,35 @@ impl Membership {
         Err(drives.below_quorum(need, have - 1, &[(other, why.to_owned())]))
     }
 
+    /// Checks that every version has enough shards on the counting drives of a set, as far as their
+    /// repair records show. An amnesic drive is given up only then (INV-MEMBER-6).
+    ///
+    /// # Errors
+    /// [`StoreError::BelowQuorum`] when a version may need the shards of another drive.
+    #[dyn_async]
+    pub async fn check_restorable(&self, set: SetIndex) -> Result<(), StoreError> {
+        let drives = &self.sets.at(set)?.drives;
+        let mut intact = Vec::new();
+        for (slot, reply) in drives.hear_members().await {
+            if let Ok(DriveReply::Member(reply)) = reply
+                && let MemberReply::Membership { standing: Standing::Counting, unfilled: 0, .. } =
+                    reply
+            {
+                intact.push(slot);
+            }
+        }
+        let need = drives.quorum.data();
+        let Some(spare) = intact.len().checked_sub(need.into()) else {
+            return Err(drives.below_quorum(need, intact.len() as u8, &[]));
+        };
+        let (slot, why) = match lacking::among(drives, &intact, spare).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(slot)) => (slot, "it lacks versions that have too few shards"),
+            Err(slot) => (slot, "it does not report which versions it lacks"),
+        };
+        Err(drives.below_quorum(need, need - 1, &[(slot, why.to_owned())]))
+    }
+
     /// Gives up drives that are gone for good, more of them than the set can do without: every other one
     /// adopts a membership in which their slots are to be rebuilt. New drives take them over then, as
     /// blank folders are found; what has too few shards left is listed by their rebuilds.

@@ -37,6 +37,7 @@ use crate::{
         session::{ClientSession, PeerInfo},
         signer::SignedChannel,
     },
+    progress::ProgressWitness,
     settings,
     shared_settings::SharedSettings,
     wire::{self, auth::CallKey, fault::CallFault},
@@ -73,6 +74,8 @@ pub struct RemoteConfig {
     pub dialer: Arc<dyn Dialer>,
     /// The chunk size that frames and windows are sized for. Chunks of other sizes work, too.
     pub read_chunk_bytes: usize,
+    /// The marks of this process, if it has drives.
+    pub progress: Option<Arc<dyn ProgressWitness>>,
 }
 
 /// The drives of another node.
@@ -178,6 +181,19 @@ impl RemoteNode {
         let order = v1::Order { order };
         let answer = self.startup(|mut client| async move { client.witness(order).await }).await;
         answer.map(|witnessed| witnessed.known)
+    }
+
+    /// Sends the newest marks of this node's drives, unless the peer's release stores none.
+    ///
+    /// # Errors
+    /// When the node cannot be reached.
+    #[dyn_async]
+    pub async fn report_progress(&self, own: Vec<v1::ProgressMark>) -> Result<(), DriveError> {
+        if self.peer().await?.protocol < settings::PROGRESS_PROTOCOL {
+            return Ok(());
+        }
+        let report = v1::ProgressReport { own, stored: Vec::new() };
+        self.startup(|mut client| async move { client.progress(report).await }).await.map(drop)
     }
 
     /// Queries the node's cluster level, or raises it.

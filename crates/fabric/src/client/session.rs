@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{ShardRead, node::BlockStream};
 use holdfast_proto::{
     PROTOCOL_MAX, protocol_min,
-    v1::{self, control_client::ControlClient},
+    v1::{self, control_client::ControlClient, startup_client::StartupClient},
 };
 use holdfast_types::{ClusterId, ErrorClass};
 use tokio::sync::watch;
@@ -107,7 +107,10 @@ impl ClientSession {
         let more = (1..settings::CONTROL_CONNECTIONS).map(|_| dial());
         let channels = std::iter::once(control.clone()).chain(more);
         let open = |channel| Exchange::open(channel, &signer, broken.clone());
-        let exchanges = futures::future::try_join_all(channels.map(open)).await?;
+        let exchanges = futures::future::try_join_all(channels.map(open));
+        let control = SignedChannel::new(control, signer.clone());
+        let compared = Box::pin(compare_progress(control.clone(), &config, peer.protocol));
+        let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
         // No frame is cut, because a chunk that comes in two frames has to be copied.
@@ -120,7 +123,7 @@ impl ClientSession {
         let window_bytes = 2 * config.read_chunk_bytes as u64;
         Ok(Self {
             reads: ReadStreams::new(&config.url, channels, window_bytes),
-            control: SignedChannel::new(control, signer.clone()),
+            control,
             exchanges,
             bulk: bulk.collect(),
             broken,
@@ -199,6 +202,23 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
         .keep_alive_timeout(settings::KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true))
+}
+
+/// INV-MEMBER-3: when this returns, both nodes have closed the drives that the other one's marks
+/// show to be stale.
+async fn compare_progress(
+    channel: SignedChannel,
+    config: &RemoteConfig,
+    protocol: u32,
+) -> Result<(), Status> {
+    if let Some(witness) = &config.progress
+        && protocol >= settings::PROGRESS_PROTOCOL
+    {
+        let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };
+        let reply = StartupClient::new(channel).progress(report).await?;
+        witness.receive(reply.get_ref());
+    }
+    Ok(())
 }
 
 async fn shake_hands(

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use crate::{
     client::LocalNodeInfo,
+    progress::ProgressWitness,
     settings,
     wire::{
         auth::{self, CallKey, Stamp, check_clock},
@@ -55,6 +56,9 @@ pub trait Startup: Send + Sync + 'static {
     /// Checks that this node belongs to the request's cluster, and marks its open drives durably
     /// with the request's level.
     async fn mark_level(&self, request: &v1::LevelRequest) -> Result<(), DriveError>;
+
+    /// The node's record of the progress of drives.
+    fn progress(&self) -> &dyn ProgressWitness;
 
     /// Answers an operator's question about this node, in JSON documents. The peer passes them on.
     ///

@@ -260,6 +260,17 @@ impl v1::startup_server::Startup for Adapter {
         self.0.level(request.into_inner()).await.map(Response::new).map_err(|e| status_of(&e))
     }
 
+    async fn progress(
+        &self,
+        request: Request<v1::ProgressReport>,
+    ) -> Result<Response<v1::ProgressReport>, Status> {
+        let witness = self.0.startup().progress();
+        let report = request.get_ref();
+        witness.receive(report);
+        let stored = if report.own.is_empty() { witness.stored() } else { Vec::new() };
+        Ok(Response::new(v1::ProgressReport { own: Vec::new(), stored }))
+    }
+
     type ReportStream = BoxStream<'static, Result<v1::ReportPart, Status>>;
 
     async fn report(

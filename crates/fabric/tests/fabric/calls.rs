@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use holdfast_drive_api::{Accept, DriveReply, DriveRequest, Scope, ShardSource, node::Node};
 use holdfast_fabric::{
+    RemoteConfig,
     client::{dial::PeerActivity, session::ClientSession},
     wire,
 };
@@ -16,7 +17,7 @@ use holdfast_types::{
 
 use crate::{
     double::{BROKEN, SLOW, SLOWEST, facts, failure},
-    rig::{DEADLINE, SECOND, Server, config},
+    rig::{DEADLINE, Papers, SECOND, Server, config},
     streams::target,
 };
 
@@ -116,6 +117,20 @@ async fn a_batch_beyond_a_message_goes_in_several() {
     assert_eq!(results, vec![Ok(DriveReply::Done); 48]);
     assert!(*server.node.seen.lock() == batch, "requests arrive in order and whole");
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 4, "16 MiB a message");
+}
+
+/// INV-MEMBER-3: a node that resumes from a snapshot reconnects, but does not reopen its drives.
+#[tokio::test]
+async fn both_sides_receive_the_stored_marks_before_each_session_opens() {
+    let server = Server::start().await;
+    let own = Arc::new(Papers::default());
+    let config =
+        Arc::new(RemoteConfig { progress: Some(own.clone()), ..config(server.address, 9) });
+    for sessions in 1..=2 {
+        ClientSession::open(config.clone(), &PeerActivity::default()).await.expect("connected");
+        assert_eq!(own.0.lock().len(), sessions);
+        assert_eq!(server.papers.0.lock().len(), sessions);
+    }
 }
 
 #[tokio::test]

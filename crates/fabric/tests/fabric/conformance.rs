@@ -52,7 +52,7 @@ async fn a_remote_node_is_a_node() {
     let (hanging, in_memory) = Hanging::format(&identity(DRIVES + 1), &options());
     let folders = (1..=DRIVES).map(|n| seat(dir.path(), n));
     let handle = start_supervisor(NodeConfig {
-        remembered: std::sync::Arc::new(|_| 0),
+        remembered: std::sync::Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "http://node1:9000".to_owned(),
         cluster: CLUSTER,
         seats: folders.chain([in_memory]).collect(),

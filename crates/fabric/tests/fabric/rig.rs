@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{
-    FabricService, Host, HostConfig, LocalNodeInfo, PeerLimits, RemoteConfig, RemoteNode, Startup,
-    TcpDialer, settings, wire::auth::CallKey,
+    FabricService, Host, HostConfig, LocalNodeInfo, PeerLimits, ProgressWitness, RemoteConfig,
+    RemoteNode, Startup, TcpDialer, settings, wire::auth::CallKey,
 };
 use holdfast_macros::dyn_async;
 use holdfast_proto::v1;
@@ -37,8 +37,22 @@ pub const NOW_MICROS: u64 = 1_700_000_000_000_000;
 #[derive(Default)]
 pub struct Papers(pub Mutex<Vec<Bytes>>);
 
+impl ProgressWitness for Papers {
+    fn stored(&self) -> Vec<v1::ProgressMark> {
+        vec![v1::ProgressMark { drive: Bytes::from_static(b"mark"), ..Default::default() }]
+    }
+
+    fn receive(&self, report: &v1::ProgressReport) {
+        self.0.lock().extend(report.stored.iter().map(|mark| mark.drive.clone()));
+    }
+}
+
 #[dyn_async]
 impl Startup for Papers {
+    fn progress(&self) -> &dyn ProgressWitness {
+        self
+    }
+
     fn report(
         &self,
         question: &str,
@@ -198,5 +212,6 @@ pub fn config(address: SocketAddr, seed: u64) -> RemoteConfig {
         random: Arc::new(SeededRandom::new(seed)) as Arc<dyn Random>,
         dialer: Arc::new(TcpDialer),
         read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
+        progress: None,
     }
 }

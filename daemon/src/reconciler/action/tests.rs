@@ -165,7 +165,7 @@ fn what_is_done_about_a_seat() {
 
     let wanted =
         |seat: &SeatReport, desired| world.act_with(seat, Some(Standing::Counting), Some(desired));
-    assert!(fails(wanted(&up, DesiredState::Offline)) && fails(wanted(&up, DesiredState::Renew)));
+    assert!(fails(wanted(&up, DesiredState::Offline)));
     // It serves until that is decided.
     assert_eq!(wanted(&up, DesiredState::Replace), replace(true));
     assert_eq!(wanted(&up, DesiredState::Online), SeatAction::Nothing);

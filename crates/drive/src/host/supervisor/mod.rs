@@ -13,6 +13,7 @@
 //! itself. The supervisor is never on the way of a request: routes are shared with the carrier.
 
 mod opening;
+mod progress;
 mod reseat;
 mod routes;
 mod start;
@@ -34,6 +35,7 @@ use tokio::sync::Semaphore;
 pub(crate) use self::routes::{Bulk, DriveRoute, DriveRoutes, NodeShared, SeatView};
 pub use self::{
     opening::{DiskFactory, OpenRefusal, OpeningNews, OptionsFactory, Trouble},
+    progress::SeatProgress,
     reseat::{Fail, Reseat},
     start::{NodeHandle, SeatFigures, SeatReport, StartError, start_supervisor},
 };
@@ -45,6 +47,7 @@ use crate::{
         gather::DriveShare,
     },
     options::DriveOptions,
+    progress::DriveProgress,
 };
 
 /// A drive that died this often is faulty until its node restarts: opening it again does not help.
@@ -130,8 +133,8 @@ pub struct NodeConfig {
     pub seats: Vec<Seat>,
     /// Sizes of a drive.
     pub options: DriveOptions,
-    /// How often a drive was opened by the word of others.
-    pub remembered: KnownOpenCount,
+    /// The progress that others have seen of a drive.
+    pub remembered: KnownProgress,
     /// Sizes of the node.
     pub limits: NodeLimits,
     /// Threads for the drives' actors; one for each drive when `None`.
@@ -140,8 +143,8 @@ pub struct NodeConfig {
     pub clock: Arc<dyn Clock>,
 }
 
-/// How often a drive was opened by the word of others: see [`DriveOptions::opened_before`].
-pub type KnownOpenCount = Arc<dyn Fn(DriveId) -> u64 + Send + Sync>;
+/// The progress that others have seen of a drive: see [`DriveOptions::opened_before`].
+pub type KnownProgress = Arc<dyn Fn(DriveId) -> DriveProgress + Send + Sync>;
 
 /// Where a seat's drive is in its life.
 enum SeatStatus {
@@ -304,6 +307,7 @@ impl NodeSupervisor {
         let bytes = share(limits.bulk_bytes.max(limits.share * TARGET_BYTES));
         let bytes = Arc::new(Semaphore::new(bytes));
         let meter = Arc::clone(&parts.meter);
+        let previous = drive.previous_progress();
         let bulk = Bulk {
             uploads: drive.upload_port(),
             io: parts.io.clone(),
@@ -320,7 +324,7 @@ impl NodeSupervisor {
             DriveActor::start_on(state.arbiter.as_ref(), drive.clone(), self.config.clock.clone());
         state.actor = Some(actor.clone());
         let under_way = DriveShare::new(share(limits.operations));
-        let route = DriveRoute { actor, drive, bulk, under_way };
+        let route = DriveRoute { actor, drive, bulk, previous, under_way };
         self.shared.set_seat(at, SeatView::serving(&state.seat, id, route));
     }
 }

@@ -148,7 +148,9 @@ impl Opening {
         // Before anything is written: a drive that is not ours stays as it is.
         if let Some(found) = Identity::load(&*disk)? {
             self.claim(found.drive)?;
-            options.opened_before = (self.config.remembered)(found.drive);
+            let seen = (self.config.remembered)(found.drive);
+            options.opened_before = seen.open_count;
+            options.batch_before = seen.batch;
         }
         let clock = self.config.clock.clone();
         let segment_bytes = options.segment_bytes;

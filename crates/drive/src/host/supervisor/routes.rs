@@ -15,6 +15,7 @@ use crate::{
         gather::DriveShare,
         recent_reads::RecentReads,
     },
+    progress::DriveProgress,
     volume::upload::UploadPort,
 };
 
@@ -50,6 +51,8 @@ pub struct DriveRoute {
     pub drive: DriveHandle,
     /// Its bulk side.
     pub bulk: Bulk,
+    /// The end of its previous opening.
+    pub(crate) previous: DriveProgress,
     /// Admits requests to this drive: its share of the node's. A permit is given back when the drive
     /// has answered or dropped the request, whether anybody waits for that or not.
     pub(crate) under_way: Arc<DriveShare>,
@@ -236,6 +239,23 @@ impl NodeShared {
                 seat.reason = limit_message(reason);
             }
         });
+    }
+
+    /// Removes the route to a drive that is about to be closed. Returns its seat, if it served.
+    pub(crate) fn withdraw(&self, drive: DriveId, reason: &str) -> Option<usize> {
+        let mut withdrawn = None;
+        self.change(|routes| {
+            let Some(&at) = routes.by_drive.get(&drive) else { return };
+            if let Some(seat) = &mut routes.seats[at]
+                && seat.route.take().is_some()
+            {
+                seat.state = DriveState::Faulty;
+                seat.reason = limit_message(reason);
+                seat.is_closing = true;
+                withdrawn = Some(at);
+            }
+        });
+        withdrawn
     }
 
     /// No drive is reached any more; what is under way goes on.

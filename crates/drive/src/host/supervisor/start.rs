@@ -96,7 +96,7 @@ pub struct SeatFigures {
 /// A running node.
 #[derive(Clone)]
 pub struct NodeHandle {
-    shared: Arc<NodeShared>,
+    pub(super) shared: Arc<NodeShared>,
     supervisor: Addr<NodeSupervisor>,
     /// A simulation has none.
     system: Option<System>,

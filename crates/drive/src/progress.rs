@@ -1,0 +1,24 @@
+//! [`DriveProgress`]: how far a drive has written (INV-MEMBER-3).
+
+/// A point in a drive's life. A higher open count is later, whatever the batch numbers are.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct DriveProgress {
+    /// How often the drive had been opened.
+    pub open_count: u64,
+    /// The number of a durable log batch.
+    pub batch: u64,
+}
+
+impl DriveProgress {
+    /// The batch at which a skipped open count ends. A drive skips a count to void all earlier
+    /// records of its progress.
+    pub const SKIPPED: u64 = u64::MAX;
+
+    /// The end of the opening before `open_count`, on a drive that was recovered up to `self`.
+    pub(crate) const fn before_opening(self, open_count: u64) -> Self {
+        if self.open_count + 1 == open_count {
+            return self;
+        }
+        Self { open_count: open_count - 1, batch: Self::SKIPPED }
+    }
+}

@@ -1,0 +1,14 @@
+//! [`ProgressWitness`]: the hook through which two nodes compare the progress of their drives.
+
+use holdfast_proto::v1;
+
+/// A node's record of how far the cluster's drives have written. A new session is used only after
+/// each side has received the other's stored marks (INV-MEMBER-3). Calls must not block.
+pub trait ProgressWitness: Send + Sync {
+    /// The marks that this node stores.
+    fn stored(&self) -> Vec<v1::ProgressMark>;
+
+    /// Stores the marks of a peer's own drives, and closes the drives of this node that contradict
+    /// the report.
+    fn receive(&self, report: &v1::ProgressReport);
+}

@@ -1,0 +1,224 @@
+//! Notices drives that went back in time (INV-MEMBER-3; "Stale drives" in
+//! docs/internals/protocol.md).
+//!
+//! Every few seconds a node publishes a mark for each of its drives that has written something.
+//! All nodes store the marks, and return them to that node whenever they connect to it.
+
+mod file;
+mod ledger;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::future::join_all;
+use holdfast_admin::reports::cluster::PeerList;
+use holdfast_drive::{DriveProgress, host::supervisor::NodeHandle};
+use holdfast_fabric::{ProgressWitness, RemoteNode};
+use holdfast_placement::Layout;
+use holdfast_proto::{v1, value};
+use holdfast_types::{DriveId, seam::Clock};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use self::{
+    file::ProgressFile,
+    ledger::{Mark, MarkLedger},
+};
+use crate::drives::{
+    incarnations::{Incarnation, Incarnations},
+    storage::Storage,
+};
+
+/// The pause between two rounds. A round costs one flush on each drive, if any drive has written.
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// A round waits this long for peers and drives. Slower ones finish in the background.
+const ROUND_WAIT: Duration = Duration::from_millis(500);
+
+/// Unchanged marks are sent again after this many rounds, because a peer drops the marks of a
+/// drive that its layout does not have yet.
+const RESEND_ROUNDS: u32 = 30;
+
+/// The status of a drive that is closed because it went back in time.
+pub(crate) const WENT_BACK: &str =
+    "its data is older than the other drives expect; was it restored from a copy or snapshot?";
+
+/// Publishes, stores and checks the progress of drives.
+pub(crate) struct ProgressWatch {
+    storage: Arc<dyn Storage>,
+    clock: Arc<dyn Clock>,
+    incarnations: Arc<Incarnations>,
+    drives: OnceLock<NodeHandle>,
+    ledger: Mutex<MarkLedger>,
+    /// By drive and open count. Each is locked while it is written.
+    files: Mutex<BTreeMap<(DriveId, u64), Arc<Mutex<ProgressFile>>>>,
+    /// Whether a peer may lack the newest marks of this node's drives.
+    is_unsent: AtomicBool,
+}
+
+impl ProgressWatch {
+    pub fn new(
+        storage: Arc<dyn Storage>,
+        clock: Arc<dyn Clock>,
+        incarnations: Arc<Incarnations>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            storage,
+            clock,
+            incarnations,
+            drives: OnceLock::new(),
+            ledger: Mutex::default(),
+            files: Mutex::default(),
+            is_unsent: AtomicBool::default(),
+        })
+    }
+
+    /// Loads the records in these directories. Blocks.
+    pub fn read(&self, paths: &[String]) {
+        for disk in paths.iter().filter_map(|path| self.storage.open(path).ok()) {
+            let records = file::read(&*disk);
+            self.update(|ledger| records.into_iter().for_each(|record| ledger.load(record)));
+        }
+    }
+
+    /// Starts to check this node's drives.
+    pub fn attach(&self, drives: NodeHandle) {
+        assert!(self.drives.set(drives).is_ok(), "a node opens its drives once");
+    }
+
+    /// The progress that a drive must have in order to be opened.
+    pub fn expected(&self, drive: DriveId) -> DriveProgress {
+        let opened = DriveProgress { open_count: self.incarnations.of(drive).count, batch: 0 };
+        self.ledger.lock().expected(drive).max(opened)
+    }
+
+    /// Forgets the drives that are no longer in the layout.
+    pub fn retain(&self, layout: &Layout) {
+        self.ledger.lock().retain(|drive| layout.slot_of(drive).is_some());
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(self: Arc<Self>, peers: PeerList) {
+        let rounds = async {
+            loop {
+                for _ in 0..RESEND_ROUNDS {
+                    tokio::time::sleep(ROUND_PAUSE).await;
+                    self.publish(&peers.now()).await;
+                }
+                self.is_unsent.store(true, Ordering::Relaxed);
+            }
+        };
+        // A mark may arrive while its drive is being opened.
+        let openings = async {
+            while let Some(drives) = self.drives.get() {
+                let changed = drives.changed();
+                self.update(|_| ());
+                changed.await;
+            }
+        };
+        futures::future::join(rounds, openings).await;
+    }
+
+    /// Sends new marks to the peers, and saves all records on this node's drives.
+    pub async fn publish(self: &Arc<Self>, peers: &[Arc<RemoteNode>]) {
+        let is_new = self.update(|ledger| ledger.publish(self.clock.wall_micros()));
+        let mut tasks = self.save();
+        if self.is_unsent.swap(false, Ordering::Relaxed) || is_new {
+            let own: Vec<_> = self.ledger.lock().published().map(to_wire).collect();
+            for peer in peers.iter().filter(|peer| peer.is_up() && !own.is_empty()) {
+                tasks.push(tokio::spawn(self.clone().send(peer.clone(), own.clone())));
+            }
+        }
+        let _ = timeout(ROUND_WAIT, join_all(tasks)).await;
+    }
+
+    async fn send(self: Arc<Self>, peer: Arc<RemoteNode>, own: Vec<v1::ProgressMark>) {
+        if peer.report_progress(own).await.is_err() {
+            self.is_unsent.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Starts a task for each drive, so that a hung drive delays no other.
+    fn save(self: &Arc<Self>) -> Vec<tokio::task::JoinHandle<()>> {
+        let Some(drives) = self.drives.get() else { return Vec::new() };
+        let mut files = self.files.lock();
+        let mut earlier = std::mem::take(&mut *files);
+        let mut tasks = Vec::new();
+        for seat in drives.progress() {
+            let key = (seat.drive, seat.current.open_count);
+            let file = earlier.remove(&key).unwrap_or_default();
+            files.insert(key, file.clone());
+            let watch = self.clone();
+            let drives = drives.clone();
+            tasks.push(holdfast_blocking::spawn(move || {
+                let Some(mut file) = file.try_lock() else { return };
+                let Ok(disk) = watch.storage.open(&seat.path) else { return };
+                if file.is_reverted(&*disk, seat.drive) {
+                    drives.fail_now(seat.drive, WENT_BACK);
+                } else {
+                    file.save(&*disk, seat.drive, &watch.ledger);
+                }
+            }));
+        }
+        tasks
+    }
+
+    /// Changes the ledger, and closes the drives that turn out to be stale. The lock is held until
+    /// then, so that a concurrent caller does not return earlier.
+    fn update<T>(&self, change: impl FnOnce(&mut MarkLedger) -> T) -> T {
+        let mut ledger = self.ledger.lock();
+        let Some(drives) = self.drives.get() else { return change(&mut ledger) };
+        ledger.observe(&drives.progress());
+        let result = change(&mut ledger);
+        for (drive, open_count) in ledger.stale() {
+            // It may have overtaken the mark, so only an open count that it lacks keeps it closed
+            // after a restart. If a later opening is known, the drive lacks that one already.
+            if !ledger.has_opening_after(drive, open_count) {
+                let last = self.incarnations.of(drive);
+                self.incarnations.learn([(drive, Incarnation { count: open_count + 1, ..last })]);
+            }
+            drives.fail_now(drive, WENT_BACK);
+        }
+        result
+    }
+}
+
+impl ProgressWitness for ProgressWatch {
+    fn stored(&self) -> Vec<v1::ProgressMark> {
+        // A peer is connecting, and may have missed marks.
+        self.is_unsent.store(true, Ordering::Relaxed);
+        self.ledger.lock().stored().map(to_wire).collect()
+    }
+
+    fn receive(&self, report: &v1::ProgressReport) {
+        self.update(|ledger| {
+            for (drive, mark) in report.own.iter().filter_map(from_wire) {
+                ledger.store(drive, mark);
+            }
+            for (drive, mark) in report.stored.iter().filter_map(from_wire) {
+                ledger.check(drive, mark);
+            }
+        });
+    }
+}
+
+fn to_wire((drive, mark): (DriveId, Mark)) -> v1::ProgressMark {
+    v1::ProgressMark {
+        drive: value::id(drive.to_bytes()),
+        open_count: mark.progress.open_count,
+        batch: mark.progress.batch,
+        wall_micros: mark.wall_micros,
+    }
+}
+
+fn from_wire(mark: &v1::ProgressMark) -> Option<(DriveId, Mark)> {
+    let drive = DriveId::from_bytes(value::read_id(&mark.drive, "drive").ok()?);
+    let progress = DriveProgress { open_count: mark.open_count, batch: mark.batch };
+    Some((drive, Mark { progress, wall_micros: mark.wall_micros }))
+}
