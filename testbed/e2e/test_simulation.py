@@ -142,6 +142,12 @@ def test_a_rolling_restart_never_costs_the_quorum():
     assert "fault: no quorum" not in summary["explained"], summary
 
 
+@pytest.mark.parametrize("shape", ["4x1", "1x4"])
+def test_a_drive_that_is_rolled_back_is_rebuilt(shape):
+    summary = simulate(f"--seeds 1 --shapes {shape} --workloads objects --faults rollback --overlap 1")
+    assert summary["faults"]["rollback"] >= 2, summary
+
+
 def test_concurrent_writers_all_succeed():
     summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,writers --faults none --clients 8 --burst 30")
     assert not summary["explained"], summary

@@ -113,6 +113,10 @@ pub enum DriveAction {
     ScribbleIndex,
     /// Deletes all its files.
     Wipe,
+    /// Copies a simulated drive as it is now.
+    Snapshot,
+    /// Puts the last snapshot back, while the node is down.
+    RollBack,
 }
 
 /// What can happen to a link.

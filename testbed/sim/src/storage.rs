@@ -1,8 +1,13 @@
 //! A node's drives, and their faults.
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use holdfast_daemon::drives::storage::Storage;
 use holdfast_drive::device::{Disk, DiskError, DiskErrorKind, sim::SimDisk};
 use holdfast_testbed::machines::DriveAction;
@@ -18,8 +23,9 @@ const CAPACITY_BYTES: u64 = 1 << 30;
 pub(crate) struct SimStorage {
     pub disks: Vec<SimDisk>,
     latency_max: Duration,
-    /// The drives that a fault has corrupted or wiped.
+    /// The drives that a fault has corrupted, wiped or rolled back.
     damaged: BTreeSet<usize>,
+    snapshots: BTreeMap<usize, SimDisk>,
 }
 
 impl SimStorage {
@@ -31,7 +37,12 @@ impl SimStorage {
             disk.set_cold(hardware.has_cold_disks);
             disk
         };
-        Self { disks: (0..drives).map(blank).collect(), latency_max, damaged: BTreeSet::new() }
+        Self {
+            disks: (0..drives).map(blank).collect(),
+            latency_max,
+            damaged: BTreeSet::new(),
+            snapshots: BTreeMap::new(),
+        }
     }
 
     /// Continues on copies of the disks, which the destructors of a killed daemon cannot reach.
@@ -57,7 +68,7 @@ impl SimStorage {
         action: DriveAction,
         random: &dyn Random,
     ) -> Result<()> {
-        if matches!(action, DriveAction::Corrupt(_) | DriveAction::Wipe) {
+        if matches!(action, DriveAction::Corrupt(_) | DriveAction::Wipe | DriveAction::RollBack) {
             self.damaged.insert(drive);
         }
         let disk = &self.disks[drive - 1];
@@ -78,6 +89,10 @@ impl SimStorage {
                 }
             }
             DriveAction::Wipe => disk.wipe(),
+            DriveAction::Snapshot => drop(self.snapshots.insert(drive, disk.fork())),
+            DriveAction::RollBack => {
+                self.disks[drive - 1] = self.snapshots.remove(&drive).context("no snapshot")?;
+            }
             DriveAction::ScribbleIndex => bail!("a simulated drive has no index files"),
         }
         Ok(())

@@ -25,12 +25,25 @@ const LIVENESS_OPERATIONS: usize = 40;
 /// How long a drive hangs at most before its node is killed. This outlasts its promise ceiling.
 const HANG_BEFORE_KILL_MAX: Duration = Duration::from_secs(6);
 
+/// So many operations include a write, which a rollback then loses.
+const OPERATIONS_AFTER_SNAPSHOT: usize = 40;
+
+/// Within this time after a write, all nodes have stored a mark that covers it (INV-MEMBER-3).
+const PROGRESS_STORED_WITHIN: Duration = Duration::from_secs(8);
+
 /// Runs the faults of a wave at the same time, and repairs all but corruption.
 pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Result<()> {
     let mut wiped = None;
-    if let Some(fault) = wave.iter().find(|fault| fault.kind == FaultKind::Wipe) {
+    let needs_rebuild =
+        |fault: &&Fault| matches!(fault.kind, FaultKind::Wipe | FaultKind::Rollback);
+    if let Some(fault) = wave.iter().find(needs_rebuild) {
         let healthy = wiping::before(&cluster.shared, fault.node, fault.drive).await;
         wiped = Some(healthy.context("the drives do not become healthy between two waves")?);
+        if fault.kind == FaultKind::Rollback {
+            cluster.apply(Action::Drive(fault.node, fault.drive, DriveAction::Snapshot)).await?;
+            run_operations(cluster, OPERATIONS_AFTER_SNAPSHOT).await;
+            sleep(PROGRESS_STORED_WITHIN).await;
+        }
     }
     try_join_all(wave.iter().map(|fault| Injection::new(cluster, *fault, false).run())).await?;
     if let Some(wiped) = wiped {
@@ -79,7 +92,9 @@ impl<'a> Injection<'a> {
         }
         match kind {
             FaultKind::Rolling => self.roll().await?,
-            FaultKind::Kill => self.restart(node..=node, NodeAction::Kill).await?,
+            FaultKind::Kill | FaultKind::Rollback => {
+                self.restart(node..=node, NodeAction::Kill).await?
+            }
             FaultKind::Stop => self.restart(node..=node, NodeAction::Stop).await?,
             FaultKind::PowerCut => self.restart(node..=node, NodeAction::PowerCut).await?,
             FaultKind::Blackout => self.restart(self.cluster.nodes(), NodeAction::PowerCut).await?,
@@ -155,6 +170,10 @@ impl<'a> Injection<'a> {
         let held = self.apply(self.border(&silent, LinkAction::Hold));
         tokio::try_join!(held, cluster.apply_to(nodes.clone(), stop))?;
         self.apply(Vec::from_iter(restore)).await?;
+        let Fault { kind, node, drive, .. } = self.fault;
+        if kind == FaultKind::Rollback {
+            cluster.apply(Action::Drive(node, drive, DriveAction::RollBack)).await?;
+        }
         self.stay().await;
         self.apply(self.border(&silent, LinkAction::Release)).await?;
         cluster.apply_to(nodes, NodeAction::Start).await

@@ -90,6 +90,8 @@ impl Plan {
             idle: Duration::from_secs(if random.random_ratio(1, 25) { 320 } else { 0 }),
         };
         plan.draw_faults(selection, &mut stream(3));
+        // Stream 4 belongs to runs of two clusters.
+        plan.draw_rollbacks(selection, &mut stream(5));
         plan.mix = plan.draw_mix(&mut random);
         for fault in plan.waves.iter_mut().flatten().chain(&mut plan.lasting) {
             if selection.drop_faults.contains(&fault.number)
@@ -129,12 +131,14 @@ impl Plan {
     }
 
     fn draw_faults(&mut self, selection: &Selection, random: &mut ChaCha8Rng) {
-        use FaultKind::{Corrupt, Hang, Hold, Kill, Partition, Reset, Wipe};
+        use FaultKind::{Corrupt, Hang, Hold, Kill, Partition, Reset, Rollback, Wipe};
         let mut kinds = selection.faults.clone();
         if kinds.is_empty() {
             // With few kinds in a run, each of them repeats and meets the others.
             let count = random.random_range(2..=6);
-            kinds.extend(FaultKind::value_variants()[1..].choose_multiple(random, count));
+            let mut all = FaultKind::value_variants()[1..].to_vec();
+            all.retain(|kind| *kind != Rollback);
+            kinds.extend(all.choose_multiple(random, count));
         }
         kinds.retain(|kind| self.nodes() > 1 || ![Hold, Partition, Reset].contains(kind));
         let at_once = selection.overlap.unwrap_or(random.random_range(1..=3));
@@ -144,14 +148,14 @@ impl Plan {
             let mut wave = Vec::new();
             for _ in 0..random.random_range(1..=at_once) {
                 let kind = possible.choose(random).copied().unwrap_or(FaultKind::None);
-                if [Corrupt, Wipe].contains(&kind) {
-                    possible.retain(|kind| ![Corrupt, Wipe].contains(kind));
+                if [Corrupt, Wipe, Rollback].contains(&kind) {
+                    possible.retain(|kind| ![Corrupt, Wipe, Rollback].contains(kind));
                 }
                 if kind == Corrupt {
                     // Only the scrub after the last wave repairs it for certain.
                     kinds.clone_from(&possible);
                 }
-                wave.push(self.draw_fault(number, kind, kind == Wipe, random));
+                wave.push(self.draw_fault(number, kind, [Wipe, Rollback].contains(&kind), random));
                 number += 1;
             }
             self.waves.push(wave);
@@ -160,6 +164,20 @@ impl Plan {
         tolerated.retain(|kind| selection.faults.is_empty() || selection.faults.contains(kind));
         let kind = tolerated.choose(random).filter(|_| random.random());
         self.lasting = kind.map(|kind| self.draw_fault(number, *kind, true, random));
+    }
+
+    /// Turns half of the wipes that the seed has picked into rollbacks.
+    fn draw_rollbacks(&mut self, selection: &Selection, random: &mut ChaCha8Rng) {
+        // One of two pools may get no write, and its drives would lose nothing.
+        let has_pools = self.has(Workload::Pools);
+        let is_free = selection.faults.is_empty() && selection.replication.is_empty() && !has_pools;
+        for fault in self.waves.iter_mut().flatten() {
+            fault.kind = match fault.kind {
+                FaultKind::Wipe if is_free && random.random() => FaultKind::Rollback,
+                FaultKind::Rollback if has_pools => FaultKind::Wipe,
+                kind => kind,
+            };
+        }
     }
 
     /// `in_last_pool` keeps the fault away from a pool that retires.
@@ -246,7 +264,10 @@ mod tests {
             for wave in Plan::draw(seed, &Selection::default()).waves {
                 let count = |kind| wave.iter().filter(|fault| fault.kind == kind).count();
                 corrupt += count(FaultKind::Corrupt);
-                assert!(corrupt + count(FaultKind::Wipe) <= 1, "seed {seed}");
+                assert!(
+                    corrupt + count(FaultKind::Wipe) + count(FaultKind::Rollback) <= 1,
+                    "seed {seed}"
+                );
             }
         }
     }

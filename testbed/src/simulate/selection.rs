@@ -86,6 +86,8 @@ pub(super) enum FaultKind {
     Corrupt,
     /// A drive loses all its files.
     Wipe,
+    /// A node is killed, and a drive returns to a snapshot. With two pools, it is wiped instead.
+    Rollback,
 }
 
 /// How two clusters replicate.

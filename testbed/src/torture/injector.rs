@@ -70,10 +70,16 @@ impl Injector {
 const fn begun_by(action: Action) -> Option<Outage> {
     match action {
         Action::Node(_, NodeAction::Start | NodeAction::Resume | NodeAction::Skew(_))
-        | Action::Drive(_, _, DriveAction::Slow(_) | DriveAction::Restore)
+        | Action::Drive(
+            _,
+            _,
+            DriveAction::Slow(_) | DriveAction::Restore | DriveAction::Snapshot,
+        )
         | Action::Link(_, _, LinkAction::Release) => None,
         Action::Node(node, _) => Some(Outage::Node(node)),
-        Action::Drive(node, drive, DriveAction::Wipe) => Some(Outage::Wiped(node, drive)),
+        Action::Drive(node, drive, DriveAction::Wipe | DriveAction::RollBack) => {
+            Some(Outage::Wiped(node, drive))
+        }
         Action::Drive(node, drive, DriveAction::Corrupt(_)) => Some(Outage::Corrupt(node, drive)),
         Action::Drive(node, drive, _) => Some(Outage::Drive(node, drive)),
         Action::Link(node, other, _) => Some(Outage::Link(node, other)),
