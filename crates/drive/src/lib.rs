@@ -20,6 +20,7 @@
 //! | `requests` | how requests are decided, and where they wait |
 //! | `maintenance` | what a drive does by itself, one component a job |
 //! | [`drive`] | [`Drive`], the state machine of one drive, without threads |
+//! | [`offline`] | reading a stopped drive, even a damaged one, without changing it |
 //! | [`host`] | actors that own drives, who opens and replaces them, and `LocalNode`, the carrier of this process |
 
 pub mod device;
@@ -32,6 +33,7 @@ pub mod index;
 pub mod log;
 pub mod lsm;
 mod maintenance;
+pub mod offline;
 mod options;
 mod progress;
 mod requests;

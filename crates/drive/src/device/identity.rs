@@ -109,6 +109,20 @@ impl Identity {
         found.map(Some).map_err(unreadable)
     }
 
+    /// The identity in the file or its copy, or `None` if both are missing or corrupt. Fails if
+    /// one is intact but of a newer release.
+    pub(crate) fn load_either(disk: &dyn Disk) -> std::io::Result<Option<Self>> {
+        for path in [IDENTITY_FILE, IDENTITY_COPY] {
+            let bytes = read_file(disk, path, IDENTITY_BYTES).unwrap_or_default();
+            let parts = bytes.split_last_chunk::<16>();
+            if parts.is_some_and(|(body, sum)| xxh3_128(body).to_be_bytes() == *sum) {
+                let decoded = Self::decode(&bytes).map_err(|_| std::io::ErrorKind::Unsupported)?;
+                return Ok(Some(decoded.0));
+            }
+        }
+        Ok(None)
+    }
+
     /// What the copy says, if it says anything.
     fn copy_on(disk: &dyn Disk) -> Option<(Self, ClusterLevel)> {
         let bytes = read_file(disk, IDENTITY_COPY, IDENTITY_BYTES).ok()?;

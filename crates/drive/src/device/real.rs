@@ -7,6 +7,7 @@
 //! makes it durable all the same.
 
 mod direct;
+pub(crate) mod read_only;
 
 use std::{
     fs::{self, File, OpenOptions},

@@ -40,7 +40,7 @@ const BUFFERS_KEPT: usize = 8;
 const FIRST_EXTENT_BLOCKS: u32 = 256;
 
 /// Blocks of the longest extent, 64 MiB: a longer shard is cut, so that a fragmented volume serves.
-const EXTENT_BLOCKS_MAX: u32 = 16_384;
+pub(crate) const EXTENT_BLOCKS_MAX: u32 = 16_384;
 
 /// A finished upload that no Accept names within this time is dropped: longer than any request lives.
 pub(crate) const UPLOAD_TTL_MICROS: u64 = 10 * holdfast_types::limits::REQUEST_MICROS_MAX;

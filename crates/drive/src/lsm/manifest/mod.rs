@@ -340,6 +340,15 @@ impl std::fmt::Debug for ManifestStore {
     }
 }
 
+/// The newest intact manifest, without its pages. It must be of `drive`, if that is known.
+pub(crate) fn newest_readable(disk: &dyn Disk, drive: Option<DriveId>) -> Option<Checkpoint> {
+    list(disk).ok()?.into_iter().rev().find_map(|sequence| {
+        let bytes = read_file(disk, &path_of(sequence), u64::MAX).ok()?;
+        let (checkpoint, ..) = format::decode(&bytes).ok()?;
+        drive.is_none_or(|drive| drive == checkpoint.drive).then_some(checkpoint)
+    })
+}
+
 fn path_of(sequence: u64) -> String {
     format!("{MANIFEST_FOLDER}/{sequence:016x}{SUFFIX}")
 }

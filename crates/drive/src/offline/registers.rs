@@ -1,0 +1,146 @@
+//! Merges a drive's runs and log records into one sequence of registers.
+
+use std::{
+    cell::RefCell,
+    collections::btree_map,
+    iter::Peekable,
+    ops::Bound::{Excluded, Included},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use holdfast_drive_api::RotRange;
+use holdfast_types::Lsn;
+
+use super::tail::LoggedChanges;
+use crate::{
+    log::record::Record,
+    lsm::{
+        rot::RotRanges,
+        runs::{ReadMode, Run, RunCursor, RunError, RunItem, set::behind},
+    },
+    value::RegisterRecord,
+};
+
+/// The newest state of a register that can be read on one drive.
+pub struct OfflineRegister {
+    /// The encoded key and version.
+    pub key: Bytes,
+    /// Its entries. There are none if it was purged.
+    pub record: RegisterRecord,
+    /// The log position at which it had this state.
+    pub position: Lsn,
+}
+
+/// The registers of a range in key order.
+pub struct OfflineRegisters<'a> {
+    runs: Vec<(RunCursor, Option<RunItem>)>,
+    logs: Vec<Peekable<btree_map::Range<'a, Bytes, Vec<(u64, Record)>>>>,
+    recorded: &'a RotRanges,
+    lost: &'a RefCell<Vec<RotRange>>,
+}
+
+impl<'a> OfflineRegisters<'a> {
+    /// `logs` has the older records first. Corruption that appears only now is added to `lost`.
+    pub(super) fn new(
+        (start, end): (&[u8], &[u8]),
+        runs: &[Arc<Run>],
+        logs: impl Iterator<Item = &'a LoggedChanges>,
+        recorded: &'a RotRanges,
+        lost: &'a RefCell<Vec<RotRange>>,
+    ) -> Self {
+        let bounds = (Included(start), Excluded(end));
+        let logs = logs.map(|log| log.registers.range::<[u8], _>(bounds).peekable()).collect();
+        let open = |run: &Arc<Run>| {
+            (RunCursor::new(run.clone(), start, Some(end), true, ReadMode::Waits), None)
+        };
+        let mut registers = Self { runs: runs.iter().map(open).collect(), logs, recorded, lost };
+        for run in 0..runs.len() {
+            registers.advance(run);
+        }
+        registers
+    }
+
+    /// Returns the current item of a run, and reads the next one.
+    fn advance(&mut self, run: usize) -> Option<RunItem> {
+        loop {
+            match self.runs[run].0.next_item() {
+                Ok(next) => return std::mem::replace(&mut self.runs[run].1, next),
+                Err(RunError::Rotten(range)) => self.lose((&range).into()),
+                Err(_) => self.lose(unknown_range(Bytes::new(), Bytes::new())),
+            }
+        }
+    }
+
+    fn lose(&self, range: RotRange) {
+        add_lost(&mut self.lost.borrow_mut(), self.recorded, range);
+    }
+
+    /// Whether a completed refill has replaced this state of the key (INV-FILL-1).
+    fn is_void(&self, key: &[u8], position: Lsn) -> bool {
+        self.recorded.voids(key, position)
+            && self.recorded.first_unfilled_in(key, Some(&behind(key))).is_none()
+    }
+
+    fn take_from_runs(&mut self, key: &Bytes) -> (RegisterRecord, Lsn) {
+        let mut newest: Option<RunItem> = None;
+        for run in 0..self.runs.len() {
+            if self.runs[run].1.as_ref().is_some_and(|item| item.key == *key) {
+                newest = self.advance(run).into_iter().chain(newest).max_by_key(|item| item.lsn);
+            }
+        }
+        let Some(item) = newest.filter(|item| !self.is_void(key, item.lsn)) else {
+            return Default::default();
+        };
+        let position = item.lsn;
+        let record = item.into_value().map(|value| RegisterRecord::decode(&value));
+        if let Some(Err(_)) = record {
+            self.lose(unknown_range(key.clone(), behind(key)));
+        }
+        (record.and_then(Result::ok).unwrap_or_default(), position)
+    }
+}
+
+impl Iterator for OfflineRegisters<'_> {
+    type Item = OfflineRegister;
+
+    fn next(&mut self) -> Option<OfflineRegister> {
+        let in_runs = self.runs.iter().filter_map(|(_, item)| Some(&item.as_ref()?.key));
+        let in_logs = self.logs.iter_mut().filter_map(|log| Some(log.peek()?.0));
+        let key = in_runs.chain(in_logs).min()?.clone();
+        let (mut record, stored_at) = self.take_from_runs(&key);
+        let mut position = stored_at;
+        let logs = self.logs.iter_mut().filter_map(|log| log.next_if(|next| *next.0 == key));
+        let changes: Vec<_> = logs.flat_map(|(_, changes)| changes).collect();
+        for (batch, change) in changes {
+            if Lsn(*batch) <= stored_at || self.is_void(&key, Lsn(*batch)) {
+                continue;
+            }
+            match change {
+                Record::Accept { held, note, .. } => {
+                    position = Lsn(*batch);
+                    record.accept(held.clone(), *note)
+                }
+                Record::Settle { operation, holders, set_size, drop_below, .. } => {
+                    record.settle(*operation, *holders, *set_size, *drop_below)
+                }
+                Record::Purge { ballot, .. } => record.purge(*ballot),
+                Record::Erase { .. } => record.purge(record.highest()),
+                _ => continue,
+            };
+        }
+        Some(OfflineRegister { key, record, position })
+    }
+}
+
+/// Adds a corrupt range, unless it is known or the drive has refilled it.
+pub(super) fn add_lost(lost: &mut Vec<RotRange>, recorded: &RotRanges, range: RotRange) {
+    let is_known = lost.iter().any(|known| range.is_within(known) && range.upto <= known.upto);
+    if !is_known && !recorded.voids_all(&range.start, range.behind().as_deref(), range.upto) {
+        lost.push(range);
+    }
+}
+
+fn unknown_range(start: Bytes, end: Bytes) -> RotRange {
+    RotRange { start, end, ..RotRange::of_all_pending(Lsn(u64::MAX)) }
+}
