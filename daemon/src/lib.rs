@@ -10,6 +10,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`run`] | everything in order, to the end |
+//! | [`salvage`] | the command that copies objects from the drives of a stopped cluster |
 //! | [`platform`], [`linux`] | the interface to the machine, and the real machine |
 //! | [`audit`] | every request, told to a file and to a web server |
 //! | [`config`] | command line and environment as one checked value |
@@ -50,5 +51,6 @@ mod pools;
 pub mod reconciler;
 pub mod reports;
 pub mod run;
+pub mod salvage;
 pub mod server;
 pub mod system;

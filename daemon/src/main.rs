@@ -5,7 +5,7 @@ use std::{collections::HashMap, ffi::OsString, path::Path, process::ExitCode, sy
 use holdfast_daemon::{
     config::{
         Config, DEFAULT_DATA,
-        cli::Cli,
+        cli::{Cli, DaemonCommand, SalvageArgs},
         environment::Environment,
         generated_secrets,
         minio::{self, Translated},
@@ -20,6 +20,7 @@ use holdfast_daemon::{
         telemetry,
     },
     run::{self, StopSignal},
+    salvage,
     system::{
         allocator,
         ending::{Ending, STOPPED},
@@ -37,7 +38,13 @@ fn main() -> ExitCode {
     allocator::start();
     generated_secrets::create_private();
     let program = Program::of_this_process();
-    let ended = start(Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit()));
+    let cli = Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    if let Some(DaemonCommand::Salvage(args)) = &cli.command {
+        let code = start_salvage(cli.clone(), args).unwrap_or_else(|failure| fail(&failure));
+        output::flush();
+        return code;
+    }
+    let ended = start(cli);
     output::flush();
     let failure = match ended {
         Ok(Ending::Restart) => {
@@ -51,9 +58,23 @@ fn main() -> ExitCode {
         Ok(Ending::Stop | Ending::Signal) => return ExitCode::SUCCESS,
         Err(failure) => failure,
     };
+    fail(&failure)
+}
+
+fn fail(failure: &FatalError) -> ExitCode {
     OutputStream::Stderr.print(&format!("holdfastd: {}\n  fix: {}", failure.cause, failure.cure));
     output::flush();
     ExitCode::FAILURE
+}
+
+/// Reads a node's settings for their keys. Its volumes and addresses need not exist here.
+fn start_salvage(mut cli: Cli, args: &SalvageArgs) -> Result<ExitCode, FatalError> {
+    let mut translated = translate(variables(), &mut cli)?;
+    translated.variables.retain(|name, _| {
+        let Some(setting) = name.strip_prefix("HOLDFAST_") else { return true };
+        ["KMS_", "CLUSTER_SECRET", "CERTS_DIR"].iter().any(|kept| setting.starts_with(kept))
+    });
+    salvage::run(args, &read(&cli, &translated)?.1)
 }
 
 /// Runs the process. What it refuses is told with the lines of the files to mend.

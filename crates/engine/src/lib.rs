@@ -33,6 +33,7 @@
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
 //! | `moves` | moving data between pools |
 //! | `overview` | what operators see |
+//! | [`offline`] | decoding records and encrypted bodies without a running engine |
 //! | `testing` | a cluster of real drives on simulated disks, behind the feature `testing` |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
@@ -60,6 +61,7 @@ mod moves;
 mod multipart;
 mod object;
 mod object_store;
+pub mod offline;
 mod overview;
 mod repair;
 mod replica;

@@ -272,7 +272,8 @@ impl ObjectMeta {
     }
 
     /// The ID that clients know this version by, given the register that it is stored in.
-    pub(crate) fn version_id(&self, register: VersionId) -> VersionId {
+    #[must_use]
+    pub fn version_id(&self, register: VersionId) -> VersionId {
         shown_id(self.origin.as_deref(), register)
     }
 

@@ -32,7 +32,7 @@ impl Cli {
         minio_flags.extend(match &cli.command {
             None => cli.server.volumes.clone(),
             Some(DaemonCommand::Server(args)) => args.volumes.clone(),
-            Some(DaemonCommand::Gateway(_)) => Vec::new(),
+            Some(DaemonCommand::Gateway(_) | DaemonCommand::Salvage(_)) => Vec::new(),
         });
         let common = cli.common();
         minio_flags.extend(common.address.clone());
@@ -75,7 +75,7 @@ fn command_at(arguments: &[OsString]) -> Option<usize> {
 /// Refuses a misspelt command, which would be a drive's folder otherwise.
 fn check_word(word: &str) -> Result<(), clap::Error> {
     let is_meant = |command: &&&str| slips(word, command) <= SLIPS_MAX;
-    match ["server", "gateway", "--version"].iter().find(is_meant) {
+    match ["server", "gateway", "salvage", "--version"].iter().find(is_meant) {
         Some(command) if word == *command || !Path::new(word).is_dir() => {
             let message =
                 format!("{word} is not a command; use {command}, or ./{word} for a directory\n");

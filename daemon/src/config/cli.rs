@@ -26,7 +26,7 @@ impl Cli {
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         match &self.command {
-            None => &self.server.common,
+            None | Some(DaemonCommand::Salvage(_)) => &self.server.common,
             Some(DaemonCommand::Server(args)) => &args.common,
             Some(DaemonCommand::Gateway(args)) => &args.common,
         }
@@ -35,7 +35,7 @@ impl Cli {
     /// Leaves the certificates folder out, which it returns.
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {
-            None => &mut self.server.common,
+            None | Some(DaemonCommand::Salvage(_)) => &mut self.server.common,
             Some(DaemonCommand::Server(args)) => &mut args.common,
             Some(DaemonCommand::Gateway(args)) => &mut args.common,
         };
@@ -51,6 +51,7 @@ impl Cli {
             None => (self.server.volumes.is_empty(), false),
             Some(DaemonCommand::Server(args)) => (args.volumes.is_empty(), false),
             Some(DaemonCommand::Gateway(args)) => (false, args.nodes.is_empty()),
+            Some(DaemonCommand::Salvage(_)) => (false, false),
         };
         match setting {
             "VOLUMES" => volumes,
@@ -73,6 +74,12 @@ pub enum DaemonCommand {
     Server(ServerArgs),
     /// Run a gateway, which has no drives and serves S3 from the drives of the cluster's nodes.
     Gateway(GatewayArgs),
+    /// Copy objects from the drives of a stopped or damaged cluster into a directory.
+    ///
+    /// It needs no running node and no quorum, never writes to the drives, and can be repeated.
+    /// For encrypted objects, set HOLDFAST_CLUSTER_SECRET, HOLDFAST_KMS_KEY or the Vault variables
+    /// as they were on the nodes. The exit code is 3 if anything is lost or uncertain.
+    Salvage(SalvageArgs),
 }
 
 /// What nodes and gateways are told alike.
@@ -122,4 +129,27 @@ pub struct GatewayArgs {
     /// Nodes of the cluster, such as http://node{1...8}:9000. One reachable node is enough
     #[arg(long, value_name = "URL", num_args = 1..)]
     pub nodes: Vec<String>,
+}
+
+/// The arguments of `salvage`.
+#[derive(Args, Debug, Clone)]
+pub struct SalvageArgs {
+    /// Drive directories of one cluster, in any order, such as /mnt/holdfast{1...8}
+    #[arg(value_name = "DRIVE", required = true)]
+    pub drives: Vec<String>,
+    /// Write objects to DIRECTORY/BUCKET/KEY, and reports and old versions to DIRECTORY/_salvage
+    #[arg(long, value_name = "DIRECTORY")]
+    pub to: PathBuf,
+    /// Salvage only this bucket
+    #[arg(long, value_name = "NAME")]
+    pub bucket: Option<String>,
+    /// Salvage only the bucket's keys that start with this prefix
+    #[arg(long, requires = "bucket")]
+    pub prefix: Option<String>,
+    /// The output of `adminctl kms export`, if the key ring on the drives is lost
+    #[arg(long, value_name = "FILE")]
+    pub key_ring: Option<PathBuf>,
+    /// The keys of SSE-C objects in Base64, one on each line
+    #[arg(long, value_name = "FILE")]
+    pub sse_c_keys: Option<PathBuf>,
 }

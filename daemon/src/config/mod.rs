@@ -180,7 +180,7 @@ impl Config {
         let as_server =
             |args| Ok::<_, FatalError>((server(args, env, base, is_folder)?, &args.common));
         let (role, common) = match &cli.command {
-            None => as_server(&cli.server)?,
+            None | Some(DaemonCommand::Salvage(_)) => as_server(&cli.server)?,
             Some(DaemonCommand::Server(args)) => as_server(args)?,
             Some(DaemonCommand::Gateway(args)) => (gateway(args, env)?, &args.common),
         };

@@ -9,10 +9,12 @@
 //! | `checksums` | the checksums in an encrypted object's record |
 //! | `write` | a body on its way in |
 //! | `read` | a range on its way out |
+//! | `whole_body` | a whole body, for salvage |
 
 mod checksums;
 mod object_key;
 mod read;
+pub(crate) mod whole_body;
 mod write;
 
 pub(crate) use self::{

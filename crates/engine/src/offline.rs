@@ -1,0 +1,35 @@
+//! Decodes bucket records and encrypted bodies without a running engine, for `holdfastd salvage`.
+
+use std::collections::BTreeMap;
+
+use holdfast_register::bucket::Ownership;
+use holdfast_types::BucketStamp;
+
+use crate::bucket::record::BucketRecord;
+pub use crate::encryption::whole_body::BodyDecryptor;
+
+/// The content of a bucket's record.
+pub struct OfflineBucket {
+    /// Its ID, epoch and phase.
+    pub stamp: BucketStamp,
+    /// When it was created, in microseconds since the Unix epoch.
+    pub created_micros: u64,
+    /// Its settings by name.
+    pub settings: BTreeMap<String, String>,
+    /// The maps that place its keys.
+    pub ownership: Ownership,
+}
+
+impl OfflineBucket {
+    /// Decodes the metadata of a registry entry.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let record = BucketRecord::from_bytes(bytes).ok()?;
+        Some(Self {
+            stamp: record.stamp(),
+            created_micros: record.created_micros,
+            ownership: record.ownership(),
+            settings: record.settings,
+        })
+    }
+}

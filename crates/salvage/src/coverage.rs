@@ -1,0 +1,56 @@
+//! Finds the key ranges in which objects may be missing without a trace (INV-SALVAGE-2).
+
+use std::collections::BTreeSet;
+
+use holdfast_types::{Keyspace, RegisterKey, SetIndex, codec::Reader};
+use serde_json::{Value, json};
+
+use crate::{
+    buckets::BucketCatalog,
+    drives::{SourceDrives, UNKNOWN_SET},
+    merge::PrefixRange,
+};
+
+/// A line of the report for each part of `range` that fewer drives than a read quorum know.
+pub(crate) fn unknown_ranges(
+    drives: &SourceDrives,
+    buckets: &BucketCatalog<'_>,
+    range: &PrefixRange,
+) -> Vec<Value> {
+    let mut lines = Vec::new();
+    if !drives.has_all_sets {
+        let reason = "no drive has a readable layout, so whole erasure sets may be missing";
+        lines.push(json!({ "reason": reason }));
+    }
+    let describe = |bound: &[u8]| {
+        let key = RegisterKey::decode(&mut Reader::new(bound)).ok();
+        let key = key.filter(|key| key.space == Keyspace::Object)?;
+        Some(format!("{}/{}", buckets.name(key.bucket), String::from_utf8_lossy(&key.name)))
+    };
+    for (&set, quorum) in drives.sets.iter().filter(|(set, _)| owns_keys(drives, **set)) {
+        let bounds = drives.of_set(set).flat_map(|drive| drive.reader.lost_range_bounds());
+        let inside = bounds.map(Vec::from).filter(|it| range.start < *it && *it < range.end);
+        let bounds: BTreeSet<_> = inside.chain([range.start.clone(), range.end.clone()]).collect();
+        let pieces = bounds.iter().zip(bounds.iter().skip(1));
+        for (start, end) in pieces.filter(|(start, end)| !drives.covers(set, start, end)) {
+            let reason = match set {
+                UNKNOWN_SET => "objects may be missing: some drives are of unknown sets".into(),
+                _ => format!(
+                    "objects may be missing: erasure set {set} has {} intact and current drives \
+                     for these keys, and needs {} of its {}",
+                    drives.witnesses(set, start, end),
+                    quorum.read(),
+                    quorum.n(),
+                ),
+            };
+            lines.push(json!({ "reason": reason, "from": describe(start), "to": describe(end) }));
+        }
+    }
+    lines
+}
+
+fn owns_keys(drives: &SourceDrives, set: SetIndex) -> bool {
+    drives.layout.as_ref().is_none_or(|layout| {
+        layout.set(set).is_none() || layout.active_sets().any(|active| active.index == set)
+    })
+}

@@ -1,0 +1,229 @@
+//! Opens the given drives, groups them into erasure sets, and finds those that are outdated.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use holdfast_drive::offline::OfflineDrive;
+use holdfast_placement::{Layout, SetLayout};
+use holdfast_types::{ClusterId, DriveId, Keyspace, Lsn, Quorum, SetIndex, quorum::DRIVES_MAX};
+use sha2::{Digest, Sha256};
+
+use crate::error::SalvageError;
+
+/// The group of drives whose set is not recorded anywhere.
+pub(crate) const UNKNOWN_SET: SetIndex = SetIndex(u16::MAX);
+/// The range of all registers.
+const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8]];
+
+/// One drive directory.
+pub(crate) struct SourceDrive {
+    pub path: PathBuf,
+    pub reader: OfflineDrive,
+    pub set: SetIndex,
+    /// Why it may have missed changes. It still supplies entries and shards.
+    outdated: Option<&'static str>,
+    layout: Option<Layout>,
+}
+
+/// All drives of one salvage.
+pub(crate) struct SourceDrives {
+    pub all: Vec<SourceDrive>,
+    /// The newest layout on any of them.
+    pub layout: Option<Layout>,
+    /// The sets that hold objects, as far as they are known, and those of the given drives.
+    pub sets: BTreeMap<SetIndex, Quorum>,
+    /// Whether the cluster is known to have no other sets.
+    pub has_all_sets: bool,
+}
+
+impl SourceDrive {
+    /// Whether the drive can confirm that nothing in the range has changed since `position`.
+    pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
+        self.outdated.is_none() && self.reader.knows(start, end, position)
+    }
+
+    fn open(path: &Path) -> Result<Option<Self>, SalvageError> {
+        let reader = OfflineDrive::open(path).map_err(|error| {
+            let (cause, fix) = match error.kind() {
+                io::ErrorKind::ResourceBusy => ("a node is using it".into(), "stop the node first"),
+                io::ErrorKind::Unsupported => {
+                    ("a newer release wrote it".into(), "use the holdfastd of that release")
+                }
+                _ => (error.to_string(), "check the path and its permissions, or leave it out"),
+            };
+            SalvageError::new(format!("cannot read drive {}: {cause}", path.display()), fix)
+        })?;
+        let read_layout = |name| Layout::from_bytes(&fs::read(path.join(name)).ok()?).ok();
+        let layout = ["layout", "manifest/layout"].into_iter().find_map(read_layout);
+        let path = path.to_owned();
+        Ok(reader.map(|reader| Self { path, reader, set: UNKNOWN_SET, outdated: None, layout }))
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.reader.identity.map(|it| it.cluster).or(self.layout.as_ref().map(|it| it.cluster))
+    }
+
+    /// The size of its set, according to its first settled entry.
+    fn set_size(&self) -> Option<u8> {
+        let registers = self.reader.registers(REGISTERS[0], REGISTERS[1], false);
+        let mut sizes = registers.flat_map(|it| it.record.notes).map(|note| note.set_size);
+        sizes.find(|size| (1..=DRIVES_MAX).contains(size))
+    }
+}
+
+impl SourceDrives {
+    /// Opens the drives at `paths`, and the replaced drives in their `aside` directories.
+    pub fn open(paths: &[PathBuf], note: &dyn Fn(&str)) -> Result<Self, SalvageError> {
+        let mut all = Vec::new();
+        for path in paths {
+            note(&format!("reading the index of {}", path.display()));
+            match SourceDrive::open(path)? {
+                Some(drive) => all.push(drive),
+                None => note(&format!("{}: no files of a drive were found", path.display())),
+            }
+        }
+        let cluster = all.iter().find_map(SourceDrive::cluster);
+        for path in paths.iter().flat_map(|path| aside_directories(path)) {
+            let Some(drive) = SourceDrive::open(&path)? else { continue };
+            if drive.cluster().zip(cluster).is_some_and(|(own, given)| own != given) {
+                note(&format!("{}: skipped because it is of another cluster", path.display()));
+            } else {
+                all.push(SourceDrive { outdated: Some("it was set aside"), ..drive });
+            }
+        }
+        check_one_cluster(&all)?;
+        let layouts = all.iter().filter_map(|drive| drive.layout.clone());
+        let layout = layouts.reduce(|newest, other| newest.merged(&other));
+        let mut drives = Self { has_all_sets: layout.is_some(), all, layout, sets: [].into() };
+        drives.assign_sets();
+        drives.find_old_copies();
+        for drive in &drives.all {
+            for problem in drive.reader.damage().into_iter().chain(drive.outdated) {
+                note(&format!("{}: {problem}", drive.path.display()));
+            }
+        }
+        Ok(drives)
+    }
+
+    /// The drives of a set.
+    pub fn of_set(&self, set: SetIndex) -> impl Iterator<Item = &SourceDrive> {
+        self.all.iter().filter(move |drive| drive.set == set)
+    }
+
+    /// How many drives of a set know all keys of a range.
+    pub fn witnesses(&self, set: SetIndex, start: &[u8], end: &[u8]) -> u8 {
+        self.of_set(set).filter(|drive| drive.knows(start, end, Lsn(0))).count() as u8
+    }
+
+    /// Whether those are a read quorum, so that one of them has each acknowledged write.
+    pub fn covers(&self, set: SetIndex, start: &[u8], end: &[u8]) -> bool {
+        self.sets.get(&set).is_some_and(|quorum| self.witnesses(set, start, end) >= quorum.read())
+    }
+
+    fn assign_sets(&mut self) {
+        let mut memberships: Vec<SetLayout> = Vec::new();
+        for drive in &self.all {
+            memberships.extend(drive.layout.iter().flat_map(Layout::sets).cloned());
+            memberships.extend(SetLayout::from_bytes(drive.reader.membership()));
+        }
+        memberships.sort_by_key(|set| set.epoch);
+        let newest: BTreeMap<_, _> = memberships.iter().map(|set| (set.index, set)).collect();
+        for drive in &mut self.all {
+            let named = memberships.iter().rfind(|set| set.slot_of(drive.reader.id).is_some());
+            let hint = drive.reader.identity.and_then(|identity| identity.set);
+            drive.set = named.map(|set| set.index).or(hint).unwrap_or(UNKNOWN_SET);
+        }
+        let mut known: BTreeSet<_> = self.all.iter().map(|drive| drive.set).collect();
+        known.extend(newest.keys());
+        known.remove(&UNKNOWN_SET);
+        for drive in &mut self.all {
+            if drive.set == UNKNOWN_SET {
+                drive.outdated.get_or_insert("its erasure set is unknown");
+                drive.set = *known.first().filter(|_| known.len() == 1).unwrap_or(&UNKNOWN_SET);
+            }
+            if newest.get(&drive.set).is_some_and(|set| set.slot_of(drive.reader.id).is_none()) {
+                drive.outdated.get_or_insert("it was replaced");
+            }
+        }
+        let active = self.layout.iter().flat_map(Layout::active_sets).map(|set| set.index);
+        for set in active.chain(self.all.iter().map(|drive| drive.set)) {
+            let size = newest.get(&set).map(|set| set.drives.len() as u8);
+            let size = size.or_else(|| self.of_set(set).find_map(SourceDrive::set_size));
+            self.sets.insert(set, Quorum::of(size.unwrap_or(DRIVES_MAX)));
+        }
+    }
+
+    fn find_old_copies(&mut self) {
+        let mut reached: BTreeMap<DriveId, (u64, u64)> = BTreeMap::new();
+        for drive in &self.all {
+            for (id, progress) in recorded_progress(&drive.path) {
+                let highest = reached.entry(id).or_default();
+                *highest = progress.max(*highest);
+            }
+        }
+        let age = |it: &SourceDrive| (it.reader.facts().open_count, it.reader.last_batch());
+        self.all.sort_by_key(|drive| (drive.outdated.is_some(), std::cmp::Reverse(age(drive))));
+        let mut given = BTreeSet::new();
+        for drive in &mut self.all {
+            if !given.insert(drive.reader.id) {
+                drive.outdated.get_or_insert("another copy of it was given");
+            }
+            if reached.get(&drive.reader.id) > Some(&age(drive)) {
+                drive.outdated.get_or_insert("it is an old copy, or has lost the end of its log");
+            }
+        }
+        self.has_all_sets |= reached.keys().eq(&given);
+    }
+}
+
+/// The open counts and batch numbers that the cluster's drives had reached, according to one drive
+/// (docs/internals/format/identity.md).
+fn recorded_progress(drive: &Path) -> Vec<(DriveId, (u64, u64))> {
+    let open_count = |line: &str| {
+        let mut words = line.split(' ');
+        Some((words.next()?.parse().ok()?, (words.next()?.parse().ok()?, 0)))
+    };
+    let mark = |line: &str| {
+        let (text, checksum) = line.rsplit_once(' ')?;
+        let mut words = text.strip_prefix("mark ")?.split(' ');
+        let id = words.next()?.parse().ok()?;
+        let progress = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        (hex::encode(&Sha256::digest(text)[..8]) == checksum).then_some((id, progress))
+    };
+    let [opens, marks] = ["opens", "manifest/progress"].map(|name| {
+        String::from_utf8_lossy(&fs::read(drive.join(name)).unwrap_or_default()).into_owned()
+    });
+    opens.lines().filter_map(open_count).chain(marks.lines().filter_map(mark)).collect()
+}
+
+fn aside_directories(drive: &Path) -> BTreeSet<PathBuf> {
+    let entries = drive.join("aside").read_dir().into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+}
+
+fn check_one_cluster(drives: &[SourceDrive]) -> Result<(), SalvageError> {
+    if drives.is_empty() {
+        return Err(SalvageError::new(
+            "none of the given directories is a Holdfast drive".to_owned(),
+            "name the directories that contain log, runs and volumes",
+        ));
+    }
+    let mut clusters: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
+    for drive in drives {
+        if let Some(cluster) = drive.cluster() {
+            clusters.entry(cluster).or_default().push(drive.path.display().to_string());
+        }
+    }
+    if clusters.len() <= 1 {
+        return Ok(());
+    }
+    let groups: Vec<_> =
+        clusters.iter().map(|(id, paths)| format!("{id} has {}", paths.join(" "))).collect();
+    Err(SalvageError::new(
+        format!("the drives belong to different clusters: {}", groups.join(", and ")),
+        "salvage one cluster at a time, each into its own directory",
+    ))
+}

@@ -1,0 +1,37 @@
+//! Copies objects from the drives of a stopped cluster into a directory (`docs/salvage.md`).
+//!
+//! It needs no quorum, layout or network. It never writes to a drive, and never writes a byte that
+//! has not passed its checksum (INV-SALVAGE-1).
+//!
+//! | module | holds |
+//! |---|---|
+//! | `run` | [`salvage`]: one pass over the selected keys |
+//! | `coverage` | the key ranges that too few drives know |
+//! | `versions` | the versions of each key, across sets |
+//! | `choice` | the value of a register within one set |
+//! | `buckets`, `keys` | bucket names and encryption keys |
+//! | `body` | verifying and decoding shards |
+//! | `merge` | the registers of all drives in key order |
+//! | `drives` | the given drives, their sets, and which of them are outdated |
+//! | `report`, `names`, `target` | the output: reports, file names and files |
+
+mod body;
+mod buckets;
+mod choice;
+mod coverage;
+mod drives;
+mod error;
+mod keys;
+mod merge;
+mod names;
+mod report;
+mod run;
+mod target;
+mod versions;
+
+pub use self::{
+    error::SalvageError,
+    keys::SalvageKeys,
+    report::{SalvageProgress, SalvageTotals},
+    run::{SalvageOptions, salvage},
+};

@@ -1,0 +1,325 @@
+//! One pass over the selected keys, which writes each version and its line of the report.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+};
+
+use holdfast_crypt::CryptError;
+use holdfast_drive::volume::extent::ExtentHeader;
+use holdfast_engine::{ObjectMeta, offline::BodyDecryptor};
+use holdfast_types::{EntryKind, Keyspace, OperationId, RegisterKey, SetIndex};
+use serde_json::{Value, json};
+
+use crate::{
+    body::{read_body, read_entry},
+    buckets::BucketCatalog,
+    choice::{Certainty, ChosenEntry},
+    coverage::unknown_ranges,
+    drives::SourceDrives,
+    error::{ExtractError, SalvageError},
+    keys::{KeyFinder, SalvageKeys},
+    merge::{MergedRegisters, PrefixRange},
+    names::{generated_path, plain_path},
+    report::{LineStatus, SalvageProgress, SalvageReport, SalvageTotals, metadata_fields},
+    target::{OutputFile, TargetDirectory, check_outside},
+    versions::{SalvageVersion, SalvageVersions},
+};
+
+/// What to salvage, and where to.
+pub struct SalvageOptions<'a> {
+    /// The drive directories, in any order.
+    pub drives: Vec<PathBuf>,
+    /// The target directory.
+    pub to: PathBuf,
+    /// The only bucket to salvage.
+    pub bucket: Option<String>,
+    /// The prefix of the keys to salvage in that bucket.
+    pub prefix: String,
+    /// The keys for encrypted objects.
+    pub keys: SalvageKeys<'a>,
+}
+
+/// Writes all selected versions that can be read. Returns the totals and the reports' directory.
+///
+/// # Errors
+/// When the arguments are wrong or the target cannot be written. Damage is not an error.
+pub fn salvage(
+    options: &SalvageOptions<'_>,
+    progress: &dyn SalvageProgress,
+) -> Result<(SalvageTotals, PathBuf), SalvageError> {
+    check_outside(&options.to, &options.drives)?;
+    let drives = &SourceDrives::open(&options.drives, &|text| progress.note(text))?;
+    let buckets = &BucketCatalog::read(drives);
+    let range = selected_range(options, buckets)?;
+    let keys = KeyFinder::new(drives, &options.keys)?;
+    let write = || {
+        let target = TargetDirectory::open(&options.to)?;
+        let report = SalvageReport::create(&target, buckets, progress)?;
+        let mut pass = SalvagePass { drives, buckets, keys, target, report };
+        pass.write_versions(&range)?;
+        for line in unknown_ranges(drives, buckets, &range) {
+            pass.report.add(LineStatus::Unknown, line)?;
+        }
+        pass.write_orphans(&range)?;
+        pass.target.sync()?;
+        Ok((pass.report.totals, options.to.join(pass.target.run)))
+    };
+    write().map_err(|error: io::Error| {
+        let fix = match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                "free some space and repeat the command, or select less with --bucket and --prefix"
+            }
+            _ => "correct that and repeat the command, or choose another directory",
+        };
+        SalvageError::new(format!("cannot write to {}: {error}", options.to.display()), fix)
+    })
+}
+
+fn selected_range(
+    options: &SalvageOptions<'_>,
+    buckets: &BucketCatalog<'_>,
+) -> Result<PrefixRange, SalvageError> {
+    let Some(name) = &options.bucket else {
+        return Ok(PrefixRange::new(vec![Keyspace::Object as u8]));
+    };
+    let id = buckets.find(name).ok_or_else(|| {
+        let fix = "check the name, or omit --bucket to include buckets whose names are lost";
+        SalvageError::new(format!("the drives have no record of bucket {name}"), fix)
+    })?;
+    Ok(PrefixRange::of_objects(id, options.prefix.as_bytes()))
+}
+
+struct SalvagePass<'a> {
+    drives: &'a SourceDrives,
+    buckets: &'a BucketCatalog<'a>,
+    keys: KeyFinder<'a>,
+    target: TargetDirectory,
+    report: SalvageReport<'a>,
+}
+
+impl SalvagePass<'_> {
+    fn write_versions(&mut self, range: &PrefixRange) -> io::Result<()> {
+        let mut versions = SalvageVersions::new(self.drives, self.buckets, range);
+        let mut unnamed = BTreeSet::new();
+        let mut key_owns_path = false;
+        while let Some(version) = versions.next() {
+            let key = &version.key;
+            let bucket = self.buckets.name(key.bucket);
+            let plain = plain_path(&bucket, &key.name);
+            let next_key = versions.next_key();
+            if version.value.entry.kind != EntryKind::Tombstone {
+                if !self.buckets.named.contains_key(&key.bucket) && unnamed.insert(key.bucket) {
+                    let reason = "the record with the bucket's name and settings is lost";
+                    let line = json!({ "bucket": bucket, "reason": reason });
+                    self.report.add(LineStatus::Unknown, line)?;
+                }
+                let owns_path = version.is_current_object() && !self.is_directory(key, next_key);
+                key_owns_path |= owns_path;
+                self.write_version(&version, plain.clone().filter(|_| owns_path))?;
+            }
+            // An earlier run with other drives may have taken a deleted object for a current one.
+            if next_key != Some(key)
+                && !std::mem::take(&mut key_owns_path)
+                && let Some(path) = plain
+            {
+                self.target.displace(&path)?;
+            }
+            self.report.advance(0);
+        }
+        Ok(())
+    }
+
+    /// Whether other objects need the key's path as their directory.
+    fn is_directory(&self, key: &RegisterKey, next_key: Option<&RegisterKey>) -> bool {
+        let below = PrefixRange::of_objects(key.bucket, &[&key.name[..], b"/"].concat());
+        next_key.is_some_and(|next| next.encode() < below.end)
+            && SalvageVersions::new(self.drives, self.buckets, &below).any(|version| {
+                version.is_current_object() && plain_path("bucket", &version.key.name).is_some()
+            })
+    }
+
+    fn write_version(&mut self, version: &SalvageVersion, plain: Option<String>) -> io::Result<()> {
+        const OUTVOTED: &str = "the current drives no longer have it";
+        let value = &version.value;
+        let kind = if version.is_latest { "renamed" } else { "versions" };
+        let (status, reason, kind) = match value.certainty {
+            Certainty::Confirmed => (LineStatus::Ok, None, kind),
+            Certainty::MaybeStale(why) => (LineStatus::MaybeStale, Some(why), kind),
+            Certainty::MaybeDeleted(why) => (LineStatus::MaybeDeleted, Some(why), "maybe-deleted"),
+            Certainty::Outvoted => (LineStatus::MaybeDeleted, Some(OUTVOTED), "maybe-deleted"),
+        };
+        let paths: Vec<_> = plain.iter().cloned().chain([self.path_in(kind, version)]).collect();
+        // Entries with the same order have the same content, in another set or encoding.
+        let puts = version.others.iter().filter(|other| other.entry.kind == EntryKind::Put);
+        let (copies, older): (Vec<_>, Vec<_>) =
+            puts.partition(|other| other.entry.order == value.entry.order);
+        let mut meta = ObjectMeta::from_bytes(&value.entry.metadata).unwrap_or_default();
+        let mut written = self.write_entry(&version.key, value, &mut meta, &paths);
+        for copy in copies {
+            if matches!(written, Err(ExtractError::Lost(_))) {
+                written = self.write_entry(&version.key, copy, &mut meta, &paths);
+            }
+        }
+        let mut line = self.describe(version, &meta);
+        let (status, reason) = match written {
+            Ok(path) => {
+                let is_renamed = version.is_current_object() && path != plain;
+                self.report.totals.renamed += u64::from(is_renamed);
+                line["path"] = path.into();
+                (status, reason.map(str::to_owned))
+            }
+            Err(ExtractError::Output(error)) => return Err(error),
+            Err(ExtractError::NoKey(reason)) => (LineStatus::NoKey, Some(reason)),
+            Err(ExtractError::Lost(_)) if value.certainty == Certainty::Outvoted => {
+                (LineStatus::Deleted, Some(OUTVOTED.to_owned()))
+            }
+            Err(ExtractError::Lost(reason)) => (LineStatus::Lost, Some(reason)),
+        };
+        line["reason"] = reason.into();
+        self.report.add(status, line)?;
+        if status == LineStatus::Lost { self.write_overwritten(version, &older) } else { Ok(()) }
+    }
+
+    /// Writes the newest readable value that a lost one has replaced.
+    fn write_overwritten(
+        &mut self,
+        version: &SalvageVersion,
+        older: &[&ChosenEntry],
+    ) -> io::Result<()> {
+        let paths = [self.path_in("overwritten", version)];
+        for value in older {
+            let mut meta = ObjectMeta::from_bytes(&value.entry.metadata).unwrap_or_default();
+            match self.write_entry(&version.key, value, &mut meta, &paths) {
+                Ok(path) => {
+                    let mut line = self.describe(version, &meta);
+                    line["path"] = path.into();
+                    line["is_latest"] = false.into();
+                    line["reason"] = "this is the content from before the lost write".into();
+                    return self.report.add(LineStatus::Overwritten, line);
+                }
+                Err(ExtractError::Output(error)) => return Err(error),
+                Err(ExtractError::Lost(_) | ExtractError::NoKey(_)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes an entry's plaintext and returns its path. A delete marker has none.
+    fn write_entry(
+        &mut self,
+        key: &RegisterKey,
+        value: &ChosenEntry,
+        meta: &mut ObjectMeta,
+        paths: &[String],
+    ) -> Result<Option<String>, ExtractError> {
+        if value.entry.kind != EntryKind::Put {
+            return Ok(None);
+        }
+        let object_key = meta.envelope().map(|envelope| self.keys.object_key(key, envelope));
+        let object_key = object_key.transpose().map_err(ExtractError::NoKey)?;
+        let failed = |error: CryptError| ExtractError::Lost(format!("cannot decrypt it: {error}"));
+        let modified_micros = Some(meta.modified_micros);
+        let file = OutputFile { paths, size: meta.size, modified_micros };
+        let path = self.target.store(&file, &mut |sink| {
+            let decryptor = object_key.as_ref().map(|key| BodyDecryptor::new(key, meta));
+            let mut decryptor = decryptor.transpose().map_err(failed)?;
+            let mut size = 0;
+            let mut emit = |plain: &[u8]| {
+                size += plain.len() as u64;
+                self.report.advance(plain.len());
+                sink(plain)
+            };
+            read_entry(self.drives, value.set, &value.entry, &mut |mut stored| {
+                let Some(decryptor) = &mut decryptor else { return emit(stored) };
+                while let Some(plain) = decryptor.push(&mut stored).map_err(failed)? {
+                    emit(&plain)?;
+                }
+                Ok(())
+            })?;
+            if size != file.size {
+                return Err(ExtractError::Lost("its size differs from its metadata".to_owned()));
+            }
+            Ok(())
+        })?;
+        Ok(Some(path))
+    }
+
+    /// Writes the bodies in unknown ranges that only their extent headers still describe.
+    fn write_orphans(&mut self, range: &PrefixRange) -> io::Result<()> {
+        let drives = self.drives;
+        let mut orphans: BTreeMap<OperationId, (SetIndex, &ExtentHeader)> = BTreeMap::new();
+        for drive in drives.all.iter().filter(|it| !drives.covers(it.set, &range.start, &range.end))
+        {
+            if !drive.reader.damage().is_empty() {
+                self.report.progress.note(&format!("searching {}", drive.path.display()));
+            }
+            let headers = drive.reader.unindexed_extents();
+            orphans.extend(headers.map(|header| (header.operation, (drive.set, header))));
+        }
+        for (set, header) in orphans.into_values() {
+            let Ok(name) = header.key.placing_name() else { continue };
+            let versions =
+                PrefixRange::new(RegisterKey::object(header.key.bucket, name.clone()).encode());
+            let is_orphan = matches!(header.key.space, Keyspace::Object | Keyspace::Part)
+                && versions.start.starts_with(&range.start)
+                && !self.buckets.deleted.contains(&header.key.bucket)
+                && !drives.covers(set, &versions.start, &versions.end)
+                && !MergedRegisters::new(drives, &versions).any(|register| {
+                    let mut named = register.entries().flat_map(|it| it.1.data_operations());
+                    named.any(|operation| operation == header.operation)
+                });
+            if is_orphan {
+                self.write_orphan(set, header, &name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_orphan(&mut self, set: SetIndex, header: &ExtentHeader, key: &[u8]) -> io::Result<()> {
+        let ExtentHeader { operation, geometry, .. } = header;
+        let bucket = self.buckets.name(header.key.bucket);
+        let paths = &[generated_path("orphans", &bucket, key, &operation.to_string())];
+        let file = OutputFile { paths, size: geometry.size, modified_micros: None };
+        let written = self.target.store(&file, &mut |sink| {
+            if !geometry.has_data() {
+                return Err(ExtractError::Lost("its size is unknown".to_owned()));
+            }
+            read_body(self.drives, set, *operation, geometry, &mut |piece| {
+                self.report.advance(piece.len());
+                sink(piece)
+            })
+        });
+        let (path, reason) = match written {
+            Ok(path) => (Some(path), "it may be deleted, replaced or encrypted".to_owned()),
+            Err(ExtractError::Output(error)) => return Err(error),
+            Err(ExtractError::Lost(reason) | ExtractError::NoKey(reason)) => (None, reason),
+        };
+        let upload = header.key.upload_parts().ok();
+        let line = json!({
+            "bucket": bucket,
+            "key": String::from_utf8_lossy(key),
+            "upload": upload.as_ref().map(|(_, id, _)| id),
+            "part_number": upload.as_ref().and_then(|(_, _, number)| *number),
+            "path": path,
+            "reason": format!("a body without a record; {reason}"),
+        });
+        self.report.add(LineStatus::Orphan, line)
+    }
+
+    fn path_in(&self, kind: &str, version: &SalvageVersion) -> String {
+        let bucket = self.buckets.name(version.key.bucket);
+        generated_path(kind, &bucket, &version.key.name, &version.id.to_string())
+    }
+
+    fn describe(&self, version: &SalvageVersion, meta: &ObjectMeta) -> Value {
+        let mut line = metadata_fields(meta);
+        line["bucket"] = self.buckets.name(version.key.bucket).into();
+        line["key"] = String::from_utf8_lossy(&version.key.name).into();
+        line["version_id"] = meta.version_id(version.id).to_string().into();
+        line["is_latest"] = version.is_latest.into();
+        line["delete_marker"] = (version.value.entry.kind == EntryKind::DeleteMarker).into();
+        line
+    }
+}

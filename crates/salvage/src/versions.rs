@@ -1,0 +1,133 @@
+//! Lists the versions of each key from the newest down. During a move between pools, it picks the
+//! set whose copy counts.
+
+use std::{collections::BTreeSet, iter::Peekable};
+
+use holdfast_types::{EntryKind, RegisterKey, VersionId};
+
+use crate::{
+    buckets::BucketCatalog,
+    choice::{Certainty, ChosenEntry, choose},
+    drives::SourceDrives,
+    merge::{MergedRegisters, PrefixRange, RegisterCopies},
+};
+
+/// An object version, a delete marker or a tombstone.
+pub(crate) struct SalvageVersion {
+    pub key: RegisterKey,
+    pub id: VersionId,
+    pub value: ChosenEntry,
+    /// The register's other entries: copies in other sets, and values that were overwritten.
+    pub others: Vec<ChosenEntry>,
+    /// Whether a GET without a version ID would have found it.
+    pub is_latest: bool,
+}
+
+impl SalvageVersion {
+    fn rank(&self) -> (&RegisterKey, VersionId) {
+        (&self.key, self.id.rank(self.value.entry.order))
+    }
+
+    /// Whether it belongs at `BUCKET/KEY`.
+    pub fn is_current_object(&self) -> bool {
+        self.is_latest && self.value.entry.kind == EntryKind::Put
+    }
+}
+
+/// The versions of a range of objects. It holds two at a time, however many a key has.
+pub(crate) struct SalvageVersions<'a> {
+    stored: Peekable<Box<dyn Iterator<Item = SalvageVersion> + 'a>>,
+    /// The version `null` is stored first, and waits here for its rank.
+    null: Option<SalvageVersion>,
+    /// The last key whose latest version was returned.
+    key_with_latest: Option<RegisterKey>,
+    /// The last key with a version that may or may not be deleted.
+    key_in_doubt: Option<RegisterKey>,
+}
+
+impl<'a> SalvageVersions<'a> {
+    pub fn new(
+        drives: &'a SourceDrives,
+        buckets: &'a BucketCatalog<'a>,
+        range: &PrefixRange,
+    ) -> Self {
+        let registers = MergedRegisters::new(drives, range);
+        let stored: Box<dyn Iterator<Item = _> + 'a> =
+            Box::new(registers.filter_map(|register| across_sets(drives, buckets, register)));
+        Self { stored: stored.peekable(), null: None, key_with_latest: None, key_in_doubt: None }
+    }
+
+    /// The key of the next version.
+    pub fn next_key(&mut self) -> Option<&RegisterKey> {
+        self.null.as_ref().or(self.stored.peek()).map(|version| &version.key)
+    }
+}
+
+impl Iterator for SalvageVersions<'_> {
+    type Item = SalvageVersion;
+
+    fn next(&mut self) -> Option<SalvageVersion> {
+        if self.null.is_none() {
+            self.null = self.stored.next_if(|version| version.id.is_null());
+        }
+        let null = self.null.as_ref();
+        let newer = self.stored.next_if(|next| null.is_none_or(|null| next.rank() < null.rank()));
+        let mut version = newer.or_else(|| self.null.take())?;
+        let key = Some(version.key.clone());
+        if version.value.entry.kind == EntryKind::Tombstone || key == self.key_with_latest {
+            return Some(version);
+        }
+        match version.value.certainty {
+            Certainty::Outvoted => {}
+            Certainty::MaybeDeleted(_) => self.key_in_doubt = key,
+            Certainty::Confirmed | Certainty::MaybeStale(_) => {
+                if key == self.key_in_doubt {
+                    version.value.certainty = Certainty::MaybeStale("a newer version may exist");
+                }
+                version.is_latest = true;
+                self.key_with_latest = key;
+            }
+        }
+        Some(version)
+    }
+}
+
+/// A move copies a version to its new set and then leaves a tombstone in the old one. So only the
+/// owner's tombstone proves a delete, and only the owner's entry is certain to be the newest.
+fn across_sets(
+    drives: &SourceDrives,
+    buckets: &BucketCatalog<'_>,
+    register: RegisterCopies<'_>,
+) -> Option<SalvageVersion> {
+    let sets: BTreeSet<_> = register.entries().map(|(set, _)| set).collect();
+    let mut heads: Vec<ChosenEntry> = Vec::new();
+    let mut others: Vec<ChosenEntry> = Vec::new();
+    for set in sets {
+        let mut entries = choose(drives, set, &register).into_iter();
+        heads.extend(entries.next());
+        others.extend(entries);
+    }
+    let owner = buckets.owner(&register.key);
+    let is_live = |head: &ChosenEntry| head.entry.kind != EntryKind::Tombstone;
+    heads.sort_by_key(|it| (Some(it.set) == owner, is_live(it), it.entry.order, it.entry.ballot));
+    let mut value = heads.pop()?;
+    let range = PrefixRange::new(register.key.encode());
+    let covers = |set| drives.covers(set, &range.start, &range.end);
+    let never_moved = drives.layout.as_ref().is_some_and(|layout| layout.maps.is_empty());
+    let doubt = match owner {
+        Some(owner) if owner == value.set => Certainty::Confirmed,
+        Some(owner) if covers(owner) => {
+            Certainty::MaybeDeleted("only an erasure set that does not own the key has it")
+        }
+        None if heads.is_empty() && (never_moved || drives.sets.len() == 1) => Certainty::Confirmed,
+        _ => Certainty::MaybeStale("another erasure set may have replaced or deleted it"),
+    };
+    value.certainty = value.certainty.max(doubt);
+    if buckets.deleted.contains(&register.key.bucket) {
+        value.entry.kind = EntryKind::Tombstone;
+    }
+    others.extend(heads);
+    others.sort_by_key(|other| std::cmp::Reverse(other.entry.order));
+    let RegisterCopies { key, version: id, .. } = register;
+    Some(SalvageVersion { key, id, value, others, is_latest: false })
+}
