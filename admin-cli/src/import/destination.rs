@@ -5,8 +5,8 @@ use std::ops::Range;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_remote::s3::{
-    CallBody, CallError, PooledClient, S3Call, UploadedPart, XmlElement, completion_document,
-    retrying,
+    CallBody, CallError, ListedPage, ListingCursor, PageMarker, PagedLister, PooledClient, S3Call,
+    UploadedPart, XmlElement, completion_document, retrying,
 };
 use holdfast_sigv4::sign::escape_path;
 use holdfast_types::{
@@ -18,7 +18,6 @@ use md5::{Digest as _, Md5};
 
 use super::{
     details::{SSE, format_micros, request_headers, url_decoded},
-    pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
     source::{SourceVersion, digest_of, header_text},
 };
 

@@ -17,7 +17,7 @@ use holdfast_minio_drives::{
 use holdfast_placement::notation::expand;
 use holdfast_remote::{
     StreamFailure, StreamedBody,
-    s3::{CallBody, CallError},
+    s3::{CallBody, CallError, ListedPage, PageMarker},
 };
 use holdfast_sigv4::sent::utf8;
 use http_body_util::StreamBody;
@@ -26,7 +26,6 @@ use md5::{Digest as _, Md5};
 
 use super::{
     details::{SourceDetails, parse_tags},
-    pages::{ListedPage, PageMarker},
     report::{FindingSubject, ImportReport},
     unknown::UnknownKind,
 };

@@ -1,14 +1,9 @@
 //! Recognizes a different server behind the source's URL, and a bucket that was recreated there.
 
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, PageMarker, PagedLister as _};
 use holdfast_types::view::{ImportMarkView, ImportSourceIdentity};
 
-use super::{
-    destination::DestinationBucket,
-    details::format_micros,
-    pages::{PageMarker, PagedLister as _},
-    source::SourceBucket,
-};
+use super::{destination::DestinationBucket, details::format_micros, source::SourceBucket};
 
 const NEXT_STEP: &str = "the copy was left as it is, and may be the only one. Check the source's \
                          volumes. To follow this source anyway, pass --accept-new-source to `run`; \

@@ -1,12 +1,11 @@
 //! Merges the listings of both sides key by key. It holds one page of each, and the versions of
 //! one key.
 
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, ListingCursor};
 use holdfast_types::view::ImportedVersion;
 
 use super::{
     destination::DestinationBucket,
-    pages::ListingCursor,
     source::{SourceBucket, SourceVersion},
 };
 
@@ -22,8 +21,8 @@ pub(super) struct KeyOnBothSides {
 }
 
 pub(super) struct MergedListing<'a> {
-    source: ListingCursor<'a, SourceBucket<'a>>,
-    stored: ListingCursor<'a, DestinationBucket<'a>>,
+    source: ListingCursor<&'a SourceBucket<'a>>,
+    stored: ListingCursor<&'a DestinationBucket<'a>>,
     /// The highest key so far.
     position: String,
 }

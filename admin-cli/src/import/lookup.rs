@@ -3,13 +3,12 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, ListedPage, ListingCursor, PageMarker, PagedLister};
 use holdfast_types::{VersionId, view::ImportedVersion};
 
 use super::{
     listing::KeyOnBothSides,
     order::{has_one_latest, has_tied_marker, newest_first},
-    pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
     source::{SourceBucket, SourceVersion, is_derived},
 };
 

@@ -8,7 +8,7 @@
 //! | `drives` | the drives of a stopped MinIO in place of a server |
 //! | `identity` | whether the source is the one of earlier passes |
 //! | `keys`, `settings`, `users` | one pass over each of these |
-//! | `pages`, `listing`, `lookup`, `order` | both sides' versions of each key |
+//! | `listing`, `lookup`, `order` | both sides' versions of each key |
 //! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
 //! | `compare`, `objects` | the steps that make the versions of a key equal |
 //! | `removals`, `replacement` | the checks before a copy is deleted or overwritten |
@@ -36,7 +36,6 @@ mod listing;
 mod lookup;
 mod objects;
 mod order;
-mod pages;
 mod prerequisites;
 mod progress;
 mod refusals;
@@ -55,7 +54,9 @@ mod visible;
 use std::cell::OnceCell;
 
 use holdfast_minio_drives::{MinioDrives, MinioError};
-use holdfast_remote::s3::{CallError, PooledClient, ServerRole};
+use holdfast_remote::s3::{
+    CallError, ListingCursor, PageMarker, PagedLister as _, PooledClient, ServerRole,
+};
 use holdfast_sigv4::sign::Credentials;
 use holdfast_types::view::{BucketUsageView, ImportMarkView, ImportSourceIdentity};
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -68,7 +69,6 @@ use self::{
     key_file::{KeyLine, read_key_file},
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
-    pages::{ListingCursor, PageMarker, PagedLister as _},
     prerequisites::ImportPrerequisites,
     progress::PassSize,
     report::{FindingSubject, ImportReport, PassMode},

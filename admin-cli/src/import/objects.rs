@@ -5,7 +5,7 @@ use std::{
     collections::BTreeSet,
 };
 
-use holdfast_remote::s3::{CallError, ServerRole};
+use holdfast_remote::s3::{CallError, PageMarker, PagedLister as _, ServerRole};
 use holdfast_types::view::ImportedVersion;
 use tokio::sync::Semaphore;
 
@@ -13,7 +13,6 @@ use super::{
     compare::{KeyStep, steps},
     destination::{DestinationBucket, PlacedVersion},
     details::{SourceDetails, SourceEncryption, difference, listing_agrees},
-    pages::{PageMarker, PagedLister as _},
     prerequisites::ImportPrerequisites,
     refusals::check_version,
     replacement::{check_replacement, is_overwritten},

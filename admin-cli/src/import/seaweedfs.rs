@@ -4,12 +4,9 @@
 //! highest key. The walk reaches `a/b` before `a-b`, and both before `a`. A page that ends at `a/b`
 //! therefore lacks the other two, and the next page skips them.
 
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, ListedPage, PageMarker};
 
-use super::{
-    pages::{ListedPage, PageMarker},
-    source::{SourceBucket, SourceVersion},
-};
+use super::source::{SourceBucket, SourceVersion};
 
 impl SourceBucket<'_> {
     /// A page with all keys between `marker` and the marker of the next page.

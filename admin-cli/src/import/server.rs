@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_minio_drives::MinioDrives;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root};
+use holdfast_remote::s3::{CallBody, CallError, LoopDetector, PooledClient, S3Call, expect_root};
 use holdfast_types::view::ImportSourceIdentity;
 use http::Method;
 use serde_json::Value;
@@ -12,7 +12,6 @@ use serde_json::Value;
 use super::{
     details::parse_micros,
     drives::{listed_micros, unreadable},
-    pages::LoopDetector,
 };
 
 /// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.

@@ -6,7 +6,8 @@ use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc};
 use bytes::Bytes;
 use holdfast_minio_drives::{MinioError, MinioKey};
 use holdfast_remote::s3::{
-    CallBody, CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root, retrying,
+    CallBody, CallError, ListedPage, PageMarker, PagedLister, PooledClient, S3Call, ServerRole,
+    XmlElement, expect_root, retrying,
 };
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::VersionId;
@@ -18,7 +19,6 @@ use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 use super::{
     details::{SourceDetails, parse_micros, parse_tags, url_decoded},
     drives::{BucketOnDrives, VersionOnDrives, listed_micros},
-    pages::{ListedPage, PageMarker, PagedLister},
     server::ImportSource,
     unknown::UnknownKind,
 };
@@ -320,6 +320,9 @@ impl<'a> SourceBucket<'a> {
 
 impl PagedLister for SourceBucket<'_> {
     type Row = SourceVersion;
+
+    const LOOP_ADVICE: &'static str = "bypass any proxy in front of the source, or import shorter \
+        listings with --bucket and --prefix and end with `finish --force`";
 
     fn name(row: &SourceVersion) -> (&str, &str) {
         (&row.key, &row.source_id)

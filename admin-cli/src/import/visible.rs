@@ -3,14 +3,13 @@
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use holdfast_remote::s3::{CallError, PooledClient, S3Call, XmlElement, expect_root};
+use holdfast_remote::s3::{
+    CallError, ListedPage, ListingCursor, PageMarker, PagedLister, PooledClient, S3Call,
+    XmlElement, expect_root,
+};
 use http::Method;
 
-use super::{
-    details::url_decoded,
-    pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
-    source::header_text,
-};
+use super::{details::url_decoded, source::header_text};
 
 /// The pages end at other keys than those of the copy, in case a server loses keys between pages.
 const PAGE_KEYS: &str = "997";

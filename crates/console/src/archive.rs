@@ -4,9 +4,10 @@
 //! therefore named in a file at the end of the archive. If one fails halfway, the connection is
 //! cut, and the browser reports a failed download.
 
-use std::time::UNIX_EPOCH;
+use std::{sync::Arc, time::UNIX_EPOCH};
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallError, ListedPage, ListingCursor, PageMarker, PagedLister};
 use http::{HeaderMap, HeaderValue, Method, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -48,6 +49,7 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     let (sender, mut receiver) = mpsc::channel(2);
     let zip = ZipEncoder::default();
     let failures = sender.clone();
+    let client = Arc::new(client);
     let writer = ArchiveWriter { client, bucket, prefix, zip, errors: String::new(), sender };
     tokio::spawn(async move {
         if let Err(DownloadAborted(why)) = writer.write(keys).await {
@@ -67,8 +69,35 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     Ok(response)
 }
 
+struct DirectoryLister {
+    client: Arc<UserClient>,
+    bucket: String,
+}
+
+impl PagedLister for DirectoryLister {
+    type Row = String;
+
+    fn name(key: &String) -> (&str, &str) {
+        (key, "")
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        (token, _): PageMarker,
+    ) -> Result<ListedPage<String>, CallError> {
+        let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+        query.extend((!token.is_empty()).then_some(("continuation-token", token.as_str())));
+        let request = StoreRequest::new(Method::GET, &format!("/{}", self.bucket), &query);
+        let xml = self.client.fetch(request, Bytes::new()).await?;
+        let keys = xml_texts(&xml, "Key").iter().map(|key| url_decode(key)).collect();
+        let next = (xml_text(&xml, "NextContinuationToken"), String::new());
+        Ok((keys, (xml_text(&xml, "IsTruncated") == "true").then_some(next)))
+    }
+}
+
 struct ArchiveWriter {
-    client: UserClient,
+    client: Arc<UserClient>,
     bucket: String,
     prefix: String,
     zip: ZipEncoder,
@@ -101,23 +130,13 @@ impl ArchiveWriter {
     }
 
     async fn add_directory(&mut self, prefix: &str) -> Result<(), DownloadAborted> {
-        let mut token = String::new();
+        let lister = DirectoryLister { client: self.client.clone(), bucket: self.bucket.clone() };
+        let mut listing = ListingCursor::new(lister, prefix);
         while !self.is_full() {
-            let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
-            if !token.is_empty() {
-                query.push(("continuation-token", token.as_str()));
-            }
-            let request = StoreRequest::new(Method::GET, &format!("/{}", self.bucket), &query);
-            let xml = match self.client.fetch(request, Bytes::new()).await {
-                Ok(xml) => xml,
-                Err(error) => return self.skip(prefix, &error),
-            };
-            for key in xml_texts(&xml, "Key") {
-                self.add_object(&url_decode(&key)).await?;
-            }
-            token = xml_text(&xml, "NextContinuationToken");
-            if token.is_empty() {
-                break;
+            match listing.next_row().await {
+                Ok(Some(key)) => self.add_object(&key).await?,
+                Ok(None) => break,
+                Err(error) => return self.skip(prefix, &error.into()),
             }
         }
         Ok(())

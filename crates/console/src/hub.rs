@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_hub_format::{HubReader, HubToken, TAG_RANGE, read_catalog};
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallError, ServerRole};
+use holdfast_remote::s3::CallError;
 use http::{Method, request::Parts};
 use serde::Deserialize;
 use serde_json::json;
@@ -32,13 +32,8 @@ pub(crate) async fn list_revisions(client: &UserClient, parts: &Parts) -> Consol
     let query = FormValues::parse(parts.uri.query().unwrap_or_default());
     let bucket = client.config.hub_bucket.as_deref();
     let bucket = bucket.ok_or_else(|| ConsoleError::invalid("HOLDFAST_HUB_BUCKET is not set"))?;
-    match read_catalog(&UserBucket { client, bucket }, query.require("prefix")?).await {
-        Ok(revisions) => Ok(json_response(&json!(revisions))),
-        Err(CallError::Refused { status, code, message, .. }) => {
-            Err(ConsoleError { status, code, message })
-        }
-        Err(error) => Err(ConsoleError::unavailable(error.to_string())),
-    }
+    let revisions = read_catalog(&UserBucket { client, bucket }, query.require("prefix")?).await?;
+    Ok(json_response(&json!(revisions)))
 }
 
 struct UserBucket<'a> {
@@ -54,11 +49,6 @@ impl HubReader for UserBucket<'_> {
             // Only tags are read.
             request.headers.insert("range", http::HeaderValue::from_static(TAG_RANGE));
         }
-        match self.client.fetch(request, Bytes::new()).await {
-            Ok(text) => Ok(text.into()),
-            Err(ConsoleError { status, code, message }) => {
-                Err(CallError::Refused { role: ServerRole::Source, status, code, message })
-            }
-        }
+        Ok(self.client.fetch(request, Bytes::new()).await?.into())
     }
 }

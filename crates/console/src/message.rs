@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_sigv4::text;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited, combinators::UnsyncBoxBody};
@@ -42,6 +43,21 @@ pub(crate) struct ConsoleError {
     pub(crate) status: StatusCode,
     pub(crate) code: String,
     pub(crate) message: String,
+}
+
+impl From<CallError> for ConsoleError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused { status, code, message, .. } => Self { status, code, message },
+            error => Self::unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<ConsoleError> for CallError {
+    fn from(ConsoleError { status, code, message }: ConsoleError) -> Self {
+        Self::Refused { role: ServerRole::Source, status, code, message }
+    }
 }
 
 impl ConsoleError {

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallError, expect_root};
+use holdfast_remote::s3::{
+    CallError, ListedPage, ListingCursor, PageMarker, PagedLister, expect_root,
+};
 use holdfast_sigv4::text::decode_query;
 
 use crate::{Repository, is_commit};
@@ -48,26 +50,24 @@ pub struct HubObject {
 }
 
 /// A listing that fetches its pages as they are needed.
-pub struct HubListing<'a> {
+pub struct HubListing<'a>(ListingCursor<HubLister<'a>>);
+
+struct HubLister<'a> {
     reader: &'a dyn HubReader,
-    prefix: String,
     is_shallow: bool,
-    page: std::vec::IntoIter<HubObject>,
-    token: Option<String>,
-    has_more: bool,
 }
 
 impl<'a> HubListing<'a> {
     /// Lists all objects below `prefix`.
     pub fn new(reader: &'a dyn HubReader, prefix: String) -> Self {
-        let page = Vec::new().into_iter();
-        Self { reader, prefix, is_shallow: false, page, token: None, has_more: true }
+        Self(ListingCursor::new(HubLister { reader, is_shallow: false }, &prefix))
     }
 
     /// Lists subdirectories, as paths that end with `/`, instead of their objects.
     #[must_use]
-    pub fn shallow(self) -> Self {
-        Self { is_shallow: true, ..self }
+    pub fn shallow(mut self) -> Self {
+        self.0.lister.is_shallow = true;
+        self
     }
 
     /// The next entry; `None` at the end.
@@ -75,17 +75,25 @@ impl<'a> HubListing<'a> {
     /// # Errors
     /// When a request fails.
     pub async fn next_entry(&mut self) -> Result<Option<HubObject>, CallError> {
-        while self.page.as_slice().is_empty() && self.has_more {
-            self.fetch_page().await?;
-        }
-        Ok(self.page.next())
+        self.0.next_row().await
+    }
+}
+
+impl PagedLister for HubLister<'_> {
+    type Row = HubObject;
+
+    fn name(row: &HubObject) -> (&str, &str) {
+        (&row.path, "")
     }
 
-    async fn fetch_page(&mut self) -> Result<(), CallError> {
-        let prefix = self.prefix.as_str();
+    async fn list(
+        &self,
+        prefix: &str,
+        (token, _): PageMarker,
+    ) -> Result<ListedPage<HubObject>, CallError> {
         let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
         query.extend(self.is_shallow.then_some(("delimiter", "/")));
-        query.extend(self.token.as_deref().map(|token| ("continuation-token", token)));
+        query.extend((!token.is_empty()).then_some(("continuation-token", token.as_str())));
         let root = expect_root(&self.reader.get("", &query).await?, "ListBucketResult")?;
         let entries = root.children.iter().filter_map(|entry| {
             let key = decode_query(&entry.child("Key").or(entry.child("Prefix"))?.text);
@@ -96,9 +104,7 @@ impl<'a> HubListing<'a> {
                 modified: entry.text_of("LastModified").to_owned(),
             })
         });
-        self.page = entries.collect::<Vec<_>>().into_iter();
-        self.token = Some(root.text_of("NextContinuationToken").to_owned());
-        self.has_more = root.text_of("IsTruncated") == "true";
-        Ok(())
+        let next = (root.text_of("NextContinuationToken").to_owned(), String::new());
+        Ok((entries.collect(), (root.text_of("IsTruncated") == "true").then_some(next)))
     }
 }

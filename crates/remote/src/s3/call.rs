@@ -15,12 +15,19 @@ pub struct S3Call {
     path: String,
     query: Vec<(&'static str, String)>,
     headers: Vec<(String, String)>,
+    accepts_gzip: bool,
 }
 
 impl S3Call {
     /// `path` is not escaped yet.
     pub fn new(method: Method, path: &str) -> Self {
-        Self { method, path: sign::escape_path(path), query: Vec::new(), headers: Vec::new() }
+        Self {
+            method,
+            path: sign::escape_path(path),
+            query: Vec::new(),
+            headers: Vec::new(),
+            accepts_gzip: false,
+        }
     }
 
     /// Adds a parameter.
@@ -46,6 +53,13 @@ impl S3Call {
         self
     }
 
+    /// Asks for the stored bytes of an object with `Content-Encoding: gzip`, which some clouds
+    /// decompress otherwise. The header is not signed, because their proxies rewrite it.
+    pub const fn accepting_gzip(mut self, accepts: bool) -> Self {
+        self.accepts_gzip = accepts;
+        self
+    }
+
     /// Whether it is a GET or a HEAD.
     pub fn is_read(&self) -> bool {
         self.method == Method::GET || self.method == Method::HEAD
@@ -65,7 +79,10 @@ impl S3Call {
         let query: Vec<_> = self.query.iter().map(|(name, value)| (*name, &**value)).collect();
         let headers: Vec<_> =
             self.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let head = endpoint.signed(&self.method, (&self.path, &query), &headers, hash);
+        let mut head = endpoint.signed(&self.method, (&self.path, &query), &headers, hash);
+        if self.accepts_gzip {
+            head = head.header(header::ACCEPT_ENCODING, "gzip");
+        }
         if self.is_read() { head } else { head.header(header::CONTENT_LENGTH, length) }
     }
 }

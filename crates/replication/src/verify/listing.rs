@@ -4,7 +4,9 @@ use std::{collections::VecDeque, time::UNIX_EPOCH};
 
 use holdfast_engine::api::{ListObjects, ListVersions, ListedVersion};
 use holdfast_jobs::{JobError, retry_outages};
-use holdfast_remote::s3::XmlElement;
+use holdfast_remote::s3::{
+    CallError, ListedPage, ListingCursor, PageMarker, PagedLister, XmlElement,
+};
 use holdfast_s3_gateway::destinations::DestinationKind;
 use holdfast_sigv4::text::decode_query;
 use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
@@ -23,11 +25,8 @@ const BATCH_BYTES: u64 = 4 << 30;
 /// The size of the first page when one key is looked up.
 const LOOKUP_VERSIONS: usize = 16;
 
-/// Where the destination's listing continues: after a key, and at a version or continuation token.
-type RemoteMarker = (String, String);
-
-/// The keys and versions of a page, and the marker of the next one.
-type RemotePage = (Vec<(String, VersionSummary)>, Option<RemoteMarker>);
+/// Its marker is a key, and a version or continuation token.
+type RemotePage = ListedPage<(String, VersionSummary)>;
 
 pub(super) struct PairListing<'a> {
     originals: OriginalCursor<'a>,
@@ -48,7 +47,7 @@ impl<'a> PairListing<'a> {
 
     /// The next keys, each with all its versions; `None` at the end.
     pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<PairedVersions>>, JobError> {
-        let pair = self.copies.pair;
+        let pair = self.originals.pair;
         // Fails once the destination is removed.
         pair.context.destination(&pair.destination.id).await?;
         let mut batch = Vec::new();
@@ -133,45 +132,74 @@ impl<'a> OriginalCursor<'a> {
     }
 }
 
-struct CopyCursor<'a> {
-    pair: &'a BucketPair,
-    prefix: &'a str,
-    limit: usize,
-    page: VecDeque<(String, VersionSummary)>,
-    next: Option<RemoteMarker>,
-}
+struct CopyCursor<'a>(ListingCursor<CopyLister<'a>>);
 
 impl<'a> CopyCursor<'a> {
-    fn new(pair: &'a BucketPair, prefix: &'a str, after: &str, limit: usize) -> Self {
-        let next = Some((after.to_owned(), String::new()));
-        Self { pair, prefix, limit, page: VecDeque::new(), next }
+    fn new(pair: &'a BucketPair, prefix: &str, after: &str, first_limit: usize) -> Self {
+        Self(ListingCursor::new(CopyLister { pair, after: after.to_owned(), first_limit }, prefix))
     }
 
     async fn peek(&mut self) -> Result<Option<&str>, JobError> {
-        while let Some(marker) = self.next.take_if(|_| self.page.is_empty()) {
-            let (rows, next) = Box::pin(self.fetch(&marker)).await?;
-            if next.as_ref().is_some_and(|it| *it == marker || *it == RemoteMarker::default()) {
-                return Err(JobError::Other("the destination's listing does not advance".into()));
-            }
-            self.page = rows.into();
-            self.next = next;
-            self.limit = PAGE_KEYS_MAX;
-        }
-        Ok(self.page.front().map(|(key, _)| key.as_str()))
+        self.0.peek().await.map_err(remote_error)
     }
 
     async fn take(&mut self, key: &str) -> Result<Vec<VersionSummary>, JobError> {
-        let mut versions = Vec::new();
-        while self.peek().await? == Some(key) {
-            versions.extend(self.page.pop_front().map(|(_, version)| version));
-        }
-        Ok(versions)
+        let rows = self.0.take(key).await.map_err(remote_error)?;
+        Ok(rows.into_iter().map(|row| row.version).collect())
+    }
+}
+
+struct CopyRow {
+    key: String,
+    id: String,
+    version: VersionSummary,
+}
+
+struct CopyLister<'a> {
+    pair: &'a BucketPair,
+    after: String,
+    first_limit: usize,
+}
+
+impl PagedLister for CopyLister<'_> {
+    type Row = CopyRow;
+
+    const LOOP_ADVICE: &'static str = "bypass any proxy in front of the destination";
+
+    fn name(row: &CopyRow) -> (&str, &str) {
+        (&row.key, &row.id)
     }
 
-    async fn fetch(&self, (key, within): &RemoteMarker) -> Result<RemotePage, JobError> {
+    async fn list(
+        &self,
+        prefix: &str,
+        mut marker: PageMarker,
+    ) -> Result<ListedPage<CopyRow>, CallError> {
+        let mut limit = PAGE_KEYS_MAX;
+        if marker == PageMarker::default() {
+            marker.0.clone_from(&self.after);
+            limit = self.first_limit;
+        }
+        let (rows, next) = Box::pin(self.fetch(prefix, &marker, limit)).await?;
+        let rows = rows.into_iter().map(|(key, version)| CopyRow {
+            key,
+            id: version.id.to_string(),
+            version,
+        });
+        Ok((rows.collect(), next))
+    }
+}
+
+impl CopyLister<'_> {
+    async fn fetch(
+        &self,
+        prefix: &str,
+        (key, within): &PageMarker,
+        limit: usize,
+    ) -> Result<RemotePage, CallError> {
         let pair = self.pair;
-        let call = pair.call(Method::GET, "").optional("prefix", self.prefix);
-        let call = call.query("encoding-type", "url").query("max-keys", self.limit.to_string());
+        let call = pair.call(Method::GET, "").optional("prefix", prefix);
+        let call = call.query("encoding-type", "url").query("max-keys", limit.to_string());
         let (call, root) = if pair.is(DestinationKind::Mirror) {
             let call = call.query("list-type", "2").optional("start-after", key);
             (call.optional("continuation-token", within), "ListBucketResult")
@@ -183,13 +211,13 @@ impl<'a> CopyCursor<'a> {
         };
         match pair.fetch_xml(&call, root).await {
             Ok(list) => read_page(&list)
-                .ok_or_else(|| JobError::Other("the destination's listing is malformed".into())),
+                .ok_or_else(|| CallError::Invalid("the destination's listing is malformed".into())),
             // A new bucket reaches the standby a moment later.
             Err(error) if pair.is(DestinationKind::Site) && error.has_code("NoSuchBucket") => {
                 Ok(RemotePage::default())
             }
             Err(error) if key.is_empty() && is_key_refusal(&error) => Ok(RemotePage::default()),
-            Err(error) => Err(remote_error(error)),
+            Err(error) => Err(error),
         }
     }
 }
@@ -210,7 +238,6 @@ fn read_page(list: &XmlElement) -> Option<RemotePage> {
         };
         rows.push((decoded(&row.child("Key")?.text), version));
     }
-    rows.sort_by(|one, other| one.0.cmp(&other.0));
     let within = ["NextVersionIdMarker", "NextContinuationToken"].map(|name| list.text_of(name));
     let next = (decoded(list.text_of("NextKeyMarker")), within.concat());
     Some((rows, (list.text_of("IsTruncated") == "true").then_some(next)))

@@ -5,24 +5,32 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher as _},
 };
 
-use holdfast_remote::s3::CallError;
+use super::CallError;
 
 /// A server may send empty pages while it skips deleted keys, but not without end.
 const EMPTY_PAGES_MAX: u32 = 10_000;
 
-/// Where a listing continues: a key and a version ID, or a continuation token and `start-after`.
-pub(super) type PageMarker = (String, String);
+const LOOP_ADVICE: &str = "bypass any proxy in front of the server";
+
+/// Where a listing continues, such as a key and a version ID. Both are empty at its start.
+pub type PageMarker = (String, String);
 
 /// The rows of a page, and the marker of the next page.
-pub(super) type ListedPage<Row> = (Vec<Row>, Option<PageMarker>);
+pub type ListedPage<Row> = (Vec<Row>, Option<PageMarker>);
 
 /// A bucket that lists objects or versions in pages.
-pub(super) trait PagedLister {
+#[allow(async_fn_in_trait, reason = "every caller knows its lister's type")]
+pub trait PagedLister {
+    /// An object or a version.
     type Row;
+
+    /// What the operator can do about a listing that loops.
+    const LOOP_ADVICE: &'static str = LOOP_ADVICE;
 
     /// The key and the version ID of a row.
     fn name(row: &Self::Row) -> (&str, &str);
 
+    /// The page that follows `marker`.
     async fn list(
         &self,
         prefix: &str,
@@ -35,35 +43,60 @@ pub(super) trait PagedLister {
     }
 }
 
-pub(super) struct ListingCursor<'a, L: PagedLister> {
-    pub(super) lister: &'a L,
-    prefix: &'a str,
+impl<L: PagedLister> PagedLister for &L {
+    type Row = L::Row;
+
+    const LOOP_ADVICE: &'static str = L::LOOP_ADVICE;
+
+    fn name(row: &L::Row) -> (&str, &str) {
+        L::name(row)
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        marker: PageMarker,
+    ) -> Result<ListedPage<L::Row>, CallError> {
+        L::list(self, prefix, marker).await
+    }
+
+    fn marker_after(&self, key: &str) -> Option<PageMarker> {
+        L::marker_after(self, key)
+    }
+}
+
+/// The rows of a listing. It holds one page, and must not be used after an error.
+pub struct ListingCursor<L: PagedLister> {
+    /// The source of the pages.
+    pub lister: L,
+    prefix: String,
     page: VecDeque<L::Row>,
     next: Option<PageMarker>,
     /// Whether the last page claimed to be the end, so that `next` only confirms that.
     is_confirming_end: bool,
     highest_key: String,
     /// The keys at which the listing claimed to end. It may lack their oldest versions.
-    pub(super) last_keys: BTreeSet<String>,
+    pub last_keys: BTreeSet<String>,
     loops: LoopDetector,
 }
 
-impl<'a, L: PagedLister> ListingCursor<'a, L> {
-    pub(super) fn new(lister: &'a L, prefix: &'a str) -> Self {
+impl<L: PagedLister> ListingCursor<L> {
+    /// Lists the keys that start with `prefix`.
+    pub fn new(lister: L, prefix: &str) -> Self {
         Self {
             lister,
-            prefix,
+            prefix: prefix.to_owned(),
             page: VecDeque::new(),
             next: Some(PageMarker::default()),
             is_confirming_end: false,
             highest_key: String::new(),
             last_keys: BTreeSet::new(),
-            loops: LoopDetector::default(),
+            loops: LoopDetector { advice: Some(L::LOOP_ADVICE), ..LoopDetector::default() },
         }
     }
 
     /// The key of the next row.
-    pub(super) async fn peek(&mut self) -> Result<Option<&str>, CallError> {
+    pub async fn peek(&mut self) -> Result<Option<&str>, CallError> {
         while self.page.is_empty()
             && let Some(marker) = self.next.take()
         {
@@ -73,7 +106,7 @@ impl<'a, L: PagedLister> ListingCursor<'a, L> {
     }
 
     /// Takes the next rows as long as they belong to `key`.
-    pub(super) async fn take(&mut self, key: &str) -> Result<Vec<L::Row>, CallError> {
+    pub async fn take(&mut self, key: &str) -> Result<Vec<L::Row>, CallError> {
         let mut rows = Vec::new();
         while self.peek().await? == Some(key) {
             rows.extend(self.page.pop_front());
@@ -81,13 +114,14 @@ impl<'a, L: PagedLister> ListingCursor<'a, L> {
         Ok(rows)
     }
 
-    pub(super) async fn next_row(&mut self) -> Result<Option<L::Row>, CallError> {
+    /// Takes the next row; `None` at the end.
+    pub async fn next_row(&mut self) -> Result<Option<L::Row>, CallError> {
         self.peek().await?;
         Ok(self.page.pop_front())
     }
 
     async fn read_page(&mut self, marker: PageMarker) -> Result<(), CallError> {
-        let (mut rows, next) = self.lister.list(self.prefix, marker).await?;
+        let (mut rows, next) = self.lister.list(&self.prefix, marker).await?;
         if self.is_confirming_end {
             rows.retain(|row| L::name(row).0 > self.highest_key.as_str());
             if rows.is_empty() {
@@ -116,26 +150,30 @@ impl<'a, L: PagedLister> ListingCursor<'a, L> {
 
 /// Keeps two hashes for each page of a listing.
 #[derive(Default)]
-pub(super) struct LoopDetector {
+pub struct LoopDetector {
     seen: BTreeSet<u64>,
     empty_pages: u32,
+    advice: Option<&'static str>,
 }
 
 impl LoopDetector {
     /// Fails if the rows of a page or its marker have been seen before.
-    pub(super) fn check(
+    pub fn check(
         &mut self,
         rows: Option<impl Hash>,
         next: Option<&PageMarker>,
     ) -> Result<(), CallError> {
         self.empty_pages = if rows.is_some() { 0 } else { self.empty_pages + 1 };
         let advances = rows.is_none_or(|rows| self.is_new(rows))
-            && next.is_none_or(|next| !next.0.is_empty() && self.is_new(next))
+            && next.is_none_or(|next| *next != PageMarker::default() && self.is_new(next))
             && self.empty_pages < EMPTY_PAGES_MAX;
-        let message = "the listing does not advance, so the rest of it is unknown; bypass any \
-                       proxy in front of the source, or import shorter listings with --bucket and \
-                       --prefix and end with `finish --force`";
-        if advances { Ok(()) } else { Err(CallError::Invalid(message.to_owned())) }
+        if advances {
+            return Ok(());
+        }
+        let advice = self.advice.unwrap_or(LOOP_ADVICE);
+        Err(CallError::Invalid(format!(
+            "the listing does not advance, so the rest of it is unknown; {advice}"
+        )))
     }
 
     fn is_new(&mut self, value: impl Hash) -> bool {
