@@ -1,9 +1,10 @@
 //! `adminctl jobs`: long passes over buckets, and waiting for them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::Subcommand;
-use holdfast_types::view::{JobState, JobView, JobsView};
+use holdfast_types::view::{JobState, JobView};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError},
@@ -21,7 +22,7 @@ const FAILED_POLLS_MAX: u32 = 60;
 pub(crate) enum JobsCommand {
     /// List the unfinished and the recent jobs, and the pace of each kind.
     List,
-    /// Show a job's position, counters and first findings.
+    /// Show a job's result, position, counters and first findings.
     Show {
         /// Job ID.
         id: String,
@@ -42,6 +43,21 @@ pub(crate) enum JobsCommand {
     },
 }
 
+#[derive(Serialize, Deserialize)]
+struct ShownJobs {
+    jobs: Vec<ShownJob>,
+    paces: BTreeMap<String, u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ShownJob {
+    #[serde(flatten)]
+    job: JobView,
+    /// Nodes of older releases send none.
+    #[serde(default)]
+    verdict: String,
+}
+
 pub(crate) async fn run(
     client: &Client,
     command: &JobsCommand,
@@ -49,12 +65,12 @@ pub(crate) async fn run(
 ) -> Result<String, ClientError> {
     match command {
         JobsCommand::List => {
-            let view: JobsView = client.view("/_admin/v1/jobs").await?;
+            let view: ShownJobs = client.view("/_admin/v1/jobs").await?;
             print(json, &view, || list(&view))
         }
         JobsCommand::Show { id } => {
-            let job = fetch(client, "/_admin/v1/jobs/show", id).await?;
-            print(json, &job, || describe(&job))
+            let shown = fetch(client, "/_admin/v1/jobs/show", id).await?;
+            print(json, &shown, || describe_with(&shown.job, &shown.verdict))
         }
         JobsCommand::Cancel { id } => client.post("/_admin/v1/jobs/cancel", &[("id", id)]).await,
         JobsCommand::Pace { kind, percent } => {
@@ -83,7 +99,7 @@ pub(crate) async fn wait(
         tokio::time::sleep(POLL_STEP * polls.min(SLOW_POLL)).await;
         for job in jobs.iter_mut().filter(|job| !job.has_ended()) {
             match fetch(client, path, &job.id).await {
-                Ok(newer) => *job = newer,
+                Ok(newer) => *job = newer.job,
                 Err(error) if failures == FAILED_POLLS_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
@@ -96,25 +112,19 @@ pub(crate) async fn wait(
     Ok(jobs)
 }
 
-async fn fetch(client: &Client, path: &str, id: &str) -> Result<JobView, ClientError> {
+async fn fetch(client: &Client, path: &str, id: &str) -> Result<ShownJob, ClientError> {
     Ok(serde_json::from_slice(&client.get(path, &[("id", id)]).await?)?)
 }
 
-fn list(view: &JobsView) -> String {
-    let mut rows = table(&["ID", "KIND", "BUCKET", "STATE", "NODE", "STARTED", "PROGRESS"]);
-    for job in &view.jobs {
+fn list(view: &ShownJobs) -> String {
+    let mut rows = table(&["ID", "KIND", "BUCKET", "STATE", "NODE", "STARTED", "RESULT"]);
+    for ShownJob { job, verdict } in &view.jobs {
         let is_paused = !job.has_ended() && view.paces.get(&job.kind) == Some(&0);
         let state = if is_paused { "paused" } else { state_name(job.state) };
         let started = moment(job.started_micros / 1_000_000);
-        rows.add_row([
-            &*job.id,
-            &job.kind,
-            scope(job),
-            state,
-            &job.owner,
-            &started,
-            &counts(job).join("\n"),
-        ]);
+        let result =
+            if verdict.is_empty() { counts(job).join("\n") } else { verdict.replace(", ", ",\n") };
+        rows.add_row([&*job.id, &job.kind, scope(job), state, &job.owner, &started, &result]);
     }
     let jobs = if view.jobs.is_empty() { "no recent jobs".to_owned() } else { rows.to_string() };
     let paces: Vec<_> = view.paces.iter().map(|(kind, pace)| format!("{kind} {pace}%")).collect();
@@ -123,10 +133,15 @@ fn list(view: &JobsView) -> String {
 
 /// All that is known of a job, in several lines.
 pub(crate) fn describe(job: &JobView) -> String {
+    describe_with(job, "")
+}
+
+fn describe_with(job: &JobView, verdict: &str) -> String {
     let JobView { id, kind, progress, .. } = job;
     let has_position = job.state != JobState::Done && !progress.bucket.is_empty();
     let position = has_position.then(|| format!("{}/{}", progress.bucket, progress.key));
     let facts = [
+        ("result", verdict.to_owned()),
         ("error", job.error.clone()),
         ("node", job.owner.clone()),
         ("started", moment(job.started_micros / 1_000_000)),

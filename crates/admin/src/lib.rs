@@ -26,6 +26,7 @@
 //! | `events` | the targets of bucket notifications |
 //! | `replication` | the destinations of replication, and their state |
 //! | [`provision`] | making buckets and users match a provisioning file |
+//! | `job_verdict` | the result of a bucket job in one sentence |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `site` | the standby site: pairing, its users and buckets, and failover |
@@ -42,6 +43,7 @@ mod events;
 pub mod health;
 mod import;
 mod incoming;
+mod job_verdict;
 mod kms;
 mod kms_removal;
 mod kms_rewrap;

@@ -2,18 +2,18 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /_admin/v1/jobs` | [`JobsView`](holdfast_types::view::JobsView) |
-//! | `GET /_admin/v1/jobs/show?id=` | [`JobView`] |
+//! | `GET /_admin/v1/jobs` | [`JobsView`], with a `verdict` for each job |
+//! | `GET /_admin/v1/jobs/show?id=` | [`JobView`], with its `verdict` |
 //! | `POST /_admin/v1/jobs/cancel?id=`, `/jobs/pace?kind=&percent=` | one line of text |
 
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
-use holdfast_types::view::JobView;
+use holdfast_types::view::{JobView, JobsView};
 use http::{Method, Response};
 
-use crate::{operations::Admin, response};
+use crate::{job_verdict::JobWithVerdict, operations::Admin, response};
 
 /// Answers an authorized request.
 pub(super) async fn answer(
@@ -25,8 +25,14 @@ pub(super) async fn answer(
         admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
     }
     Ok(match (request.method.as_str(), path) {
-        ("GET", "jobs") => response::json(&admin.jobs.list().await?),
-        ("GET", "jobs/show") => response::json(&find(admin, request, &[]).await?),
+        ("GET", "jobs") => {
+            let JobsView { jobs, paces } = admin.jobs.list().await?;
+            let jobs: Vec<_> = jobs.into_iter().map(JobWithVerdict::from).collect();
+            response::json(&serde_json::json!({ "jobs": jobs, "paces": paces }))
+        }
+        ("GET", "jobs/show") => {
+            response::json(&JobWithVerdict::from(find(admin, request, &[]).await?))
+        }
         ("POST", "jobs/cancel") => {
             let job = find(admin, request, &[]).await?;
             admin.jobs.cancel(&|stored| stored.id == job.id).await?;

@@ -24,7 +24,7 @@ import { poll } from "../router.js";
  * @typedef {{bucket: string, key: string, counts: Record<string, number>, findings: string[]}}
  *   JobProgress
  * @typedef {{id: string, kind: string, bucket: string, state: string, owner: string,
- *   started_micros: number, error: string, progress: JobProgress}} JobView
+ *   started_micros: number, error: string, progress: JobProgress, verdict?: string}} JobView
  */
 
 const JOBS = "/_admin/v1/jobs";
@@ -67,7 +67,7 @@ export default async function render(page) {
 
 /** @param {JobView} job @param {boolean} isPaused @param {boolean} mayCancel */
 function jobRow(
-  { id, kind, bucket, state, owner, started_micros, error, progress },
+  { id, kind, bucket, state, owner, started_micros, error, progress, verdict },
   isPaused,
   mayCancel,
 ) {
@@ -75,12 +75,13 @@ function jobRow(
   const counts = Object.entries(progress.counts).map(
     ([name, count]) => `${number(count)} ${name.replaceAll("_", " ")}`,
   );
+  const result = verdict ? sentence(verdict) : counts.join(", ");
   const problem = error || progress.findings[0];
   const cancel = () => command(`${JOBS}/cancel`, { query: { id } });
   return [
     [
       `${kind} of ${bucket || "all buckets"}`,
-      counts.length > 0 && h("p", {}, muted(counts.join(", "))),
+      result && h("p", {}, muted(result)),
       isActive && progress.key && h("p", {}, "At ", mono(`${progress.bucket}/${progress.key}`)),
       problem && h("p", {}, mono(problem)),
     ],

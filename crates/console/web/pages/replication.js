@@ -4,15 +4,21 @@ import { command, getJson, may } from "../api.js";
 import { attempt, notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
+  button,
+  choice,
   emptyState,
   facts,
+  field,
   fill,
   h,
   heading,
+  input,
   mono,
   muted,
   refill,
   section,
+  select,
+  sideBySide,
   table,
   textButton,
 } from "../dom.js";
@@ -29,6 +35,7 @@ import { poll, showPage } from "../router.js";
  */
 
 const REPLICATION = "/_admin/v1/replication";
+const ADD = "/minio/admin/holdfast/v1/replication/add";
 const POINT_HINT = "Every write that was acknowledged before the recovery point has arrived.";
 
 /** As in crates/diagnosis. */
@@ -47,7 +54,8 @@ const COLUMNS = [
 export default async function render(page) {
   const allowed = await may({ change: ["admin:SetBucketTarget"] });
   const content = h("div");
-  fill(page.main, heading("Replication"), content);
+  const add = allowed.change && button("Add destination", addDestination, "plus", "primary");
+  fill(page.main, heading("Replication", add), content);
   await poll(page, 5, async () => {
     const options = { signal: page.signal };
     /** @type {[Site, Destination[]]} */
@@ -57,7 +65,7 @@ export default async function render(page) {
     ]);
     const rows = destinations.map((destination) => destinationRow(destination, allowed.change));
     const isPaired = site.role !== "none";
-    const hint = ["Start with ", mono("adminctl replicate"), " or ", mono("adminctl site"), "."];
+    const hint = ["Add one for a bucket, or pair a standby with ", mono("adminctl site add"), "."];
     refill(
       content,
       isPaired && siteSection(site),
@@ -72,6 +80,50 @@ export default async function render(page) {
       failingKeys(destinations),
     );
   });
+}
+
+function addDestination() {
+  const bucket = input({ required: true });
+  const kind = select([
+    ["replica", "Replica: all versions, to Holdfast or MinIO"],
+    ["mirror", "Mirror: current objects, to any S3 server"],
+  ]);
+  const url = input({ type: "url", required: true, placeholder: "https://HOST:PORT/BUCKET" });
+  const accessKey = input({ required: true });
+  const secretKey = input({ type: "password", required: true, autocomplete: "new-password" });
+  const prefix = input();
+  const deletes = input({ type: "checkbox", checked: true });
+  kind.addEventListener("change", () => {
+    deletes.checked = kind.value === "replica";
+  });
+  async function submit() {
+    const [, endpoint, remote] = /^(https?:\/\/[^/]+)\/([^/]+)\/?$/i.exec(url.value.trim()) ?? [];
+    if (!remote) throw new Error("The URL must have the form http(s)://HOST[:PORT]/BUCKET");
+    const mirror = kind.value === "mirror";
+    const body = JSON.stringify({
+      bucket: bucket.value.trim(),
+      endpoints: [endpoint],
+      remote_bucket: remote,
+      access_key: accessKey.value.trim(),
+      secret_key: secretKey.value,
+      prefix: prefix.value || null,
+      mirror,
+      ...(mirror ? { deletes: deletes.checked } : { no_deletes: !deletes.checked }),
+    });
+    await command(ADD, { body });
+    notify("The destination is saved, and existing objects are being copied.");
+    showPage();
+  }
+  const allow = ["A Holdfast replica first needs ", mono("adminctl replicate allow"), " there."];
+  const content = [
+    field("Source bucket", bucket),
+    field("Type", kind, allow),
+    field("Destination URL", url, "Without HTTPS, even encrypted objects are sent in the clear."),
+    sideBySide(field("Access key", accessKey), field("Secret key", secretKey)),
+    field("Key prefix", prefix, "Leave it empty to send all keys."),
+    choice("Send deletes too", deletes),
+  ];
+  openDialog("Add destination", content, { label: "Add", submit });
 }
 
 /** @param {Site} site */

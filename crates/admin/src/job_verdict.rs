@@ -1,0 +1,70 @@
+//! The result of a bucket job in one sentence, for adminctl and the console. Pure.
+
+use holdfast_types::view::{JobState, JobView};
+use serde::Serialize;
+
+/// The counters of a verification's versions that it did not compare.
+const UNCOMPARED: [&str; 4] = ["skipped", "outside_prefix", "kept", "changing"];
+
+/// A job as the admin API returns it.
+#[derive(Serialize)]
+pub(crate) struct JobWithVerdict {
+    #[serde(flatten)]
+    job: JobView,
+    /// Empty for a kind of job that has none.
+    verdict: String,
+}
+
+impl From<JobView> for JobWithVerdict {
+    fn from(job: JobView) -> Self {
+        let verdict = result(&job).map(|result| match job.state {
+            JobState::Done => result,
+            JobState::Running | JobState::Waiting => format!("so far: {result}"),
+            JobState::Failed | JobState::Cancelled => format!("incomplete: {result}"),
+        });
+        Self { job, verdict: verdict.unwrap_or_default() }
+    }
+}
+
+fn result(job: &JobView) -> Option<String> {
+    let counted = |counter: &str, noun: &str| match job.count(counter) {
+        0 => format!("no {noun}s"),
+        1 => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
+    };
+    let share = |part: &str, whole: &str| {
+        format!("{part} {} of {}", job.count(part), counted(whole, "version"))
+    };
+    let mut remarks = Vec::new();
+    let summary = match job.kind.as_str() {
+        "verify" => {
+            remarks
+                .push((UNCOMPARED.iter().map(|name| job.count(name)).sum::<u64>(), "not compared"));
+            let found = counted("differences", "difference");
+            format!("{found}, {} compared", counted("source_versions", "version"))
+        }
+        "repair" => {
+            let handled = job.count("fetched") + job.count("removed");
+            remarks.extend([
+                (job.count("fetched"), "fetched"),
+                (job.count("removed"), "to remove"),
+                (job.count("extra").saturating_sub(handled), "only at the destination"),
+                (job.count("skipped"), "left out"),
+                (job.count("undecided"), "in need of a decision"),
+            ]);
+            format!("found {} to send", counted("queued", "version"))
+        }
+        "heal" | "rewrap" if job.count("examined") == 0 => "examined no versions".to_owned(),
+        "heal" => share("healed", "examined"),
+        "rewrap" => share("rewrapped", "examined"),
+        "lifecycle" => format!(
+            "deleted {} and {}",
+            counted("deleted", "version"),
+            counted("aborted_uploads", "upload")
+        ),
+        _ => return None,
+    };
+    remarks.extend([(job.count("degraded"), "still degraded"), (job.count("failed"), "failed")]);
+    let remarks = remarks.into_iter().filter(|(count, _)| *count > 0);
+    Some(remarks.fold(summary, |text, (count, remark)| format!("{text}, {count} {remark}")))
+}
