@@ -79,7 +79,7 @@ pub use config::{GatewayConfig, OwnerName};
 pub use context::is_bucket_name;
 pub use holdfast_jobs::bucket_names;
 pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
-pub use ops::{bucket::is_new_bucket_name, replica_headers};
+pub use ops::{bucket::is_new_bucket_name, replica_headers, replica_record};
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};

@@ -19,6 +19,8 @@ class Request:
     # A status and an error code to respond with instead of forwarding it.
     refusal: tuple[int, str] | None = None
     loses_response: bool = False
+    # Gets the response's headers, which it may change, and returns the body to send.
+    rewrite: Callable[[dict[str, str], bytes], bytes] | None = None
 
 
 class DestinationProxy(ThreadingHTTPServer):
@@ -56,7 +58,8 @@ class ForwardingHandler(BaseHTTPRequestHandler):
             raise ConnectionResetError
         self.server.intercept(request)
         if request.refusal:
-            self.respond(request.refusal[0], {}, f"<Error><Code>{request.refusal[1]}</Code></Error>".encode())
+            body = f"<Error><Code>{request.refusal[1]}</Code></Error>".encode()
+            self.respond(request.refusal[0], {}, request.rewrite({}, body) if request.rewrite else body)
             return
         upstream = http.client.HTTPConnection(self.server.upstream, timeout=120)
         upstream.request(self.command, self.path, request.body, request.headers)
@@ -65,7 +68,8 @@ class ForwardingHandler(BaseHTTPRequestHandler):
         upstream.close()
         if request.loses_response:
             raise ConnectionResetError
-        self.respond(response.status, {name.lower(): value for name, value in response.getheaders()}, body)
+        headers = {name.lower(): value for name, value in response.getheaders()}
+        self.respond(response.status, headers, request.rewrite(headers, body) if request.rewrite else body)
 
     def respond(self, status: int, headers: dict[str, str], body: bytes) -> None:
         headers.pop("transfer-encoding", None)

@@ -161,7 +161,8 @@ def test_a_standby_gets_lost_writes_and_loses_extra_versions(own_pair):
             "lost-write": MISSING,
         }
         proxy.intercept = lambda _: None
-        result = verify(primary, "--repair", "--content")
+        result = verify(primary, "--repair", "--unmatched", "remove", "--content")
+    assert listed(standby.s3(), "plain") == ["lost-overwrite"]
     assert not result["found"] and result["digests"]["source"] == result["digests"]["destination"]
     for bucket in ("plain", "versioned"):
         assert versions(standby.s3(), bucket) == versions(s3, bucket)
@@ -239,7 +240,7 @@ def test_what_the_settings_leave_out_is_neither_reported_nor_repaired(pair):
     source.delete_object(**at["in/deleted"])
     result = verify(pair.source, bucket)
     assert (result["found"], result["counts"]["skipped"], result["counts"]["source_versions"]) == ({}, 1, 2)
-    assert result["counts"]["kept"] == 1
+    assert result["counts"]["kept"] == result["counts"]["outside_prefix"] == 1
     copied = destination.list_object_versions(Bucket=bucket)["Versions"]
     assert [version["Key"] for version in copied] == ["in/deleted", "in/tmp", "in/tmp"]
 

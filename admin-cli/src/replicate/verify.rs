@@ -15,20 +15,29 @@ use crate::{
 const PATH: &str = "/_admin/v1/replication/verify";
 
 /// The counters of what is not compared, and their meaning.
-const EXCLUSIONS: [(&str, &str); 4] = [
+const EXCLUSIONS: [(&str, &str); 7] = [
     ("skipped", "versions that the rules exclude or the destination's lifecycle expires"),
+    ("outside_prefix", "versions outside the replicated prefixes"),
+    ("unread", "bodies whose listings or ETags match; --content reads them"),
+    ("without_tags", "tag sets, because the destination does not support tags"),
     ("kept", "versions only at the destination, because their deletion is not replicated"),
     ("changing", "versions that kept changing during the comparison"),
     ("local_buckets", "buckets that are not sent to the standby"),
 ];
 
 /// The counters of problems, and their fixes.
-const FIXES: [(&str, &str); 6] = [
+const FIXES: [(&str, &str); 9] = [
     ("stalled_backlog", "The backlog does not shrink; see `adminctl replicate status`."),
     ("missing", "--repair sends missing versions."),
+    (
+        "missing_again",
+        "If the other side has deleted or lost them, that needs --unmatched restore.",
+    ),
+    ("expired", "The destination's lifecycle rules expire current objects; change those rules."),
+    ("hidden", "Check the destination's lifecycle rules, and remove those delete markers there."),
     ("unstorable", "Rename keys that the destination cannot store, and do so only at the source."),
     ("different", "If --repair leaves a different version, delete that copy and repair again."),
-    ("extra", "--repair removes extra versions only from a standby, and only without a lock."),
+    ("extra", "For extra versions that came from the source, see --unmatched in the help."),
     ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),
 ];
 
@@ -42,9 +51,13 @@ pub(crate) struct VerifyArgs {
     /// Also read and compare all bytes on both sides.
     #[arg(long)]
     content: bool,
-    /// First send what the destination lacks, and remove extra versions from a standby.
+    /// First send what the destination lacks, and fetch the versions that only a standby has.
     #[arg(long)]
     repair: bool,
+    /// What to do with versions that one side has deleted or lost: copy them back to that side,
+    /// remove those that only the destination has, or accept the difference. Mirrors ignore it.
+    #[arg(long, requires = "repair", value_parser = ["restore", "remove", "keep"])]
+    unmatched: Option<String>,
 }
 
 pub(super) async fn run(
@@ -54,7 +67,8 @@ pub(super) async fn run(
 ) -> Result<String, ClientError> {
     let mut ended = Vec::new();
     if arguments.repair {
-        ended = run_jobs(client, arguments, "true").await?;
+        ended =
+            run_jobs(client, arguments, arguments.unmatched.as_deref().unwrap_or("true")).await?;
     }
     if ended.iter().all(has_passed) {
         ended.extend(run_jobs(client, arguments, "false").await?);
@@ -88,8 +102,11 @@ fn report(job: &JobView) -> String {
         return format!("{title}: not verified\n{}", jobs::describe(job));
     }
     if job.kind == "repair" {
-        let [queued, removed] = ["queued", "removed"].map(|name| job.count(name));
-        return format!("{title}: queued {queued} versions and {removed} removals");
+        let [queued, removed, fetched] =
+            ["queued", "removed", "fetched"].map(|name| job.count(name));
+        let summary =
+            format!("{title}: queued {queued} versions and {removed} removals, fetched {fetched}");
+        return [&[summary][..], &job.progress.findings[..]].concat().join("\n");
     }
     let mut sides = table(&["SIDE", "VERSIONS", "SIZE", "DIGEST"]);
     for side in ["source", "destination"] {

@@ -36,6 +36,25 @@ impl ExpiryForecast {
         self.0.expiring_rule(&VersionFacts::listed(current), now_micros).is_some()
     }
 
+    /// Whether the rules may have deleted such a version by `now_micros`. A marker has no `size`.
+    #[must_use]
+    pub fn may_have_removed(
+        &self,
+        key: &str,
+        size: Option<u64>,
+        modified_micros: u64,
+        now_micros: u64,
+    ) -> bool {
+        let facts = VersionFacts {
+            key: key.as_bytes(),
+            size: size.unwrap_or(0),
+            modified_micros,
+            tags: None,
+            is_marker: size.is_none(),
+        };
+        self.0.may_have_removed(&facts, now_micros)
+    }
+
     /// Which of one key's versions, given newest first, a versioned bucket would have deleted
     /// permanently by `now_micros`.
     #[must_use]

@@ -176,6 +176,20 @@ impl Schedule {
         self.removing_rule(version, &place, now)
     }
 
+    /// Whether a version is old enough for a rule to have deleted it permanently, whatever its tags
+    /// and the other versions of its key were.
+    pub(super) fn may_have_removed(&self, version: &VersionFacts<'_>, now: u64) -> bool {
+        let is_older = |days| now >= self.midnight_after(version.modified_micros, days);
+        self.rules.iter().filter(|rule| rule.selects_key(version.key)).any(|rule| {
+            let has_ended = self.end_by(rule, version).is_some_and(|moment| now >= moment);
+            let has_size = version.is_marker || rule.selects_size(version.size);
+            (has_size && rule.noncurrent.is_some_and(|age| age.days.is_none_or(is_older)))
+                || rule.deleted.is_some_and(is_older)
+                || (has_ended && (rule.all_versions || version.is_marker))
+                || (version.is_marker && rule.lone_markers)
+        })
+    }
+
     /// The first moment at which an incomplete upload is aborted, and the ID of that rule.
     pub(super) fn end_of_upload(&self, key: &[u8], created_micros: u64) -> Option<(u64, &str)> {
         let ends = self.rules.iter().filter(|rule| rule.selects_key(key)).filter_map(|rule| {

@@ -25,6 +25,7 @@ mod put;
 mod read;
 mod replica;
 pub mod replica_headers;
+pub mod replica_record;
 mod replication;
 mod setting_version;
 mod settings;

@@ -25,7 +25,7 @@ use crate::{
         minio_extensions,
         original_headers::{AskedExpires, OriginalHeaders},
     },
-    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
+    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata, replica_record},
 };
 
 /// The read that GET and HEAD ask for. Their inputs have fields of the same names.
@@ -66,6 +66,9 @@ pub(crate) async fn get(
     gateway: &Gateway,
     request: S3Request<GetObjectInput>,
 ) -> S3Result<S3Response<GetObjectOutput>> {
+    if request.headers.contains_key(replica_record::RECORD_HEADER) {
+        return Box::pin(replica_record::get(gateway, request.input)).await;
+    }
     let original = OriginalHeaders::of(&request);
     let (conditions, validator) =
         (conditions::of_read(&original)?, conditions::if_range(&original));

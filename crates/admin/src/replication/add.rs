@@ -87,6 +87,9 @@ pub(crate) async fn add(
     };
     admin.store.configure(bucket, &edit).await?;
     tracing::info!(%bucket, url = %new.url(), "stored a replication destination");
+    if let Err(error) = admin.verifier()?.start_due_repairs().await {
+        tracing::warn!(%bucket, %error, "cannot start the first copy yet; will retry");
+    }
     Ok(new)
 }
 

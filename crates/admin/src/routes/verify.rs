@@ -1,12 +1,14 @@
 //! `/_admin/v1/replication/verify`. A `POST` with `bucket`, `destination`, `content` and `repair`,
 //! which are all optional, starts a job for each destination and returns them. A `GET` with `id`
-//! returns one.
+//! returns one. `repair` is `true`, or says what to do with unmatched versions: `restore`, `remove`
+//! or `keep`.
 
-use holdfast_replication::verify::{REPAIR, VERIFY};
+use holdfast_replication::verify::{REPAIR, Unmatched, VERIFY};
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
+use holdfast_s3_gateway::destinations::DestinationKind;
 use http::{Method, Response};
 
 use crate::{operations::Admin, response};
@@ -28,7 +30,8 @@ pub(super) async fn answer(
 async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Response<AdminBody>> {
     let verifier = admin.verifier()?;
     let content = request.is_true("content");
-    let repairs = request.is_true("repair");
+    let chosen = Unmatched::named(request.value("repair"));
+    let repairs = request.is_true("repair") || chosen.is_some();
     if repairs {
         request.permissions.check("admin:SetBucketTarget").await?;
     }
@@ -45,10 +48,23 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
                        verify a standby, run the command at the primary without a bucket";
         return Err(invalid("InvalidArgument", message));
     }
+    for destination in &destinations {
+        let action = match chosen {
+            _ if destination.kind == DestinationKind::Site => continue,
+            Some(Unmatched::Restore) => "s3:ReplicateObject",
+            Some(Unmatched::Remove) => "s3:ReplicateDelete",
+            _ => continue,
+        };
+        request.permissions.check_bucket(action, &destination.bucket).await?;
+    }
     let mut jobs = Vec::new();
     for destination in destinations {
+        // A standby gets every delete, so the primary has probably lost the versions that it lacks.
+        let is_site = destination.kind == DestinationKind::Site;
+        let unmatched =
+            chosen.unwrap_or(if is_site { Unmatched::Restore } else { Unmatched::Report });
         jobs.push(match repairs {
-            true => verifier.repair(&destination.id, content).await?,
+            true => verifier.repair(&destination.id, content, unmatched).await?,
             false => verifier.verify(&destination.id, content).await?,
         });
     }

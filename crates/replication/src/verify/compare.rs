@@ -38,14 +38,20 @@ pub(super) enum VersionVerdict {
     Equal,
     /// The destination need not have it.
     Skipped,
-    /// Only the destination has it, as the settings allow.
+    /// No rule has a prefix of its key.
+    OutsidePrefix,
+    /// Only the destination has it, and a deletion at the source explains that.
     Kept,
     /// It changed between all comparisons, while the feed kept up.
     Changing,
     Missing,
     /// It is missing because the destination cannot store its key.
     Unstorable,
+    /// It is current at the source, and missing as the destination's lifecycle rules demand.
+    Expired,
     Extra,
+    /// A delete marker at the destination, which hides the source's current object.
+    Hiding,
     /// The named property differs.
     Different(&'static str),
     /// One side cannot read the body.
@@ -60,6 +66,10 @@ pub(super) struct ComparedVersion {
     pub(super) verdict: VersionVerdict,
     /// Those of an original that differs. They reveal a change that was undone.
     pub(super) times: AttributeTimes,
+    /// Whether the side that lacks it probably had it once.
+    pub(super) was_shared: bool,
+    /// Whether it has tags that the destination cannot store.
+    pub(super) lacks_tags: bool,
 }
 
 impl VersionSummary {
@@ -108,13 +118,29 @@ impl VersionSummary {
 }
 
 impl ComparedVersion {
+    fn new(copy: Option<VersionSummary>, verdict: VersionVerdict) -> Self {
+        Self {
+            listed: None,
+            original: None,
+            copy,
+            verdict,
+            times: AttributeTimes::default(),
+            was_shared: false,
+            lacks_tags: false,
+        }
+    }
+
+    pub(super) const fn is_missing(&self) -> bool {
+        matches!(self.verdict, VersionVerdict::Missing | VersionVerdict::Expired)
+    }
+
     pub(super) fn id(&self) -> VersionId {
         self.original.as_ref().or(self.copy.as_ref()).map_or(VersionId::NULL, |it| it.id)
     }
 
     pub(super) const fn differs(&self) -> bool {
-        use VersionVerdict::{Changing, Equal, Kept, Skipped};
-        !matches!(self.verdict, Equal | Skipped | Kept | Changing)
+        use VersionVerdict::{Changing, Equal, Kept, OutsidePrefix, Skipped};
+        !matches!(self.verdict, Equal | Skipped | OutsidePrefix | Kept | Changing)
     }
 
     /// Whether neither side has changed since an earlier comparison.
@@ -135,27 +161,66 @@ pub(super) fn compare_listed(
     let expired = scope.expired_there(originals, now_micros);
     let mut unmatched: BTreeMap<_, _> = copies.iter().map(|it| (it.id, it.clone())).collect();
     let mut compared = Vec::new();
-    let times = AttributeTimes::default();
     for listed in originals {
         let is_encrypted = listed.object.envelope.is_some();
         let original = VersionSummary::of(listed).kept_by(scope.kind, is_encrypted);
         let copy = unmatched.remove(&original.id).map(|it| it.kept_by(scope.kind, is_encrypted));
         let verdict = match &copy {
+            _ if !scope.covers(key) => VersionVerdict::OutsidePrefix,
             _ if !scope.selects(listed) => VersionVerdict::Skipped,
             Some(copy) => original.compare(copy),
-            None if expired.contains(&listed.object.version) => VersionVerdict::Skipped,
-            None => VersionVerdict::Missing,
+            None if !expired.contains(&listed.object.version) => VersionVerdict::Missing,
+            None if listed.is_latest && scope.must_serve(listed, now_micros) => {
+                VersionVerdict::Expired
+            }
+            None => VersionVerdict::Skipped,
         };
         let listed = Some(listed.clone());
-        compared.push(ComparedVersion { listed, original: Some(original), copy, verdict, times });
+        compared.push(ComparedVersion {
+            listed,
+            original: Some(original),
+            ..ComparedVersion::new(copy, verdict)
+        });
     }
     check_order(&mut compared, copies);
-    compared.extend(unmatched.into_values().map(|copy| {
-        let is_allowed = scope.allows_extra(key, copy.is_marker);
-        let verdict = if is_allowed { VersionVerdict::Kept } else { VersionVerdict::Extra };
-        ComparedVersion { listed: None, original: None, copy: Some(copy), verdict, times }
+    compared.extend(copies.iter().filter_map(|copy| unmatched.remove(&copy.id)).map(|copy| {
+        let verdict = classify_extra(scope, versions, &copy, now_micros);
+        ComparedVersion::new(Some(copy), verdict)
     }));
     compared
+}
+
+/// The verdict on a version that only the destination has, provided that the source once had it.
+fn classify_extra(
+    scope: &DestinationScope,
+    versions: &PairedVersions,
+    copy: &VersionSummary,
+    now_micros: u64,
+) -> VersionVerdict {
+    let PairedVersions { key, originals, copies } = versions;
+    let current = originals.first();
+    let is_current_there = copies.first() == Some(copy);
+    let modified = copy.modified_millis * 1000;
+    let size = (!copy.is_marker).then_some(copy.size);
+    // Lifecycle rules never make an older version current.
+    let has_expired_here = (!is_current_there || current.is_none_or(|it| it.is_delete_marker))
+        && scope
+            .unsent_expiry()
+            .is_some_and(|rules| rules.may_have_removed(key, size, modified, now_micros));
+    let has_expired_there =
+        copy.is_marker && scope.remote_expiry.as_ref().is_some_and(|rules| rules.covers(key));
+    let hides = copy.is_marker
+        && is_current_there
+        && current.is_some_and(|it| scope.must_serve(it, now_micros));
+    if !scope.covers(key) {
+        VersionVerdict::OutsidePrefix
+    } else if !(scope.keeps_deleted(key) || has_expired_here || has_expired_there) {
+        VersionVerdict::Extra
+    } else if hides {
+        VersionVerdict::Hiding
+    } else {
+        VersionVerdict::Kept
+    }
 }
 
 /// Marks the first version that the destination lists at another place, or twice.

@@ -1,25 +1,26 @@
 //! Compares keys, with the requests for what their listings do not show.
 
-use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::{
     StoreError,
-    api::{GetObject, KeyAccess, ListedObject, ListedVersion},
-    attributes::{ObjectAttributes, Tags},
+    api::{ListedObject, ListedVersion},
+    attributes::Tags,
+    meta::ReplicationStatus,
 };
-use holdfast_jobs::{JobError, retry_outages};
-use holdfast_remote::s3::{CallBody, CallError, S3Call, ServerRole, retrying};
+use holdfast_jobs::JobError;
+use holdfast_remote::s3::{ServerRole, retrying};
 use holdfast_s3_gateway::destinations::DestinationKind;
-use http::{HeaderMap, Method, header::CONTENT_LENGTH};
-use sha2::{Digest as _, Sha256};
+use http::{HeaderMap, Method};
 
 use super::{
     compare::{ComparedVersion, PairedVersions, VersionSummary, VersionVerdict, compare_listed},
+    content::ContentCheck,
+    headers::{has_metadata, header_text, is_gzip, stored_size},
     listing::look_up,
     pair::{BucketPair, remote_error},
 };
 use crate::{
-    mirror_state::{is_bare_directory, is_copy_of},
+    mirror_state::{is_bare_directory, is_copy_of, recorded_order},
     refused_keys::{misreads_key, refuses_key},
     send::has_lock_at_minio,
 };
@@ -60,47 +61,80 @@ async fn compare_key(
     pair: &BucketPair,
     mut listed: PairedVersions,
 ) -> Result<ComparedKey, JobError> {
+    let now = pair.context.clock.wall_micros();
+    if !pair.scope.covers(&listed.key) {
+        let versions = compare_listed(&pair.scope, &listed, now);
+        return Ok(ComparedKey { key: listed.key, versions });
+    }
     let is_misread =
         retrying(|| misreads_key(&pair.client, &pair.destination, &listed.key).boxed());
     let mut is_unstorable = is_misread.await.map_err(remote_error)?;
     let mut mirrored = None;
-    let may_be_extra = || !listed.copies.is_empty() && !pair.scope.allows_extra(&listed.key, false);
-    if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra()) {
+    let may_be_extra = !listed.copies.is_empty() && !pair.is_repair;
+    if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra) {
         if !is_unstorable {
-            (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed.key)).await?;
+            (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed)).await?;
         }
-        let size = |found: &HeaderMap| found.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
-        let sizes = mirrored.iter().map(|found| size(found).unwrap_or(0));
+        // Without a size, the ETag or the bytes decide.
+        let expected = listed.originals.first().map_or(0, |it| it.object.meta.size);
+        let sizes = mirrored.iter().map(|found| stored_size(found).unwrap_or(expected));
         listed.copies = sizes.map(|size| VersionSummary { size, ..Default::default() }).collect();
     }
-    let mut versions = compare_listed(&pair.scope, &listed, pair.context.clock.wall_micros());
-    for version in &mut versions {
-        let Some(original) = version.listed.take() else { continue };
-        let check = VersionCheck { pair, key: &listed.key, listed: &original };
+    let mut versions = compare_listed(&pair.scope, &listed, now);
+    // The originals come first, in their order.
+    for (index, version) in versions.iter_mut().enumerate() {
+        let Some(original) = listed.originals.get(index) else {
+            Box::pin(check_origin(pair, &listed.key, version, mirrored.as_ref())).await?;
+            continue;
+        };
+        let below = listed.originals.get(index + 1);
+        let check = VersionCheck { pair, key: &listed.key, listed: original, below };
         if version.verdict == VersionVerdict::Equal && !original.is_delete_marker {
-            Box::pin(check.compare_details(version, mirrored.take())).await?;
+            Box::pin(check.compare_details(version, mirrored.clone())).await?;
         }
-        check.consult_record(version).await?;
-        if is_unstorable && version.verdict == VersionVerdict::Missing {
+        check.consult_record(version, mirrored.as_ref()).await?;
+        if is_unstorable && version.is_missing() {
             version.verdict = VersionVerdict::Unstorable;
         }
-        version.listed = Some(original);
     }
     Ok(ComparedKey { key: listed.key, versions })
 }
 
-/// `None` if there is no such object. MinIO returns 405 for one that it is deleting.
-async fn head(pair: &BucketPair, call: &S3Call) -> Result<Option<HeaderMap>, JobError> {
-    let response = Box::pin(pair.client.probe(call, &[404, 405])).await.map_err(remote_error)?;
-    Ok(response.status.is_success().then_some(response.headers))
+/// Finds out whether an extra version came from the source. No deletion explains any other.
+async fn check_origin(
+    pair: &BucketPair,
+    key: &str,
+    version: &mut ComparedVersion,
+    mirrored: Option<&HeaderMap>,
+) -> Result<(), JobError> {
+    let matters = !pair.is_repair || version.differs();
+    let Some(copy) = version.copy.as_ref().filter(|_| matters) else { return Ok(()) };
+    version.was_shared = if pair.is(DestinationKind::Mirror) {
+        mirrored.is_none_or(|found| {
+            recorded_order(found).is_some() || is_bare_directory(found, key.as_bytes(), copy.size)
+        })
+    } else if copy.is_marker || pair.is(DestinationKind::Site) {
+        true
+    } else {
+        // A version that cannot be read, such as one with SSE-C, has no status.
+        let call = pair.call(Method::HEAD, key).query("versionId", copy.id.to_string());
+        let found = pair.client.probe(&call, &[400, 403, 404, 405]).await.map_err(remote_error)?;
+        let status = header_text(&found.headers, "x-amz-replication-status");
+        status == "REPLICA" || (pair.is_two_way && status == "COMPLETED")
+    };
+    if !version.was_shared {
+        version.verdict = VersionVerdict::Extra;
+    }
+    Ok(())
 }
 
 /// Also returns whether the mirror refuses the key, which does not end the job.
 async fn head_at_mirror(
     pair: &BucketPair,
-    key: &str,
+    PairedVersions { key, originals, .. }: &PairedVersions,
 ) -> Result<(Option<HeaderMap>, bool), JobError> {
-    let found = head(pair, &pair.call(Method::HEAD, key)).await;
+    let is_compressed = originals.iter().any(|current| is_gzip(&current.object));
+    let found = pair.head(&pair.call(Method::HEAD, key).accepting_gzip(is_compressed)).await;
     let is_refused = found.is_err()
         && refuses_key(&pair.client, pair.call(Method::GET, key)).await.unwrap_or(false);
     Ok((if is_refused { None } else { found? }, is_refused))
@@ -111,6 +145,8 @@ struct VersionCheck<'a> {
     pair: &'a BucketPair,
     key: &'a str,
     listed: &'a ListedVersion,
+    /// The next older version.
+    below: Option<&'a ListedVersion>,
 }
 
 impl VersionCheck<'_> {
@@ -121,9 +157,10 @@ impl VersionCheck<'_> {
         mirrored: Option<HeaderMap>,
     ) -> Result<(), JobError> {
         let pair = self.pair;
+        let content = self.content();
         let mut found = mirrored;
         if pair.is(DestinationKind::Minio) {
-            found = head(pair, &self.call(Method::HEAD)).await?;
+            found = pair.head(&content.call(Method::HEAD)).await?;
             if found.is_none() {
                 version.copy = None;
             }
@@ -132,86 +169,93 @@ impl VersionCheck<'_> {
             version.verdict = VersionVerdict::Missing;
             return Ok(());
         };
-        if let Some(found) = &found
-            && let Some(name) = self.differing_attribute(found).await?
-        {
-            version.verdict = VersionVerdict::Different(name);
-        } else if pair.compares_content {
-            let hashes = tokio::join!(
-                retry_outages(|| self.hash_original().boxed()),
-                retrying(|| self.hash_copy().boxed())
-            );
-            version.verdict = match hashes {
-                (Ok(here), Ok(there)) => {
-                    original.content = here;
-                    copy.content = there;
-                    original.compare(copy)
-                }
-                (Err(error), _) => VersionVerdict::Unreadable(format!("at the source: {error}")),
-                (_, Err(error)) => {
-                    // Ends the job if the whole destination is gone.
-                    head(pair, &self.call(Method::HEAD)).await?;
-                    VersionVerdict::Unreadable(error.to_string())
-                }
-            };
+        let mut reads_bodies = pair.compares_content;
+        if let Some(found) = &found {
+            let is_mirror = pair.is(DestinationKind::Mirror);
+            if is_mirror && is_bare_directory(found, self.key.as_bytes(), original.size) {
+                return Ok(());
+            }
+            if let Some(name) = self.differing_header(found) {
+                version.verdict = VersionVerdict::Different(name);
+                return Ok(());
+            }
+            let has_tags = self.has_same_tags(found).await?;
+            if has_tags == Some(false) {
+                version.verdict = VersionVerdict::Different("tags");
+                return Ok(());
+            }
+            version.lacks_tags = has_tags.is_none();
+            reads_bodies = reads_bodies || (is_mirror && content.doubts_mirror(found).await);
+        }
+        if reads_bodies {
+            version.verdict = content.compare(original, copy).await?;
         }
         Ok(())
     }
 
     /// Compares what MinIO and mirrors do not list.
-    async fn differing_attribute(
-        &self,
-        found: &HeaderMap,
-    ) -> Result<Option<&'static str>, JobError> {
+    fn differing_header(&self, found: &HeaderMap) -> Option<&'static str> {
         let ListedObject { meta, attributes, .. } = &self.listed.object;
         let attributes = attributes.clone().unwrap_or_default();
         if self.pair.is(DestinationKind::Mirror) {
-            if is_bare_directory(found, self.key.as_bytes(), meta.size) {
-                return Ok(None);
-            }
             if !is_copy_of(found, meta.size, &meta.etag, &attributes) {
-                return Ok(Some("origin: it is not a copy of the current version"));
+                return Some("origin: it is not a copy of the current version");
             }
         } else if !has_lock_at_minio(found, attributes.lock, self.pair.context.clock.wall_micros())
         {
-            return Ok(Some("lock"));
-        } else if !has_metadata(found, &attributes) {
-            return Ok(Some("metadata"));
+            return Some("lock");
         }
-        if attributes.tags.is_empty() && !found.contains_key("x-amz-tagging-count") {
-            return Ok(None);
+        (!has_metadata(found, &attributes)).then_some("metadata")
+    }
+
+    /// `None` if the version has tags, and the server does not support any.
+    async fn has_same_tags(&self, found: &HeaderMap) -> Result<Option<bool>, JobError> {
+        let attributes = self.listed.object.attributes.as_ref();
+        let expected = attributes.map(|it| it.tags.clone()).unwrap_or_default();
+        if expected.is_empty() && !found.contains_key("x-amz-tagging-count") {
+            return Ok(Some(true));
         }
-        let call = self.call(Method::GET).query("tagging", "");
+        let call = self.content().call(Method::GET).query("tagging", "");
         let tagging = match self.pair.fetch_xml(&call, "Tagging").await {
             Ok(tagging) => tagging,
             Err(error) => match error.status_from(ServerRole::Destination) {
-                // Some mirrors have no tags.
                 status if status == Some(501) || error.has_code("NotImplemented") => {
                     return Ok(None);
                 }
-                Some(404 | 405) => return Ok(Some("tags")),
+                Some(404 | 405) => return Ok(Some(false)),
                 _ => return Err(remote_error(error)),
             },
         };
         let tags = tagging.items("TagSet").iter();
         let tags: Tags =
             tags.map(|it| (it.text_of("Key").into(), it.text_of("Value").into())).collect();
-        Ok((tags != attributes.tags).then_some("tags"))
+        Ok(Some(tags == expected))
     }
 
     /// Reads the stored record of a version that differs, where the verdict depends on it.
-    async fn consult_record(&self, version: &mut ComparedVersion) -> Result<(), StoreError> {
-        let is_doubtful = version.verdict == VersionVerdict::Missing && self.may_be_local();
-        if !is_doubtful && !matches!(version.verdict, VersionVerdict::Different(_)) {
+    async fn consult_record(
+        &self,
+        version: &mut ComparedVersion,
+        mirrored: Option<&HeaderMap>,
+    ) -> Result<(), StoreError> {
+        let is_doubtful = version.is_missing() && self.may_be_local();
+        let may_be_deleted = version.is_missing() && self.pair.is_two_way;
+        let is_different = matches!(version.verdict, VersionVerdict::Different(_));
+        if !(is_doubtful || may_be_deleted || is_different) {
             return Ok(());
         }
-        let BucketPair { context, bucket, destination, .. } = self.pair;
+        let BucketPair { context, bucket, destination, scope, .. } = self.pair;
         let object = &self.listed.object;
         let read = context.store.version_state(bucket, &object.key, Some(object.version));
         let Some(state) = read.await?.1 else { return Ok(()) };
         version.times = state.meta.times;
-        if is_doubtful && state.meta.status_at(&destination.id).is_none() {
+        let status = state.meta.status_at(&destination.id);
+        version.was_shared = may_be_deleted
+            && (state.meta.origin.is_some() || status == Some(ReplicationStatus::Completed));
+        if is_doubtful && status.is_none() {
             version.verdict = VersionVerdict::Skipped;
+        } else if scope.keeps_newer() && mirrored.and_then(recorded_order) > Some(state.order) {
+            version.verdict = VersionVerdict::Kept;
         }
         Ok(())
     }
@@ -219,61 +263,16 @@ impl VersionCheck<'_> {
     /// Whether the version stays local unless it has a replication status: it may be older than a
     /// rule that leaves out existing objects, or be a delete marker that lifecycle created.
     fn may_be_local(&self) -> bool {
-        let BucketPair { scope, destination, .. } = self.pair;
+        let BucketPair { context, scope, destination, .. } = self.pair;
         let meta = &self.listed.object.meta;
         let may_be_expiry = self.listed.is_delete_marker
             && meta.origin.is_none()
             && meta.modified_micros > destination.created_micros
-            && scope.may_expire_here(self.key);
+            && scope.may_have_expired(self.key, self.below, context.clock.wall_micros());
         scope.rule(self.listed).is_some_and(|rule| !rule.existing_objects || may_be_expiry)
     }
 
-    async fn hash_original(&self) -> Result<[u8; 32], StoreError> {
-        let get = GetObject {
-            bucket: self.pair.bucket.clone(),
-            key: self.listed.object.key.clone(),
-            version: Some(self.listed.object.version),
-            key_access: Some(KeyAccess::default()),
-            ..GetObject::default()
-        };
-        let mut body = self.pair.context.store.get_object(get).await?.body;
-        let mut hash = Sha256::new();
-        while let Some(chunk) = body.try_next().await? {
-            hash.update(&chunk);
-        }
-        Ok(hash.finalize().into())
+    fn content(&self) -> ContentCheck<'_> {
+        ContentCheck { pair: self.pair, key: self.key, object: &self.listed.object }
     }
-
-    async fn hash_copy(&self) -> Result<[u8; 32], CallError> {
-        let client = &self.pair.client;
-        let call = self.call(Method::GET);
-        let mut body = client.send(&call, CallBody::Whole(Bytes::new())).await?.into_body();
-        let mut hash = Sha256::new();
-        while let Some(chunk) = client.read_chunk(&mut body).await? {
-            hash.update(&chunk);
-        }
-        Ok(hash.finalize().into())
-    }
-
-    fn call(&self, method: Method) -> S3Call {
-        let call = self.pair.call(method, self.key);
-        match self.pair.is(DestinationKind::Mirror) {
-            true => call,
-            false => call.query("versionId", self.listed.object.version.to_string()),
-        }
-    }
-}
-
-/// MinIO encodes values that are not ASCII, so only their presence is compared. `Expires` and the
-/// redirect location are left out.
-fn has_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> bool {
-    let is_kept = |name: &str, value: &str| match found.get(name) {
-        Some(copy) => copy == value.trim() || !value.is_ascii() || value.is_empty(),
-        None => value.is_empty(),
-    };
-    let is_compared = |name: &str| name.starts_with("content-") || name == "cache-control";
-    let mut names = found.keys().filter_map(|name| name.as_str().strip_prefix("x-amz-meta-"));
-    names.all(|name| attributes.user.contains_key(name))
-        && attributes.user.iter().all(|(name, value)| is_kept(&format!("x-amz-meta-{name}"), value))
-        && attributes.headers.iter().all(|(name, value)| !is_compared(name) || is_kept(name, value))
 }

@@ -7,6 +7,18 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const DOCUMENT: &str = "replication-repairs";
 
+/// The arguments of a repair: the ID of the remote bucket, if it has one, and `true` if an earlier
+/// repair has made the first copy there.
+pub(super) const REMOTE_BUCKET_ID: &str = "remote_bucket_id";
+pub(super) const REPEATED: &str = "repeated";
+
+/// The counter of the versions that need the operator's decision.
+pub(super) const UNDECIDED: &str = "undecided";
+
+/// A repair that leaves such versions runs again after ten times its duration, and at least this
+/// long, because they may be resolved at the other side.
+const UNDECIDED_MICROS_MIN: u64 = 60_000_000;
+
 const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
 
 /// A failed repair continues after a tenth of its age, within these limits. The lower one covers
@@ -60,13 +72,34 @@ impl RepairRecord {
         }
         let job = self.latest_job(jobs);
         let idle = now.saturating_sub(job.updated_micros);
+        let age = job.updated_micros.saturating_sub(job.started_micros);
+        if self.is_undecided() && idle >= (age * 10).clamp(UNDECIDED_MICROS_MIN, WEEK_MICROS) {
+            return RepairStep::First;
+        }
         let is_waived = job.state == JobState::Cancelled && self.complete_micros.is_some();
         if self.job.has_ended() || is_waived {
             return if idle >= WEEK_MICROS { RepairStep::Weekly } else { RepairStep::None };
         }
-        let age = job.updated_micros.saturating_sub(job.started_micros);
         let is_due = idle >= (age / 10).clamp(RETRY_MICROS_MIN, RETRY_MICROS_MAX);
         if is_due { RepairStep::Continue(job) } else { RepairStep::None }
+    }
+
+    /// Whether only a decision about unmatched versions is needed for a recovery point.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.complete_micros.is_none() && self.job.has_ended() && self.job.count(UNDECIDED) > 0
+    }
+
+    /// This record as the successor of `old`.
+    pub(super) fn following(&self, old: Option<&Self>) -> Self {
+        let has_copied = old.is_some_and(|old| {
+            let has_ended = old.job.has_ended() || old.complete_micros.is_some();
+            let same_bucket = ["", self.job.argument(REMOTE_BUCKET_ID)];
+            same_bucket.contains(&old.job.argument(REMOTE_BUCKET_ID))
+                && ((has_ended && !old.scope.is_empty()) || old.job.argument(REPEATED) == "true")
+        });
+        let mut new = self.clone();
+        new.job.arguments.insert(REPEATED.to_owned(), has_copied.to_string());
+        new
     }
 
     fn listed_job<'a>(&self, jobs: &'a JobsView) -> Option<&'a JobView> {

@@ -38,8 +38,10 @@ pub(super) struct PairListing<'a> {
 impl<'a> PairListing<'a> {
     pub(super) fn new(pair: &'a BucketPair, after: &str) -> Self {
         let prefix = pair.scope.prefix();
+        // A verification also counts the versions that the prefix leaves out.
+        let own_prefix = if pair.is_repair { prefix } else { "" };
         Self {
-            originals: OriginalCursor::new(pair, prefix, after, PAGE_KEYS_MAX),
+            originals: OriginalCursor::new(pair, own_prefix, after, PAGE_KEYS_MAX),
             copies: CopyCursor::new(pair, prefix, after, PAGE_KEYS_MAX),
             position: after.to_owned(),
         }

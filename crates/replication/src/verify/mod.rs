@@ -5,6 +5,10 @@
 //! | this one | [`Verifier`], which starts the jobs and computes the recovery point |
 //! | `verify_job` | the job that reports the differences that last |
 //! | `repair_job` | the job that queues a change for each difference |
+//! | `unmatched`, `fetch` | versions that one side has deleted or lost, and copying them back |
+//! | `losses` | the end of a recovery point when the destination has lost a version |
+//! | `confirm` | separating lasting differences from changes in flight |
+//! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
 //! | `ledger` | each destination's last repair, and when the next one is due |
 //! | `inspect` | the comparison of keys, with the requests for what listings do not show |
 //! | `listing` | both listings, merged by key |
@@ -13,12 +17,18 @@
 //! | `scope` | the versions that a destination should have |
 
 mod compare;
+mod confirm;
+mod content;
+mod fetch;
+mod headers;
 mod inspect;
 mod ledger;
 mod listing;
+mod losses;
 mod pair;
 mod repair_job;
 mod scope;
+mod unmatched;
 mod verify_job;
 
 use std::{
@@ -32,21 +42,19 @@ use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobState, JobView};
 
-pub use self::verify_job::SiteCheck;
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
-    pair::{CONTENT, ComparisonContext, DESTINATION},
-    repair_job::{AUTOMATIC, RepairWork},
+    pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION},
+    repair_job::RepairWork,
     scope::DestinationScope,
+    unmatched::UNMATCHED,
     verify_job::VerifyWork,
 };
+pub use self::{pair::REPAIR, unmatched::Unmatched, verify_job::SiteCheck};
 use crate::send::Replicator;
 
 /// The kind of the jobs that report differences.
 pub const VERIFY: &str = "verify";
-
-/// The kind of the jobs that repair them.
-pub const REPAIR: &str = "repair";
 
 /// The pause between checks for due repairs, and what each destination adds to it.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -95,7 +103,11 @@ impl Verifier {
         let clock = jobs.clock.clone();
         let ledger = Arc::new(JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone()));
         let context = Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day });
-        let verify = Arc::new(VerifyWork { context: context.clone(), site_check: OnceLock::new() });
+        let verify = Arc::new(VerifyWork {
+            context: context.clone(),
+            ledger: ledger.clone(),
+            site_check: OnceLock::new(),
+        });
         let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
         jobs.register(VERIFY, verify.clone());
         jobs.register(REPAIR, Arc::new(repair));
@@ -142,13 +154,16 @@ impl Verifier {
     }
 
     /// Starts a repair from the beginning. The recovery point is unknown until it has ended and
-    /// its changes have arrived.
+    /// its changes have arrived. A standby has missed the deletes from before it was paired, so it
+    /// loses its extra versions, unless this cluster has ever lost a set.
     ///
     /// # Errors
     /// As [`Self::verify`].
     #[dyn_async]
     pub async fn resync(&self, id: &str) -> Result<JobView, StoreError> {
-        self.repair(id, false).await
+        let is_site = self.context.destination(id).await?.kind == DestinationKind::Site;
+        let removes = is_site && self.context.feed.losses() == 0;
+        self.repair(id, false, if removes { Unmatched::Remove } else { Unmatched::Report }).await
     }
 
     /// As [`Self::resync`]. With `content`, it compares all bytes.
@@ -156,10 +171,17 @@ impl Verifier {
     /// # Errors
     /// As [`Self::verify`].
     #[dyn_async]
-    pub async fn repair(&self, id: &str, content: bool) -> Result<JobView, StoreError> {
+    pub async fn repair(
+        &self,
+        id: &str,
+        content: bool,
+        unmatched: Unmatched,
+    ) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
-        let job = self.draft(REPAIR, &destination, content);
+        let mut job = self.draft(REPAIR, &destination, content);
+        job.arguments.insert(UNMATCHED.into(), unmatched.name().into());
+        job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
         let record = RepairRecord { scope, losses, job, complete_micros: None };
         loop {
@@ -221,6 +243,16 @@ impl Verifier {
         match record.complete_micros {
             Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
             Some(_) => unknown("the existing objects are being copied"),
+            None if record.is_undecided() => unknown(&format!(
+                "one side has deleted or lost versions that the other still has; see `adminctl \
+                 jobs show {}`, then run `adminctl replicate verify {} --repair --unmatched \
+                 restore|remove|keep`",
+                record.job.id, destination.bucket
+            )),
+            None if record.job.has_ended() => unknown(
+                "a verification found missing or different versions; run `adminctl replicate \
+                 verify --repair`",
+            ),
             None => match record.latest_job(&self.jobs.list().await?).error.as_str() {
                 "" => unknown("the existing objects are being compared"),
                 error => unknown(&format!("the existing objects cannot be compared: {error}")),
@@ -243,8 +275,12 @@ impl Verifier {
     fn draft(&self, kind: &str, destination: &RemoteDestination, content: bool) -> JobView {
         let url = destination.url();
         let content = content.to_string();
-        let arguments =
-            [(DESTINATION, destination.id.as_str()), ("url", &url), (CONTENT, &content)];
+        let arguments = [
+            (DESTINATION, destination.id.as_str()),
+            ("url", &url),
+            (CONTENT, &content),
+            (ledger::REMOTE_BUCKET_ID, &destination.remote_bucket_id),
+        ];
         self.jobs.draft(kind, &destination.bucket, &arguments)
     }
 
@@ -255,6 +291,7 @@ impl Verifier {
         old: Option<&RepairRecord>,
         new: &RepairRecord,
     ) -> Result<Option<JobView>, StoreError> {
+        let new = &new.following(old);
         let replace = |ledger: &mut RepairLedger| {
             if ledger.get(id) == old {
                 ledger.insert(id.to_owned(), new.clone());
@@ -269,7 +306,12 @@ impl Verifier {
         self.jobs.start(new.job.clone()).await.map(Some)
     }
 
-    async fn start_due_repairs(&self) -> Result<(), StoreError> {
+    /// Starts the repairs that are due, such as the first copy to a new destination.
+    ///
+    /// # Errors
+    /// When the cluster's documents cannot be read or written.
+    #[dyn_async]
+    pub async fn start_due_repairs(&self) -> Result<(), StoreError> {
         let registry = &self.context.registry;
         let now = self.context.clock.wall_micros();
         registry.refresh().await?;

@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, ObjectStore, StoreError};
 use holdfast_jobs::JobError;
-use holdfast_remote::s3::{CallError, PooledClient, S3Call, XmlElement, expect_root};
+use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::{
     destinations::{DestinationKind, DestinationRegistry, RemoteDestination},
     lifecycle::ExpiryForecast,
 };
 use holdfast_types::{seam::Clock, view::JobView};
-use http::Method;
+use http::{HeaderMap, Method};
 
 use super::scope::DestinationScope;
 use crate::{client::object_call, send::Replicator};
@@ -19,6 +19,13 @@ use crate::{client::object_call, send::Replicator};
 /// The arguments of a job: the destination's ID, and whether bodies are compared.
 pub(super) const DESTINATION: &str = "destination";
 pub(super) const CONTENT: &str = "content";
+
+/// The argument that is `true` for a repair that nobody asked for. Without it, a node of an older
+/// release that resumes the job removes a standby's extra versions.
+pub(super) const AUTOMATIC: &str = "automatic";
+
+/// The kind of the jobs that repair differences.
+pub const REPAIR: &str = "repair";
 
 /// What all comparisons on a node share.
 pub(super) struct ComparisonContext {
@@ -45,6 +52,10 @@ pub(super) struct BucketPair {
     pub(super) bucket: String,
     pub(super) scope: DestinationScope,
     pub(super) compares_content: bool,
+    pub(super) is_repair: bool,
+    pub(super) is_automatic: bool,
+    /// Whether the destination also replicates into this bucket.
+    pub(super) is_two_way: bool,
 }
 
 impl BucketPair {
@@ -63,10 +74,17 @@ impl BucketPair {
             destination,
             bucket: bucket.to_owned(),
             compares_content: job.argument(CONTENT) == "true",
+            is_repair: job.kind == REPAIR,
+            is_automatic: job.argument(AUTOMATIC) == "true",
+            is_two_way: false,
         };
         // The rules of a standby are paused.
         if pair.scope.idle_reason.is_none() && !pair.is(DestinationKind::Site) {
             pair.scope.remote_expiry = pair.read_remote_expiry().await.map_err(remote_error)?;
+            let accepts_replicas = settings.replica_writers().next().is_some();
+            if accepts_replicas && !pair.is(DestinationKind::Mirror) {
+                pair.is_two_way = pair.may_send_back().await.map_err(remote_error)?;
+            }
         }
         Ok(pair)
     }
@@ -86,6 +104,28 @@ impl BucketPair {
         root: &str,
     ) -> Result<XmlElement, CallError> {
         expect_root(&Box::pin(self.client.fetch(call, Bytes::new())).await?, root)
+    }
+
+    /// `None` if there is no such object. MinIO returns 405 for one that it is deleting.
+    pub(super) async fn head(&self, call: &S3Call) -> Result<Option<HeaderMap>, JobError> {
+        let response =
+            Box::pin(self.client.probe(call, &[404, 405])).await.map_err(remote_error)?;
+        Ok(response.status.is_success().then_some(response.headers))
+    }
+
+    /// Whether a replication rule of the destination names this bucket, or its rules are unknown.
+    async fn may_send_back(&self) -> Result<bool, CallError> {
+        let call = self.call(Method::GET, "").query("replication", "");
+        match self.fetch_xml(&call, "ReplicationConfiguration").await {
+            Ok(config) => {
+                let mut targets =
+                    config.children.iter().filter_map(|rule| rule.child("Destination"));
+                let suffix = format!(":{}", self.bucket);
+                Ok(targets.any(|target| target.text_of("Bucket").ends_with(&suffix)))
+            }
+            Err(error) if error.is_transient() => Err(error),
+            Err(error) => Ok(error.status_from(ServerRole::Destination) != Some(404)),
+        }
     }
 
     /// Rules that the destination does not return count as none.

@@ -6,7 +6,7 @@ use holdfast_engine::{
     api::ListedVersion,
     attributes::Tags,
     replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting},
-    settings::BucketSettings,
+    settings::{BucketSettings, Versioning},
 };
 use holdfast_s3_gateway::{
     destinations::{DestinationKind, RemoteDestination},
@@ -21,6 +21,8 @@ pub(super) struct DestinationScope {
     pub(super) revision: String,
     /// Why the destination gets nothing from this bucket.
     pub(super) idle_reason: Option<&'static str>,
+    /// Whether the rules have changed often enough to have been disabled and enabled again.
+    pub(super) may_have_paused: bool,
     /// The destination's lifecycle rules, once they are read.
     pub(super) remote_expiry: Option<ExpiryForecast>,
     local_expiry: Option<ExpiryForecast>,
@@ -29,6 +31,7 @@ pub(super) struct DestinationScope {
     config: ReplicationConfig,
     mirror: Option<MirrorScope>,
     skips_sse_c: bool,
+    has_versions: bool,
 }
 
 impl DestinationScope {
@@ -59,6 +62,8 @@ impl DestinationScope {
         Self {
             kind,
             revision: format!("{}{phase}", entry.scope),
+            may_have_paused: entry.scope >= 2,
+            has_versions: settings.versioning() != Versioning::Unversioned,
             local_expiry: ExpiryForecast::of(settings, day),
             id,
             config,
@@ -96,18 +101,40 @@ impl DestinationScope {
         self.config.rule_for(&self.id, &version.object.key, tags.unwrap_or(&Tags::new()))
     }
 
-    /// Whether the settings explain a version that only the destination has.
-    pub(super) fn allows_extra(&self, key: &str, is_marker: bool) -> bool {
+    /// Whether the destination gets versions of this key, given the right tags.
+    pub(super) fn covers(&self, key: &str) -> bool {
         match self.kind {
-            DestinationKind::Site => false,
-            DestinationKind::Mirror => self.mirror.as_ref().is_none_or(|it| !it.deletes),
-            _ => {
-                let rule = self.config.rule_for(&self.id, key.as_bytes(), &Tags::new());
-                rule.is_none_or(|rule| !rule.deletes)
-                    || self.may_expire_here(key)
-                    || (is_marker && self.remote_expiry.as_ref().is_some_and(|it| it.covers(key)))
-            }
+            DestinationKind::Site | DestinationKind::Mirror => key.starts_with(self.prefix()),
+            _ => self.rules_of(key).next().is_some(),
         }
+    }
+
+    /// Whether a version of this key may stay at the destination when a client deletes it.
+    pub(super) fn keeps_deleted(&self, key: &str) -> bool {
+        if let Some(mirror) = &self.mirror {
+            return !mirror.deletes;
+        }
+        let untagged = self.config.rule_for(&self.id, key.as_bytes(), &Tags::new());
+        self.rules_of(key)
+            .any(|rule| !rule.deletes && untagged.is_none_or(|it| it.priority <= rule.priority))
+    }
+
+    /// Whether a mirror keeps an object when its deletion makes an older version current.
+    pub(super) fn keeps_newer(&self) -> bool {
+        self.has_versions && self.mirror.as_ref().is_some_and(|mirror| !mirror.deletes)
+    }
+
+    /// The source's lifecycle rules, if their deletions are not sent.
+    pub(super) fn unsent_expiry(&self) -> Option<&ExpiryForecast> {
+        self.local_expiry.as_ref().filter(|_| self.mirror.is_none())
+    }
+
+    /// Whether a reader of the destination must get this version, which is current at the source.
+    /// The sides run their lifecycle rules at different times, so one that both expire is exempt.
+    pub(super) fn must_serve(&self, current: &ListedVersion, now: u64) -> bool {
+        let sides = [&self.local_expiry, &self.remote_expiry];
+        let expiring = sides.into_iter().flatten().filter(|it| it.has_expired(current, now));
+        !current.is_delete_marker && self.selects(current) && expiring.count() < sides.len()
     }
 
     /// Those of a key's versions that the destination's lifecycle rules would have deleted.
@@ -126,7 +153,20 @@ impl DestinationScope {
         }
     }
 
-    pub(super) fn may_expire_here(&self, key: &str) -> bool {
-        self.local_expiry.as_ref().is_some_and(|rules| rules.covers(key))
+    /// Whether the source's lifecycle rules may have put a delete marker on top of `below`.
+    pub(super) fn may_have_expired(
+        &self,
+        key: &str,
+        below: Option<&ListedVersion>,
+        now: u64,
+    ) -> bool {
+        let below = below.filter(|version| !version.is_delete_marker);
+        self.unsent_expiry().is_some_and(|rules| {
+            below.map_or_else(|| rules.covers(key), |version| rules.has_expired(version, now))
+        })
+    }
+
+    fn rules_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a ReplicationRule> {
+        self.config.rules.iter().filter(move |rule| key.starts_with(&rule.prefix))
     }
 }

@@ -1,17 +1,9 @@
 //! The job that reports the differences between a bucket and its copy.
-//!
-//! Under load, most differences are changes on their way. So a key that differs is compared twice
-//! more, each time after the feed has sent everything that was written before. A difference counts
-//! if both sides of the version were the same in those two comparisons.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_engine::StoreError;
-use holdfast_jobs::{JobError, JobRun, JobWork, retry_outages};
+use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::DestinationKind;
 use sha2::{Digest as _, Sha256};
@@ -19,27 +11,18 @@ use tokio::time::sleep;
 
 use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
-    inspect::{ComparedKey, compare_again, compare_batch},
+    confirm::{SETTLE_TIME, confirm},
+    inspect::{ComparedKey, compare_batch},
+    ledger::RepairLedger,
     listing::PairListing,
+    losses::record_loss,
     pair::{BucketPair, ComparisonContext},
 };
 
 const DIFFERENCES: &str = "differences";
 
-/// The counter that is 1 once the job has stopped waiting for the feed.
-const STALLED: &str = "stalled_backlog";
-
 /// With this many differences the result is clear, and further ones are not compared again.
 const CONFIRMED_MAX: u64 = 1000;
-
-/// The feed counts as stalled when its oldest change has been the same for 40 s, which is longer
-/// than the pause between two retries.
-const FEED_POLL: Duration = Duration::from_millis(250);
-const STALLED_POLLS: u32 = 160;
-
-/// The time for what this feed does not show: writes that are not acknowledged yet, those from the
-/// other side of a two-way pair, and a site's settings.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// How often a difference in a site's users or settings must be seen again.
 const SITE_RECHECKS: u32 = 5;
@@ -53,6 +36,7 @@ pub trait SiteCheck: Send + Sync + 'static {
 
 pub(super) struct VerifyWork {
     pub(super) context: Arc<ComparisonContext>,
+    pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
     pub(super) site_check: OnceLock<Arc<dyn SiteCheck>>,
 }
 
@@ -73,6 +57,7 @@ impl JobWork for VerifyWork {
             let mut keys = compare_batch(&pair, batch).await?;
             if run.job.count(DIFFERENCES) < CONFIRMED_MAX {
                 keys = Box::pin(confirm(&pair, run, keys)).await?;
+                record_loss(&pair, &self.ledger, run, &keys).await?;
             }
             for ComparedKey { key, versions } in &keys {
                 for version in versions {
@@ -106,69 +91,20 @@ impl JobWork for VerifyWork {
     }
 }
 
-/// Returns the same keys, with only the differences that last.
-async fn confirm(
-    pair: &BucketPair,
-    run: &mut JobRun,
-    mut keys: Vec<ComparedKey>,
-) -> Result<Vec<ComparedKey>, JobError> {
-    for is_last in [false, true] {
-        let suspects: Vec<_> = keys.extract_if(.., |key| key.differs()).collect();
-        if suspects.is_empty() {
-            break;
-        }
-        if is_last {
-            sleep(SETTLE_TIME).await;
-        }
-        if run.job.count(STALLED) == 0 && !wait_for_feed(pair).await? {
-            run.add(STALLED, 1);
-        }
-        let mut again = compare_again(pair, &suspects).await?;
-        if is_last && run.job.count(STALLED) == 0 {
-            for (now, before) in again.iter_mut().zip(&suspects) {
-                excuse_changes(now, before);
-            }
-        }
-        keys.extend(again);
-    }
-    Ok(keys)
-}
-
-fn excuse_changes(now: &mut ComparedKey, before: &ComparedKey) {
-    let differing = before.versions.iter().filter(|version| version.differs());
-    let before: BTreeMap<_, _> = differing.map(|version| (version.id(), version)).collect();
-    for version in now.versions.iter_mut().filter(|version| version.differs()) {
-        if !before.get(&version.id()).is_some_and(|earlier| version.is_unchanged_since(earlier)) {
-            version.verdict = VersionVerdict::Changing;
-        }
-    }
-}
-
-/// Waits until all changes up to now are sent. Returns `false` if the feed stalls before that.
-async fn wait_for_feed(pair: &BucketPair) -> Result<bool, StoreError> {
-    let ComparisonContext { feed, clock, .. } = &*pair.context;
-    let goal = clock.wall_micros();
-    let mut reached = 0;
-    let mut idle_polls = 0;
-    while idle_polls < STALLED_POLLS {
-        let delivered = retry_outages(|| feed.delivered_before(&pair.destination.id)).await?;
-        if delivered >= goal {
-            return Ok(true);
-        }
-        idle_polls = if delivered > reached { 0 } else { idle_polls + 1 };
-        reached = reached.max(delivered);
-        sleep(FEED_POLL).await;
-    }
-    Ok(false)
-}
-
 fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
     let problem = match &version.verdict {
         VersionVerdict::Skipped => return run.add("skipped", 1),
+        VersionVerdict::OutsidePrefix => return run.add("outside_prefix", 1),
         VersionVerdict::Kept => return run.add("kept", 1),
         VersionVerdict::Changing => return run.add("changing", 1),
         VersionVerdict::Equal => None,
         VersionVerdict::Missing => Some(("missing", "missing at the destination".to_owned())),
+        VersionVerdict::Expired => {
+            Some(("expired", "missing at the destination, whose lifecycle expires it".to_owned()))
+        }
+        VersionVerdict::Hiding => {
+            Some(("hidden", "a delete marker hides the object at the destination".to_owned()))
+        }
         VersionVerdict::Unstorable => {
             Some(("unstorable", "the destination cannot store this key".to_owned()))
         }
@@ -176,6 +112,11 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
         VersionVerdict::Different(what) => Some(("different", format!("different {what}"))),
         VersionVerdict::Unreadable(why) => Some(("unreadable", format!("unreadable ({why})"))),
     };
+    let is_unread =
+        version.original.as_ref().is_some_and(|it| it.size > 0 && it.content == [0; 32]);
+    run.add("unread", u64::from(is_unread && problem.is_none()));
+    run.add("without_tags", version.lacks_tags.into());
+    run.add("missing_again", u64::from(version.is_missing() && version.was_shared));
     if let Some((counter, problem)) = problem {
         let id = version.id();
         let suffix = if id.is_null() { String::new() } else { format!(" (version {id})") };

@@ -1,0 +1,85 @@
+//! Separates lasting differences from changes in flight.
+//!
+//! Under load, most differences are changes on their way. So a key that differs is compared twice
+//! more, each time after the feed has sent everything that was written before. A difference counts
+//! if both sides of the version were the same in those two comparisons.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use holdfast_engine::StoreError;
+use holdfast_jobs::{JobError, JobRun, retry_outages};
+use tokio::time::sleep;
+
+use super::{
+    compare::VersionVerdict,
+    inspect::{ComparedKey, compare_again},
+    pair::{BucketPair, ComparisonContext},
+};
+
+/// The counter that is 1 once the job has stopped waiting for the feed.
+pub(super) const STALLED: &str = "stalled_backlog";
+
+/// The feed counts as stalled when its oldest change has been the same for 40 s, which is longer
+/// than the pause between two retries.
+const FEED_POLL: Duration = Duration::from_millis(250);
+const STALLED_POLLS: u32 = 160;
+
+/// The time for what this feed does not show: writes that are not acknowledged yet, those from the
+/// other side of a two-way pair, and a site's settings.
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// Returns the same keys, with only the differences that last.
+pub(super) async fn confirm(
+    pair: &BucketPair,
+    run: &mut JobRun,
+    mut keys: Vec<ComparedKey>,
+) -> Result<Vec<ComparedKey>, JobError> {
+    for is_last in [false, true] {
+        let suspects: Vec<_> = keys.extract_if(.., |key| key.differs()).collect();
+        if suspects.is_empty() {
+            break;
+        }
+        if is_last {
+            sleep(SETTLE_TIME).await;
+        }
+        if run.job.count(STALLED) == 0 && !wait_for_feed(pair).await? {
+            run.add(STALLED, 1);
+        }
+        let mut again = compare_again(pair, &suspects).await?;
+        if is_last && run.job.count(STALLED) == 0 {
+            for (now, before) in again.iter_mut().zip(&suspects) {
+                excuse_changes(now, before);
+            }
+        }
+        keys.extend(again);
+    }
+    Ok(keys)
+}
+
+fn excuse_changes(now: &mut ComparedKey, before: &ComparedKey) {
+    let differing = before.versions.iter().filter(|version| version.differs());
+    let before: BTreeMap<_, _> = differing.map(|version| (version.id(), version)).collect();
+    for version in now.versions.iter_mut().filter(|version| version.differs()) {
+        if !before.get(&version.id()).is_some_and(|earlier| version.is_unchanged_since(earlier)) {
+            version.verdict = VersionVerdict::Changing;
+        }
+    }
+}
+
+/// Waits until all changes up to now are sent. Returns `false` if the feed stalls before that.
+async fn wait_for_feed(pair: &BucketPair) -> Result<bool, StoreError> {
+    let ComparisonContext { feed, clock, .. } = &*pair.context;
+    let goal = clock.wall_micros();
+    let mut reached = 0;
+    let mut idle_polls = 0;
+    while idle_polls < STALLED_POLLS {
+        let delivered = retry_outages(|| feed.delivered_before(&pair.destination.id)).await?;
+        if delivered >= goal {
+            return Ok(true);
+        }
+        idle_polls = if delivered > reached { 0 } else { idle_polls + 1 };
+        reached = reached.max(delivered);
+        sleep(FEED_POLL).await;
+    }
+    Ok(false)
+}

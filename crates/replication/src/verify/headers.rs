@@ -1,0 +1,45 @@
+//! What the response to a HEAD says about a copy. Pure.
+
+use holdfast_engine::{api::ListedObject, attributes::ObjectAttributes};
+use http::HeaderMap;
+
+use crate::mirror_state::SOURCE_HEADER;
+
+/// Empty if the header is missing.
+pub(super) fn header_text<'a>(found: &'a HeaderMap, name: &str) -> &'a str {
+    found.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+pub(super) fn etag_of(found: &HeaderMap) -> &str {
+    header_text(found, "etag").trim_start_matches("W/").trim_matches('"')
+}
+
+/// Some clouds leave it out for a compressed object.
+pub(super) fn stored_size(found: &HeaderMap) -> Option<u64> {
+    header_text(found, "content-length").parse().ok()
+}
+
+pub(super) fn is_gzip(object: &ListedObject) -> bool {
+    let encoding = object.attributes.as_ref().and_then(|it| it.headers.get("content-encoding"));
+    encoding.is_some_and(|names| names.to_ascii_lowercase().contains("gzip"))
+}
+
+/// Servers encode values that are not ASCII, so only their presence is compared, and some fold
+/// spaces or add default headers. `Expires` and the redirect location are left out.
+pub(super) fn has_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> bool {
+    let is_kept = |name: &str, value: &str| {
+        let words = header_text(found, name).split_ascii_whitespace();
+        name == SOURCE_HEADER
+            || value.is_empty()
+            || words.eq(value.split_ascii_whitespace())
+            || (found.contains_key(name) && !value.is_ascii())
+    };
+    let is_compared = |name: &str| name.starts_with("content-") || name == "cache-control";
+    let is_encoded = !["", "identity"].contains(&header_text(found, "content-encoding"));
+    let names = found.keys().filter(|name| name.as_str() != SOURCE_HEADER);
+    let mut names = names.filter_map(|name| name.as_str().strip_prefix("x-amz-meta-"));
+    names.all(|name| attributes.user.contains_key(name))
+        && (!is_encoded || attributes.headers.contains_key("content-encoding"))
+        && attributes.user.iter().all(|(name, value)| is_kept(&format!("x-amz-meta-{name}"), value))
+        && attributes.headers.iter().all(|(name, value)| !is_compared(name) || is_kept(name, value))
+}

@@ -1,0 +1,62 @@
+//! A destination that is known to have lost a version has no recovery point (INV-REPAIR-1).
+
+use holdfast_engine::StoreError;
+use holdfast_jobs::{JobError, JobRun, JsonDocument};
+
+use super::{
+    compare::{ComparedVersion, VersionVerdict},
+    confirm::{STALLED, confirm},
+    inspect::{ComparedKey, compare_again},
+    ledger::RepairLedger,
+    pair::BucketPair,
+};
+
+/// Ends the recovery point until the next repair has ended, if confirmed `keys` show a loss.
+/// Returns whether they do.
+pub(super) async fn record_loss(
+    pair: &BucketPair,
+    ledger: &JsonDocument<RepairLedger>,
+    run: &JobRun,
+    keys: &[ComparedKey],
+) -> Result<bool, StoreError> {
+    // A stalled backlog may have the changes, and holds the recovery point back itself.
+    let has_loss = run.job.count(STALLED) == 0
+        && keys.iter().any(|key| key.versions.iter().any(|version| is_lost(pair, version)));
+    if has_loss {
+        let withdraw = |ledger: &mut RepairLedger| {
+            if let Some(record) = ledger.get_mut(&pair.destination.id) {
+                record.complete_micros = None;
+            }
+        };
+        Box::pin(ledger.change(&withdraw)).await?;
+    }
+    Ok(has_loss)
+}
+
+/// Confirms those of `keys` that seem to have lost a version from before the job's start.
+pub(super) async fn confirm_losses(
+    pair: &BucketPair,
+    run: &mut JobRun,
+    keys: &[ComparedKey],
+) -> Result<Vec<ComparedKey>, JobError> {
+    let started = run.job.started_micros;
+    let is_suspect = |version: &ComparedVersion| {
+        is_lost(pair, version)
+            && version.listed.as_ref().is_some_and(|it| it.object.meta.modified_micros < started)
+    };
+    let suspects: Vec<_> = keys
+        .iter()
+        .filter(|compared| compared.versions.iter().any(is_suspect))
+        .map(|compared| ComparedKey { key: compared.key.clone(), versions: Vec::new() })
+        .collect();
+    confirm(pair, run, compare_again(pair, &suspects).await?).await
+}
+
+/// In a two-way pair, the other side's clients change and delete versions too.
+fn is_lost(pair: &BucketPair, version: &ComparedVersion) -> bool {
+    match version.verdict {
+        VersionVerdict::Missing => !version.was_shared,
+        VersionVerdict::Different(_) => !pair.is_two_way,
+        _ => false,
+    }
+}

@@ -1,0 +1,254 @@
+//! Versions that both sides had, and only one still has.
+//!
+//! No record shows whether the other side deleted or lost such a version. Copying it could restore
+//! deleted data, and removing it could destroy the last copy (INV-REPAIR-2, INV-REPAIR-3).
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use holdfast_engine::{
+    StoreError,
+    replication::{ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome, VersionChange},
+};
+use holdfast_jobs::{JobError, JobRun};
+use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX, view::JobView};
+
+use super::{
+    compare::{ComparedVersion, VersionSummary, VersionVerdict},
+    confirm::{STALLED, confirm},
+    fetch::VersionFetch,
+    inspect::ComparedKey,
+    ledger::{REPEATED, UNDECIDED},
+    pair::{BucketPair, ComparisonContext},
+};
+
+/// The argument of a repair with the name of an [`Unmatched`].
+pub(super) const UNMATCHED: &str = "unmatched";
+
+const FETCHES_AT_ONCE: usize = 8;
+
+/// A stalled backlog is searched for deletes only up to this length.
+const BACKLOG_CHANGES_MAX: usize = 100_000;
+
+/// What a repair does with a version that one side has deleted or lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unmatched {
+    /// Leaves it. If the recovery point would be false, it stays unknown.
+    Report,
+    /// Leaves it, because the operator accepts the difference.
+    Keep,
+    /// Copies it to the side that lacks it.
+    Restore,
+    /// Removes it if only the destination has it.
+    Remove,
+}
+
+impl Unmatched {
+    /// The choice with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Report, Self::Keep, Self::Restore, Self::Remove]
+            .into_iter()
+            .find(|choice| choice.name() == name)
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Report => "report",
+            Self::Keep => "keep",
+            Self::Restore => "restore",
+            Self::Remove => "remove",
+        }
+    }
+}
+
+enum UnmatchedStep {
+    Fetch,
+    Remove,
+    Report(&'static str),
+}
+
+/// The handling of one bucket's unmatched versions.
+pub(super) struct UnmatchedRepair<'a> {
+    pair: &'a BucketPair,
+    choice: Unmatched,
+    is_repeated: bool,
+}
+
+impl<'a> UnmatchedRepair<'a> {
+    pub(super) fn new(pair: &'a BucketPair, job: &JobView) -> Self {
+        let choice = Unmatched::named(job.argument(UNMATCHED)).unwrap_or(Unmatched::Report);
+        Self { pair, choice, is_repeated: job.argument(REPEATED) == "true" }
+    }
+
+    /// Whether a version is not sent, because a client of the other side may have deleted it.
+    pub(super) fn withholds(&self, version: &ComparedVersion) -> bool {
+        version.is_missing()
+            && version.was_shared
+            && self.is_repeated
+            && self.choice != Unmatched::Restore
+    }
+
+    /// Fetches, removes or reports the unmatched versions of these keys.
+    pub(super) async fn resolve(
+        &self,
+        run: &mut JobRun,
+        keys: Vec<ComparedKey>,
+        blank: &VersionChange,
+    ) -> Result<(), JobError> {
+        let keys = self.lasting(run, keys).await?;
+        let mut removals = Vec::new();
+        for ComparedKey { key, versions } in &keys {
+            for version in versions {
+                match (self.step(version), &version.copy) {
+                    (Some(UnmatchedStep::Report(problem)), _) => {
+                        run.report(UNDECIDED, format!("{}: {problem}", self.name(key, version)));
+                    }
+                    (Some(UnmatchedStep::Remove), Some(copy)) => {
+                        let change = VersionChange { key: key.clone().into(), ..blank.clone() };
+                        removals.extend(remove_extra(self.pair, copy, change).await?);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        if !removals.is_empty() {
+            run.add("removed", removals.len() as u64);
+            self.pair.context.feed.enqueue(&self.pair.destination.id, removals).await?;
+        }
+        let mut failures = self.fetch_all(run, &keys).await;
+        if !failures.is_empty() {
+            // A tombstone refuses replicas for this long, and its delete may be on its way.
+            tokio::time::sleep(Duration::from_micros(CLOCK_SKEW_MICROS_MAX)).await;
+            let keys = self.lasting(run, keys).await?;
+            failures = self.fetch_all(run, &keys).await;
+        }
+        for failure in failures {
+            run.report("failed", failure);
+        }
+        Ok(())
+    }
+
+    fn step(&self, version: &ComparedVersion) -> Option<UnmatchedStep> {
+        use VersionVerdict::{Different, Extra, Hiding};
+        let pair = self.pair;
+        if self.withholds(version) {
+            let problem = "deleted or lost at the destination";
+            return (self.choice != Unmatched::Keep).then_some(UnmatchedStep::Report(problem));
+        }
+        let copy = version.copy.as_ref().filter(|_| !pair.is(DestinationKind::Mirror))?;
+        match (&version.verdict, self.choice) {
+            // The primary has lost an overwrite.
+            (Different(_), Unmatched::Restore) if pair.is(DestinationKind::Site) => {
+                let is_newer = copy.modified_millis > version.original.as_ref()?.modified_millis;
+                (is_newer && copy.id.is_null()).then_some(UnmatchedStep::Fetch)
+            }
+            _ if !version.was_shared => None,
+            (Extra, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
+            (Extra | Hiding, Unmatched::Remove) => Some(UnmatchedStep::Remove),
+            (Extra, Unmatched::Report) if self.is_repeated && pair.scope.may_have_paused => {
+                Some(UnmatchedStep::Report("deleted or lost at the source"))
+            }
+            _ => None,
+        }
+    }
+
+    /// The keys with unmatched versions that no change in flight explains.
+    async fn lasting(
+        &self,
+        run: &mut JobRun,
+        mut keys: Vec<ComparedKey>,
+    ) -> Result<Vec<ComparedKey>, JobError> {
+        let pair = self.pair;
+        keys.retain(|key| key.versions.iter().any(|version| self.step(version).is_some()));
+        // A standby has no writes of its own, and a delete may arrive twice.
+        if keys.is_empty() || (pair.is(DestinationKind::Site) && self.choice == Unmatched::Remove) {
+            return Ok(keys);
+        }
+        let mut keys = Box::pin(confirm(pair, run, keys)).await?;
+        if run.job.count(STALLED) > 0 && self.choice == Unmatched::Restore {
+            let waiting =
+                pair.context.feed.waiting(&pair.destination.id, BACKLOG_CHANGES_MAX).await?;
+            if waiting.len() == BACKLOG_CHANGES_MAX {
+                let why = "the backlog does not shrink, and may have the deletes of the versions \
+                           to fetch; see `adminctl replicate status`";
+                return Err(JobError::Other(why.to_owned()));
+            }
+            let deletes = waiting
+                .iter()
+                .filter(|it| it.kind == ChangeKind::Removed && it.bucket == pair.bucket);
+            let deleted: BTreeSet<_> = deletes.map(|it| (it.key.clone(), it.version)).collect();
+            for ComparedKey { key, versions } in &mut keys {
+                versions.retain(|version| !deleted.contains(&(key.clone().into(), version.id())));
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Returns one line for each version that could not be fetched.
+    async fn fetch_all(&self, run: &mut JobRun, keys: &[ComparedKey]) -> Vec<String> {
+        let each: Vec<_> = keys.iter().map(|key| self.fetch_key(key).boxed()).collect();
+        let outcomes: Vec<_> = stream::iter(each).buffer_unordered(FETCHES_AT_ONCE).concat().await;
+        run.add("fetched", outcomes.iter().flatten().count() as u64);
+        outcomes.into_iter().filter_map(Result::err).collect()
+    }
+
+    /// Starts with the newest version, so that readers get no older one meanwhile.
+    async fn fetch_key(&self, compared: &ComparedKey) -> Vec<Result<(), String>> {
+        let key = compared.key.as_str();
+        let mut outcomes = Vec::new();
+        for version in &compared.versions {
+            if !matches!(self.step(version), Some(UnmatchedStep::Fetch)) {
+                continue;
+            }
+            match (VersionFetch { pair: self.pair, key, id: version.id() }).run().boxed().await {
+                // The source has it, or a later `null`.
+                Err(JobError::Store(StoreError::PreconditionFailed { .. })) => {}
+                outcome => {
+                    outcomes.push(outcome.map_err(|error| {
+                        format!("cannot fetch {}: {error}", self.name(key, version))
+                    }))
+                }
+            }
+        }
+        outcomes
+    }
+
+    fn name(&self, key: &str, version: &ComparedVersion) -> String {
+        format!("{}/{key} (version {})", self.pair.bucket, version.id())
+    }
+}
+
+/// Returns the change to queue for a version that only the destination has listed.
+async fn remove_extra(
+    pair: &BucketPair,
+    copy: &VersionSummary,
+    change: VersionChange,
+) -> Result<Option<VersionChange>, JobError> {
+    let ComparisonContext { store, replicator, .. } = &*pair.context;
+    if store.version_state(&pair.bucket, &change.key, Some(copy.id)).await?.1.is_some() {
+        return Ok(None);
+    }
+    let modified = HybridTime::from_micros(copy.modified_millis * 1000 + 999);
+    let order = copy.id.order().map_or(modified, |order| order.time);
+    let change =
+        VersionChange { version: copy.id, order, is_delete_marker: copy.is_marker, ..change };
+    if !copy.id.is_null() || !pair.is(DestinationKind::Site) {
+        return Ok(Some(VersionChange { kind: ChangeKind::Removed, ..change }));
+    }
+    // The order of a `null` is not listed, so the delete covers all up to now. That may include a
+    // write by a node whose clock is behind, so the key's state is sent again afterwards.
+    let removal = VersionChange {
+        order: order.max(HybridTime::from_micros(change.time_micros)),
+        ..change.clone()
+    };
+    match replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {
+        SendOutcome::Done | SendOutcome::TooLarge => Ok(Some(change)),
+        _ => Err(JobError::Other(format!(
+            "cannot remove {}/{} from the destination; see `adminctl replicate status`",
+            pair.bucket,
+            String::from_utf8_lossy(&change.key)
+        ))),
+    }
+}

@@ -1,0 +1,107 @@
+//! The complete record of a version, with which its source can store it again after a loss.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use holdfast_engine::{
+    StoreError,
+    api::{GetObject, KeyAccess, Sse},
+    meta::{Mode, ObjectMeta},
+    shared_settings::SITE_BUCKET,
+};
+use http::HeaderValue;
+use s3s::{
+    Body, S3Response, S3Result,
+    dto::{GetObjectInput, GetObjectOutput},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    convert::version,
+    error::s3_error,
+    ops::{Gateway, write_gate},
+};
+
+/// Makes GetObject return a [`VersionRecord`] as JSON. The response has the header too, because
+/// other servers ignore it and return the object.
+pub const RECORD_HEADER: &str = "x-holdfast-record";
+
+/// Everything that is stored with a version or delete marker, except for its keys.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionRecord {
+    /// Its rank among the versions of its key, as a hybrid time.
+    pub order: u64,
+    /// Whether it is a delete marker.
+    pub is_delete_marker: bool,
+    /// The ID that the bucket has at both sites of a pair.
+    pub site_bucket: Option<String>,
+    /// An [`ObjectMeta`] in Base64.
+    meta: String,
+    is_encrypted: bool,
+    /// The key name and context of SSE-KMS.
+    kms: Option<(String, String)>,
+}
+
+impl VersionRecord {
+    /// The metadata; `None` if it is malformed.
+    #[must_use]
+    pub fn meta(&self) -> Option<ObjectMeta> {
+        ObjectMeta::from_bytes(&STANDARD.decode(&self.meta).ok()?).ok()
+    }
+
+    /// The encryption that a copy should get.
+    #[must_use]
+    pub fn encryption(&self) -> Option<Sse> {
+        match self.kms.clone() {
+            Some((key_id, context)) => Some(Sse::Kms { key_id: Some(key_id), context }),
+            None => self.is_encrypted.then_some(Sse::S3),
+        }
+    }
+}
+
+/// The caller must be allowed to read the version, and be one of the bucket's replica writers.
+pub(super) async fn get(
+    gateway: &Gateway,
+    input: GetObjectInput,
+) -> S3Result<S3Response<GetObjectOutput>> {
+    let get = GetObject {
+        bucket: input.bucket,
+        key: Bytes::from(input.key),
+        version: version(input.version_id.as_deref())?,
+        key_access: Some(KeyAccess { customer_key: None, wants_checksums: true }),
+        ..GetObject::default()
+    };
+    let record = read(gateway, get).await.map_err(s3_error)?;
+    let json = serde_json::to_vec(&record).expect("it has plain values");
+    let output = GetObjectOutput { body: Some(Body::from(json).into()), ..Default::default() };
+    let mut response = S3Response::new(output);
+    response.headers.insert(RECORD_HEADER, HeaderValue::from_static("true"));
+    Ok(response)
+}
+
+async fn read(gateway: &Gateway, get: GetObject) -> Result<VersionRecord, StoreError> {
+    let authority = &gateway.authority;
+    let settings = gateway.store.settings(&get.bucket).await?;
+    write_gate::check_replica_writer(authority, &get.bucket, &settings)?;
+    let state =
+        authority.authorizer.store.version_state(&get.bucket, &get.key, get.version).await?;
+    let state = state.1.ok_or(StoreError::NoSuchVersion)?;
+    let meta = match state.is_delete_marker {
+        true => state.meta.clone(),
+        // This decrypts the checksums.
+        false => gateway.store.head_object(get).await?.info.meta,
+    };
+    authority.check_read(&meta).await?;
+    if meta.modified_micros != state.meta.modified_micros || meta.etag != state.meta.etag {
+        return Err(StoreError::ConditionalConflict);
+    }
+    let kms = meta.envelope().filter(|envelope| envelope.mode() == Mode::Kms);
+    Ok(VersionRecord {
+        order: state.order.0,
+        is_delete_marker: state.is_delete_marker,
+        site_bucket: settings.get(SITE_BUCKET).map(str::to_owned),
+        is_encrypted: meta.envelope().is_some(),
+        kms: kms.map(|envelope| (envelope.key_id.clone(), envelope.context.clone())),
+        meta: STANDARD
+            .encode(ObjectMeta { encryption: None, replication: None, ..meta }.to_bytes()),
+    })
+}
