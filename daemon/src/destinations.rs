@@ -3,13 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{Admin, watch_destinations};
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner, WorkerScope};
+use holdfast_macros::dyn_async;
 use holdfast_replication::Replicator;
-use holdfast_s3_gateway::destinations::{DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::{seam::Clock, view::DestinationView};
 use parking_lot::Mutex;
 
-/// A node that missed a change of the destinations learns of it within this time.
-const REFRESH_EVERY: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// A measurement scans every set, so the pause after it is at least this many times as long.
 const PAUSE_FACTOR: u32 = 10;
@@ -18,32 +19,27 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The state of replication at this node.
 pub(crate) struct DestinationMonitor {
-    pub(crate) registry: Arc<DestinationRegistry>,
+    registry: Arc<DestinationRegistry>,
+    replicator: Arc<Replicator>,
     clock: Arc<dyn Clock>,
     /// Empty unless this node is the one that measures.
     measured: Mutex<Vec<DestinationView>>,
 }
 
 impl DestinationMonitor {
-    pub(crate) fn new(registry: Arc<DestinationRegistry>, clock: Arc<dyn Clock>) -> Self {
-        Self { registry, clock, measured: Mutex::default() }
+    pub(crate) fn new(
+        registry: Arc<DestinationRegistry>,
+        replicator: Arc<Replicator>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self { registry, replicator, clock, measured: Mutex::default() })
     }
 
-    /// Never returns.
-    pub(crate) async fn run(&self, admin: &Admin, measures: impl Fn() -> bool) {
-        loop {
-            let began = self.clock.monotonic_micros();
-            let views = match measures() {
-                true => watch_destinations(admin).await,
-                false => self.registry.refresh().await.map(|()| Vec::new()).map_err(Into::into),
-            };
-            match views {
-                Ok(views) => *self.measured.lock() = views,
-                Err(error) => tracing::debug!(?error, "cannot read the replication destinations"),
-            }
-            let took = Duration::from_micros(self.clock.monotonic_micros().saturating_sub(began));
-            tokio::time::sleep((took * PAUSE_FACTOR).clamp(REFRESH_EVERY, PAUSE_MAX)).await;
-        }
+    /// Lets this node measure the destinations for the cluster.
+    pub(crate) fn start(self: &Arc<Self>, workers: &Arc<WorkerRunner>, admin: Arc<Admin>) {
+        let monitor = self.clone();
+        let took = Duration::ZERO;
+        workers.start(DestinationWatcher { monitor, workers: workers.clone(), admin, took });
     }
 
     /// The last measurement. Its lags keep growing while no new one succeeds.
@@ -59,9 +55,9 @@ impl DestinationMonitor {
     }
 
     /// This node's counters of each destination.
-    pub(crate) fn counters(&self, replicator: &Replicator) -> Vec<DestinationView> {
+    pub(crate) fn counters(&self) -> Vec<DestinationView> {
         let view = |destination: &Arc<RemoteDestination>| {
-            let counters = replicator.counters(&destination.id);
+            let counters = self.replicator.counters(&destination.id);
             DestinationView {
                 id: destination.id.clone(),
                 sent: counters.sent,
@@ -73,5 +69,50 @@ impl DestinationMonitor {
             }
         };
         self.registry.all().iter().map(view).collect()
+    }
+}
+
+struct DestinationWatcher {
+    monitor: Arc<DestinationMonitor>,
+    workers: Arc<WorkerRunner>,
+    admin: Arc<Admin>,
+    /// The duration of the last measurement.
+    took: Duration,
+}
+
+#[dyn_async]
+impl Worker for DestinationWatcher {
+    fn name(&self) -> &'static str {
+        "replication-status"
+    }
+
+    fn scope(&self) -> WorkerScope {
+        WorkerScope::OneNode
+    }
+
+    fn pause(&self) -> Duration {
+        (self.took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let clock = &self.monitor.clock;
+        let began = clock.monotonic_micros();
+        // Tells an outage of the store from other failures.
+        let views = match self.monitor.registry.refresh().await {
+            Ok(()) => watch_destinations(&self.admin)
+                .await
+                .map_err(|error| WorkerError::Failed(error.message().to_owned())),
+            Err(error) => Err(error.into()),
+        };
+        self.took = Duration::from_micros(clock.monotonic_micros().saturating_sub(began));
+        if views.is_err() && self.workers.works_elsewhere(self.name()).await {
+            self.reset();
+        }
+        *self.monitor.measured.lock() = views?;
+        Ok(())
+    }
+
+    fn reset(&mut self) {
+        self.monitor.measured.lock().clear();
     }
 }

@@ -2,76 +2,51 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_admin::SITE_WORKER;
 use holdfast_engine::{Feed, events::TargetBacklog};
-use holdfast_replication::Replicator;
-use holdfast_s3_gateway::events::Notifier;
+use holdfast_jobs::{Worker, WorkerError, WorkerScope};
+use holdfast_macros::dyn_async;
+use holdfast_services::Services;
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;
 
-/// A node that missed a change of the targets learns of it within this time.
-const REFRESH_EVERY: Duration = Duration::from_secs(5);
+/// The worker that counts the backlog. Its node also counts the abandoned uploads.
+pub(crate) const BACKLOG_WORKER: &str = "event-backlog";
 
-/// A count of the backlog scans every set, so it is done only after this many refreshes.
-const REFRESHES_PER_COUNT: u64 = 3;
+/// A count of the backlog scans every set.
+const COUNT_EVERY: Duration = Duration::from_secs(15);
+
+/// The first count often fails, because the other nodes are still starting.
+const RETRY_AFTER: Duration = Duration::from_secs(3);
 
 /// A younger backlog is usual after a restart, and no problem for `adminctl status`.
 const BACKLOG_SECONDS_MAX: u64 = 30;
 
-/// The state of notifications and replication at this node.
+/// The state of notifications at this node.
 pub(crate) struct EventMonitor {
-    notifier: Arc<Notifier>,
-    replicator: Arc<Replicator>,
+    services: Arc<Services>,
     clock: Arc<dyn Clock>,
     /// The cluster's last counted backlog; `None` unless this node is the one that counts.
     backlog: Mutex<Option<Vec<TargetBacklog>>>,
-    /// Why the site makes no progress; empty unless this node works for the site.
-    pub(crate) site_problem: Mutex<String>,
 }
 
 impl EventMonitor {
-    pub(crate) fn new(
-        notifier: Arc<Notifier>,
-        replicator: Arc<Replicator>,
+    /// Starts to deliver events, and to count those that wait.
+    pub(crate) fn start(
+        services: &Arc<Services>,
+        feed: &Arc<Feed>,
         clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self {
-            notifier,
-            replicator,
-            clock,
-            backlog: Mutex::default(),
-            site_problem: Mutex::default(),
-        }
-    }
-
-    pub(crate) const fn notifier(&self) -> &Arc<Notifier> {
-        &self.notifier
-    }
-
-    pub(crate) const fn replicator(&self) -> &Arc<Replicator> {
-        &self.replicator
-    }
-
-    /// Starts the delivery and follows changes of the targets. Never returns.
-    pub(crate) async fn run(&self, feed: &Feed, counts_backlog: impl Fn() -> bool) {
-        feed.start(self.notifier.clone());
-        for round in 0_u64.. {
-            if let Err(error) = self.notifier.targets.refresh().await {
-                tracing::debug!(%error, "cannot read the notification targets");
-            }
-            if !counts_backlog() {
-                *self.backlog.lock() = None;
-            } else if round.is_multiple_of(REFRESHES_PER_COUNT)
-                && let Ok(backlog) = feed.backlog().await
-            {
-                *self.backlog.lock() = Some(backlog);
-            }
-            tokio::time::sleep(REFRESH_EVERY).await;
-        }
+    ) -> Arc<Self> {
+        feed.start(services.notifier.clone());
+        let backlog = Mutex::default();
+        let monitor = Arc::new(Self { services: services.clone(), clock, backlog });
+        services.workers.start(BacklogCounter { monitor: monitor.clone(), feed: feed.clone() });
+        monitor
     }
 
     /// This node's counters of each target.
     pub(crate) fn targets(&self) -> Vec<EventTargetView> {
-        self.notifier.targets.all().iter().map(|target| target.view()).collect()
+        self.services.notifier.targets.all().iter().map(|target| target.view()).collect()
     }
 
     /// The backlog of each target, also an empty one, if this node is the one that counts.
@@ -100,7 +75,7 @@ impl EventMonitor {
         });
         let late = self.backlogs().into_iter().filter(|it| it.oldest_seconds > BACKLOG_SECONDS_MAX);
         let late = late.map(|EventTargetView { name, waiting, oldest_seconds, .. }| {
-            let fix = match self.notifier.targets.get(&name) {
+            let fix = match self.services.notifier.targets.get(&name) {
                 Some(_) => "fix the target",
                 None => "it is not configured, so set it again or remove the rules that name it",
             };
@@ -109,7 +84,41 @@ impl EventMonitor {
                  {fix}. `adminctl events drop {name}` discards them"
             )
         });
-        let site = Some(self.site_problem.lock().clone()).filter(|problem| !problem.is_empty());
+        let site = self.services.workers.current_error(SITE_WORKER);
         failing.chain(late).chain(site).collect()
+    }
+}
+
+struct BacklogCounter {
+    monitor: Arc<EventMonitor>,
+    feed: Arc<Feed>,
+}
+
+#[dyn_async]
+impl Worker for BacklogCounter {
+    fn name(&self) -> &'static str {
+        BACKLOG_WORKER
+    }
+
+    fn scope(&self) -> WorkerScope {
+        WorkerScope::OneNode
+    }
+
+    fn pause(&self) -> Duration {
+        let has_failed = self.monitor.services.workers.current_error(BACKLOG_WORKER).is_some();
+        if has_failed { RETRY_AFTER } else { COUNT_EVERY }
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let backlog = self.feed.backlog().await;
+        if backlog.is_err() && self.monitor.services.workers.works_elsewhere(BACKLOG_WORKER).await {
+            self.reset();
+        }
+        *self.monitor.backlog.lock() = Some(backlog?);
+        Ok(())
+    }
+
+    fn reset(&mut self) {
+        *self.monitor.backlog.lock() = None;
     }
 }

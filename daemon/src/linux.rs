@@ -87,6 +87,10 @@ impl Platform for LinuxPlatform {
         Arc::new(LocalStorage)
     }
 
+    fn worker_faults(&self) -> Box<dyn Fn() + Send + Sync> {
+        self.faults.worker_panics()
+    }
+
     fn disk_factory(&self, path: &str) -> DiskFactory {
         let faults = self.faults.clone();
         let path = path.to_owned();

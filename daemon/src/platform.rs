@@ -65,6 +65,11 @@ pub trait Platform: Send + Sync {
     /// Opens the disk at `path` for the drive that serves from it.
     fn disk_factory(&self, path: &str) -> DiskFactory;
 
+    /// A function that runs before each round of a background worker, to inject faults.
+    fn worker_faults(&self) -> Box<dyn Fn() + Send + Sync> {
+        Box::new(|| ())
+    }
+
     /// The options to open a drive with, given those that follow from its capacity.
     fn drive_options(&self, sized: DriveOptions) -> DriveOptions {
         sized

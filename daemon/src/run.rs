@@ -30,6 +30,7 @@ use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, ProgressWitness, RemoteNode,
     wire::auth::CallKey,
 };
+use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
 use holdfast_tls::Certs;
@@ -37,7 +38,6 @@ use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
-use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -66,7 +66,7 @@ use crate::{
     node_sizes::{NodeSizes, transfer_sizes},
     observe::{container, systemd::notify},
     platform::{Listener, Platform},
-    pools::{PoolManager, upkeep::PoolUpkeep},
+    pools::PoolManager,
     reconciler::{Reconciler, history::History},
     server::{
         console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
@@ -111,6 +111,7 @@ struct Process {
     /// What operators order.
     end_orders: EndOrders,
     console: ConsoleListener,
+    workers: Arc<WorkerRunner>,
     /// The cluster level that drives are marked with, and below which peers are refused.
     level_mark: SharedLevel,
     /// The runtimes that share the work with the one that [`run`] was called on.
@@ -127,8 +128,8 @@ struct Running {
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
-    /// The reconciler, or what takes its place on a gateway, and the pools' upkeep.
-    background: [JoinHandle<()>; 2],
+    /// The reconciler, or what takes its place on a gateway.
+    background: JoinHandle<()>,
     /// Folders of drives that may ask for buckets.
     asking: Vec<String>,
 }
@@ -155,7 +156,7 @@ pub async fn run(
 ) -> Result<Ending, FatalError> {
     let process = Process::new(platform, config, env, check, other_runtimes)?;
     let _health_url = process.platform.owns_process().then(|| {
-        tokio::spawn(tls::renew(process.certs.clone()));
+        tls::keep_renewing(process.certs.clone(), &process.workers);
         container::publish_health_url(&process.config)
             .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
     });
@@ -227,6 +228,7 @@ impl Process {
             ending: CancellationToken::new(),
             end_orders: EndOrders::new(check),
             console: ConsoleListener::default(),
+            workers: WorkerRunner::new(clock.clone(), platform.worker_faults()),
             level_mark: SharedLevel::default(),
             other_runtimes,
             clock,
@@ -303,10 +305,7 @@ impl Process {
             members,
             engine,
             level,
-            background: [
-                tokio::spawn(reconciler.run()),
-                tokio::spawn(PoolUpkeep { manager }.run()),
-            ],
+            background: tokio::spawn(reconciler.run()),
             asking: startup.folders.asking(),
             progress: Some(startup.progress.clone()),
         })
@@ -370,7 +369,7 @@ impl Process {
             scheme: self.config.scheme(),
             level: level.clone(),
             random: self.random.clone(),
-            obstacle: Mutex::default(),
+            workers: self.workers.clone(),
             announced: AtomicU32::default(),
         })
     }
@@ -457,8 +456,7 @@ impl Process {
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);
         self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
-        let following = tokio::spawn(incarnations::follow(engine.clone(), others));
-        let background = [following, tokio::spawn(PoolUpkeep { manager }.run())];
+        let background = tokio::spawn(incarnations::follow(engine.clone(), others));
         let (drives, asking) = (None, Vec::new());
         Ok(Running {
             router,
@@ -601,7 +599,8 @@ impl Process {
         if let Err(error) = running.listener.await {
             tracing::warn!("the listener failed while stopping: {error}");
         }
-        running.background.iter().for_each(JoinHandle::abort);
+        running.background.abort();
+        self.workers.stop();
         if let Some(progress) = &running.progress {
             progress.publish(&running.members.others.now()).await;
         }

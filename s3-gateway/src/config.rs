@@ -1,20 +1,12 @@
-//! What the daemon gives the gateway: names, credentials, clock, randomness and bounds.
+//! What the daemon gives the gateway: names, clock, randomness and bounds.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::keys::KeyRing;
-use holdfast_notify::settings::{TargetName, TargetSettings};
-use holdfast_remote::{Connector, OutboundGuard};
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{
-    activity::Activity,
-    identity::{
-        LdapDirectory,
-        credentials::{ClusterSecrets, RootCredentials},
-    },
-    proxies::TrustedProxies,
-    sts::WebIdentity,
+    activity::Activity, identity::LdapDirectory, proxies::TrustedProxies, sts::WebIdentity,
 };
 
 /// The region when the daemon does not say otherwise: the one that clients take when nobody tells them.
@@ -73,16 +65,12 @@ pub struct EncryptionConfig {
     pub waits_for_level: bool,
 }
 
-/// Everything a gateway needs beside the store.
+/// Everything a gateway needs beside the services.
 #[derive(Clone)]
 pub struct GatewayConfig {
     /// The region of buckets that were made for none, as clients are told it. Signatures of any region are accepted: the region is part of
     /// what is signed, and a store on one's own machines has only one.
     pub region: String,
-    /// Root's keys. Others are in the cluster's directory of users.
-    pub root: RootCredentials,
-    /// What seals users' secrets.
-    pub secrets: ClusterSecrets,
     /// Encryption at rest.
     pub encryption: EncryptionConfig,
     /// Whether buckets and objects can be public at all.
@@ -113,40 +101,29 @@ pub struct GatewayConfig {
     /// Domains below which a bucket stands in the host (`data.store.example` below `store.example`). `localhost` is
     /// always one.
     pub domains: Vec<String>,
-    /// The cluster's ID as a UUID, for events.
+    /// The cluster's ID as a UUID.
     pub deployment_id: String,
-    /// The URL that events name as their origin. A request's own host is not trusted for this.
-    pub origin_endpoint: String,
     /// Names of the cluster's nodes: hosts that hold no bucket.
     pub hosts: Vec<String>,
     /// What clients do is counted and told here.
     pub activity: Arc<Activity>,
     /// The day of lifecycle rules. Tests have shorter ones.
     pub lifecycle_day: Duration,
-    /// The notification targets that the environment defines.
-    pub event_targets: BTreeMap<TargetName, TargetSettings>,
-    /// The addresses that targets may have.
-    pub outbound: OutboundGuard,
-    /// The way to targets.
-    pub connector: Connector,
 }
 
 impl GatewayConfig {
-    /// A gateway with defaults for everything but root's keys.
+    /// A gateway with defaults.
     #[must_use]
-    pub fn new(root: RootCredentials, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
             region: REGION_DEFAULT.to_owned(),
-            secrets: ClusterSecrets::default(),
             deployment_id: String::new(),
-            origin_endpoint: String::new(),
             encryption: EncryptionConfig::default(),
             allows_public: true,
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,
             ldap: None,
-            root,
             owner: OwnerName::default(),
             activity: Activity::new(clock.clone(), String::new()),
             clock,
@@ -158,9 +135,6 @@ impl GatewayConfig {
             domains: Vec::new(),
             hosts: Vec::new(),
             lifecycle_day: DAY,
-            event_targets: BTreeMap::new(),
-            outbound: OutboundGuard::default(),
-            connector: Connector::default(),
         }
     }
 }

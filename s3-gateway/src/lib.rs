@@ -15,7 +15,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`config`] | [`GatewayConfig`], credentials, bounds |
+//! | [`config`] | [`GatewayConfig`] and its limits |
 //! | `service` | [`GatewayService`], the hyper and tower service |
 //! | `request` | what a request asks for, verified and checked |
 //! | `context`, `query`, `headers` | what is known of a request, for every layer |
@@ -30,14 +30,11 @@
 //! | `response` | responses on their way out |
 //! | `inventory` | the uploads of a bucket, for work in the background |
 //! | [`lifecycle`] | what buckets' rules delete once it is old |
-//! | [`events`] | bucket notifications: rules, targets and listeners |
-//! | [`destinations`] | the servers that buckets are replicated to |
 //! | [`cors`] | what a bucket's rules tell browsers |
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
 //! | [`activity`] | every request counted, and told to listeners |
 //! | [`admin`] | the hand-over of verified admin requests |
-//! | [`usage`] | the last known usage of all buckets |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
 //! | `proxies` | whose requests they are that come through proxies |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
@@ -52,9 +49,7 @@ mod context;
 mod convert;
 pub mod cors;
 mod dates;
-pub mod destinations;
 mod error;
-pub mod events;
 mod extra_checksums;
 mod headers;
 pub mod identity;
@@ -68,17 +63,17 @@ mod query;
 mod request;
 mod response;
 mod service;
-mod settings_cache;
 mod sse;
 pub mod sts;
-pub mod usage;
 mod xml;
 
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
 pub use context::is_bucket_name;
 pub use holdfast_jobs::bucket_names;
-pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use holdfast_services::{
+    ClusterSecrets, CredentialSource, RootCredentials, destinations, events, usage,
+};
 pub use ops::{bucket::is_new_bucket_name, replica_headers, replica_record};
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

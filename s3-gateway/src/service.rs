@@ -13,9 +13,9 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine::{ObjectStore, StoreError};
-use holdfast_jobs::Jobs;
+use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
+use holdfast_services::Services;
 use holdfast_sigv4::text;
 use holdfast_types::seam::{Clock, Random};
 use http::{Method, Request, Response, Uri, request::Parts};
@@ -43,9 +43,7 @@ use crate::{
     config::GatewayConfig,
     context::{self, RequestInfo, Resource, host_of},
     cors::CorsRules,
-    destinations::DestinationRegistry,
     error::{self, refusal_log::RefusalLog},
-    events::{Notifier, TargetRegistry},
     headers::original_headers,
     identity::{
         Caller, LdapDirectory, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache,
@@ -65,7 +63,6 @@ use crate::{
     },
     response::{self, GatewayBody, early_response},
     sts::{self, TokenService},
-    usage::UsageCounter,
     xml::request_xml,
 };
 
@@ -80,10 +77,7 @@ struct GatewayParts {
     admin: OnceLock<Arc<dyn Administration>>,
     /// The S3 operations, for admin requests that export and import bucket settings.
     operations: Operations,
-    usage: Arc<UsageCounter>,
-    jobs: Arc<Jobs>,
-    notifier: Arc<Notifier>,
-    destinations: Arc<DestinationRegistry>,
+    services: Arc<Services>,
     /// Slots for `mc watch`.
     listeners: Arc<Semaphore>,
     hosts: HostResolver,
@@ -102,32 +96,23 @@ struct GatewayParts {
     activity: Arc<Activity>,
 }
 
-/// Serves `store` as S3.
+/// Serves the store of `services` as S3.
 #[must_use]
-pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewayService {
+pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService {
+    let store = &services.store;
     let mut bounds = S3Config::default();
     bounds.xml_max_body_size = request_xml::BYTES_MAX;
     let host_names = HostNames::new(&config.domains, &config.hosts);
     let hosts = HostResolver::new(host_names, store.clone(), config.clock.clone());
-    let users = Users::new(
-        config.root.clone(),
-        config.secrets.clone(),
-        store.clone(),
-        config.clock.clone(),
-        config.random.clone(),
-    );
     let authorizer = Arc::new(Authorizer {
-        users,
+        users: services.users.clone(),
         store: store.clone(),
         rules: RuleCache::default(),
         allows_public: config.allows_public,
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });
-    let notifier =
-        Notifier::new(TargetRegistry::new(store.clone(), authorizer.users.clone(), &config));
-    let destinations = DestinationRegistry::new(store.clone(), authorizer.users.clone(), &config);
-    let operations = Operations::new(store.clone(), &notifier, &config);
+    let operations = Operations::new(store.clone(), &services.notifier, &config);
     let mut builder = S3ServiceBuilder::new(operations.clone());
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
@@ -140,9 +125,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         web: config.web_identity,
         ldap: config.ldap.map(sts::LdapSignIn::new),
     };
-    let node = config.activity.node.clone();
     let inner = GatewayParts {
-        jobs: Jobs::new(store.clone(), config.clock.clone(), config.random.clone(), node),
         tokens,
         default_cors: CorsRules::for_origins(config.cors_origins.clone()),
         proxies: config.trusted_proxies,
@@ -150,10 +133,8 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         s3: builder.build(),
         admin: OnceLock::new(),
         operations,
-        notifier,
-        destinations,
+        services,
         listeners: Arc::new(Semaphore::new(listen::LISTENERS_MAX)),
-        usage: Arc::new(UsageCounter::new(store, config.clock.clone())),
         hosts,
         admission: RequestAdmission::new(
             config.requests_max,
@@ -171,28 +152,10 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
 }
 
 impl GatewayService {
-    /// The usage of the buckets.
+    /// The shared state that this gateway serves.
     #[must_use]
-    pub fn usage(&self) -> &Arc<UsageCounter> {
-        &self.inner.usage
-    }
-
-    /// Bucket jobs.
-    #[must_use]
-    pub fn jobs(&self) -> &Arc<Jobs> {
-        &self.inner.jobs
-    }
-
-    /// Bucket notifications.
-    #[must_use]
-    pub fn notifier(&self) -> &Arc<Notifier> {
-        &self.inner.notifier
-    }
-
-    /// The destinations of replication.
-    #[must_use]
-    pub fn destinations(&self) -> &Arc<DestinationRegistry> {
-        &self.inner.destinations
+    pub fn services(&self) -> &Arc<Services> {
+        &self.inner.services
     }
 
     /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.

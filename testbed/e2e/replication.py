@@ -51,11 +51,11 @@ def root_keys(cluster: Cluster) -> tuple[str, str]:
 
 
 def with_keys(
-    source: Cluster, keys: tuple[str, str], *arguments: object, check: bool = True
+    source: Cluster, keys: tuple[str, str], *arguments: object, check: bool = True, node: int = 1
 ) -> subprocess.CompletedProcess[str]:
     """Runs `adminctl` with the keys of a destination in its environment."""
     env = os.environ | source.login | {"DESTINATION_ACCESS_KEY": keys[0], "DESTINATION_SECRET_KEY": keys[1]}
-    return run(BIN / "adminctl", "--endpoint", source.endpoints[0], *arguments, env=env, check=check)
+    return run(BIN / "adminctl", "--endpoint", source.endpoints[node - 1], *arguments, env=env, check=check)
 
 
 def add_destination(

@@ -2,6 +2,7 @@
 
 mod request;
 mod versions;
+mod workers;
 
 use clap::Subcommand;
 use holdfast_diagnosis::{self as problems, Problem, fullest};
@@ -35,6 +36,8 @@ enum StatusQuestion {
     Capacity,
     /// List current problems, most severe first.
     Problems,
+    /// List the background workers of all nodes, with their last errors.
+    Workers,
     /// Check whether a node can be stopped without interrupting writes or pending repairs. Exits
     /// with code 0 if it can, and 1 if not.
     Stop {
@@ -98,6 +101,11 @@ pub(crate) async fn run(
         Some(StatusQuestion::Problems) => {
             let found = problems::find(&cluster, &conditions(client).await?);
             print(json, &found, || problems::text(&found)).map(|text| (text, true))
+        }
+        Some(StatusQuestion::Workers) => {
+            let nodes = conditions(client).await?;
+            let text = print(json, &workers::to_json(&nodes), || workers::text(&nodes))?;
+            Ok((text, true))
         }
         Some(StatusQuestion::Stop { node }) => {
             let stop = stop(client, &cluster, node.as_deref()).await?;

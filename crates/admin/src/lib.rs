@@ -76,4 +76,4 @@ pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use replication::watch_destinations;
 pub use service::install;
-pub use site::{is_primary, run_site};
+pub use site::{SITE_WORKER, is_primary, start_site_worker};

@@ -17,6 +17,7 @@ use holdfast_s3_gateway::{
     identity::site::SiteDocument,
     usage::UsageCounter,
 };
+use holdfast_services::Services;
 use holdfast_types::{
     seam::{Clock, Random},
     view::{ClusterView, NodeQuestion, RequestFilter, SiteView, SizesView, is_status},
@@ -105,6 +106,7 @@ pub struct Admin {
     pub health: ClusterHealth,
     /// The usage of the buckets.
     pub usage: Arc<UsageCounter>,
+    pub(crate) services: Arc<Services>,
     pub(crate) destinations: Arc<DestinationRegistry>,
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
@@ -140,8 +142,9 @@ impl Admin {
             config.known_orders,
             config.order_witnesses,
         ));
+        let services = gateway.services();
         let users = UserAdmin {
-            users: gateway.users().clone(),
+            users: services.users.clone(),
             ldap: gateway.ldap().cloned(),
             store: config.store.clone(),
             replay_guard: replay_guard.clone(),
@@ -152,8 +155,9 @@ impl Admin {
         let node = (config.sizes)().node;
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
-            usage: gateway.usage().clone(),
-            destinations: gateway.destinations().clone(),
+            usage: services.usage.clone(),
+            services: services.clone(),
+            destinations: services.destinations.clone(),
             store: config.store,
             view: config.view,
             level: config.level,
@@ -162,8 +166,8 @@ impl Admin {
             reports: config.reports,
             keys: config.keys,
             feed: config.feed,
-            notifier: gateway.notifier().clone(),
-            jobs: gateway.jobs().clone(),
+            notifier: services.notifier.clone(),
+            jobs: services.jobs.clone(),
             sizes: config.sizes,
             settings_editor: gateway.settings_editor(),
             replay_guard,
@@ -195,7 +199,7 @@ impl Admin {
 
     /// The cluster's role in a pair of sites.
     pub(crate) fn site(&self) -> &SiteDocument {
-        &self.users.users.site
+        self.services.site()
     }
 
     /// The role with its recovery point.

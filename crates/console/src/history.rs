@@ -2,12 +2,14 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{StreamExt as _, future::join_all};
 use holdfast_admin::reports::NodeReport;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::activity::ADMIN;
 use holdfast_types::view::{CountersView, NodeQuestion};
 use parking_lot::Mutex;
@@ -43,10 +45,12 @@ pub(crate) struct TrafficHistory {
 }
 
 impl TrafficHistory {
-    /// Starts sampling, which ends when the history is dropped. Needs a tokio runtime.
+    /// Starts sampling. Needs a tokio runtime.
     pub(crate) fn start(config: Arc<ConsoleConfig>) -> Arc<Self> {
         let history = Arc::new(Self::default());
-        tokio::spawn(keep_sampling(Arc::downgrade(&history), config));
+        let workers = config.gateway.services().workers.clone();
+        let previous = HashMap::new();
+        workers.start(TrafficSampler { history: history.clone(), config, previous });
         history
     }
 
@@ -55,22 +59,36 @@ impl TrafficHistory {
     }
 }
 
-async fn keep_sampling(history: Weak<TrafficHistory>, config: Arc<ConsoleConfig>) {
-    let mut previous = HashMap::new();
-    loop {
-        let current = tokio::time::timeout(INTERVAL, read_counters(&config)).await;
-        let current = current.unwrap_or_default();
-        let Some(history) = history.upgrade() else { return };
-        if let Some(sample) = sample_between(&previous, &current, config.now_seconds()) {
-            let mut samples = history.samples.lock();
+struct TrafficSampler {
+    history: Arc<TrafficHistory>,
+    config: Arc<ConsoleConfig>,
+    previous: HashMap<String, CountersView>,
+}
+
+#[dyn_async]
+impl Worker for TrafficSampler {
+    fn name(&self) -> &'static str {
+        "console-history"
+    }
+
+    fn pause(&self) -> Duration {
+        INTERVAL
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let previous = std::mem::take(&mut self.previous);
+        let late = |_| WorkerError::Failed("a node did not report its counters in time".to_owned());
+        let current = tokio::time::timeout(INTERVAL, read_counters(&self.config)).await;
+        let current = current.map_err(late)?;
+        if let Some(sample) = sample_between(&previous, &current, self.config.now_seconds()) {
+            let mut samples = self.history.samples.lock();
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
             samples.push_back(sample);
         }
-        drop(history);
-        previous = current;
-        tokio::time::sleep(INTERVAL).await;
+        self.previous = current;
+        Ok(())
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod outage;
 mod replication;
+mod workers;
 
 use holdfast_types::{
     DriveState,
@@ -91,6 +92,9 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
     found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().flat_map(volumes));
+    if !has_outage {
+        found.extend(workers::find(nodes));
+    }
     found.extend(nodes.iter().find_map(abandoned_uploads));
     let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
     found.extend(cluster.warnings.iter().map(risk));

@@ -1,4 +1,5 @@
-//! Bucket jobs: long passes over the objects of a bucket, such as lifecycle expiration.
+//! Background work. A [`Worker`] repeats a round for as long as its node runs. A bucket job is one
+//! long pass over the objects of a bucket, such as lifecycle expiration.
 //!
 //! Owns which node runs a job, its stored position, its pace and its status. Never decides what is
 //! done with an object, which is the [`JobWork`] of each kind.
@@ -14,6 +15,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `workers` | [`Worker`] and [`WorkerRunner`] |
 //! | `runner` | [`Jobs`]: starting, resuming and cancelling jobs |
 //! | `pages` | the versions of a bucket from a job's position on |
 //! | `run` | [`JobRun`]: the position, counters and pace of a running job |
@@ -25,8 +27,10 @@ mod pages;
 mod records;
 mod run;
 mod runner;
+mod workers;
 
 pub use document::JsonDocument;
 pub use pages::{VersionPages, bucket_names, retry_outages};
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;
+pub use workers::{PeerWorkers, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope};

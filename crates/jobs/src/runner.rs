@@ -15,6 +15,7 @@ use crate::{
     pages::bucket_names,
     records,
     run::{JobError, JobRun, JobWork},
+    workers::{Worker, WorkerError, WorkerRunner},
 };
 
 /// Older releases never read it, so it needs no cluster level.
@@ -25,6 +26,12 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(3);
 
 /// A node looks for jobs without an owner this often.
 const RESUME_EVERY: Duration = Duration::from_secs(5);
+
+/// The argument of a job that names the node on which its last attempt failed.
+const FAILED_ON: &str = "failed_on";
+
+/// That node leaves the job to the others for this long, which is twice [`RESUME_EVERY`].
+const AVOID_MICROS: u64 = 10_000_000;
 
 /// A node takes no further job of a kind while it runs this many.
 const SLOTS_PER_KIND: usize = 4;
@@ -38,6 +45,8 @@ pub struct Jobs {
     pub store: Arc<dyn ObjectStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The runner for the workers that start jobs.
+    pub workers: Arc<WorkerRunner>,
     random: Arc<dyn Random>,
     node: String,
     list: Arc<JsonDocument<JobsView>>,
@@ -67,10 +76,12 @@ impl Jobs {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
         node: String,
+        workers: Arc<WorkerRunner>,
     ) -> Arc<Self> {
         let list = Arc::new(JsonDocument::new(DOCUMENT, store.clone(), clock.clone()));
         let kinds = Mutex::default();
-        Arc::new(Self { store, clock, random, node, list, kinds, running: Mutex::default() })
+        let running = Mutex::default();
+        Arc::new(Self { store, clock, workers, random, node, list, kinds, running })
     }
 
     /// Lets this node run the jobs of a kind.
@@ -80,16 +91,7 @@ impl Jobs {
 
     /// From now on, takes the jobs that wait or have lost their owner. Needs a tokio runtime.
     pub fn keep_resuming(self: &Arc<Self>) {
-        let jobs = Arc::downgrade(self);
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(RESUME_EVERY).await;
-                let Some(jobs) = jobs.upgrade() else { return };
-                if let Err(error) = jobs.resume_free_jobs().await {
-                    tracing::debug!(%error, "cannot resume bucket jobs; will retry");
-                }
-            }
-        });
+        self.workers.start_after_pause(JobResumer(self.clone()));
     }
 
     /// A job that has not started. An empty `bucket` stands for all buckets.
@@ -106,6 +108,18 @@ impl Jobs {
             updated_micros: now,
             ..JobView::default()
         }
+    }
+
+    /// Makes a draft continue a job that ended early. If that failed, another node is preferred,
+    /// because the cause may be its owner's network.
+    #[must_use]
+    pub fn continuation(&self, draft: JobView, last: &JobView) -> JobView {
+        let JobView { mut arguments, started_micros, progress, owner, .. } = last.clone();
+        arguments.remove(FAILED_ON);
+        if last.state == JobState::Failed && self.workers.has_peers() {
+            arguments.insert(FAILED_ON.to_owned(), owner);
+        }
+        JobView { arguments, started_micros, progress, ..draft }
     }
 
     /// Stores a draft, which then runs in the background.
@@ -194,6 +208,10 @@ impl Jobs {
 
     fn take_slot(self: &Arc<Self>, job: &JobView, slots: usize) -> Option<JobSlot> {
         let work = self.kinds.lock().get(job.kind.as_str())?.clone();
+        let is_new = self.clock.wall_micros().abs_diff(job.updated_micros) < AVOID_MICROS;
+        if is_new && job.arguments.get(FAILED_ON) == Some(&self.node) {
+            return None;
+        }
         let mut running = self.running.lock();
         let used = running.values().filter(|kind| **kind == job.kind).count();
         if used >= slots || running.contains_key(&job.id) {
@@ -235,6 +253,23 @@ impl Jobs {
                 true
             }
         }
+    }
+}
+
+struct JobResumer(Arc<Jobs>);
+
+#[dyn_async]
+impl Worker for JobResumer {
+    fn name(&self) -> &'static str {
+        "jobs"
+    }
+
+    fn pause(&self) -> Duration {
+        RESUME_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        Ok(self.0.resume_free_jobs().await?)
     }
 }
 

@@ -26,6 +26,7 @@ mod speed;
 mod times;
 mod usage;
 mod users;
+mod workers;
 
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,7 @@ pub use self::{
         AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,
     },
+    workers::NodeWorkerView,
 };
 use crate::{
     drive::{DriveIo, DriveState},

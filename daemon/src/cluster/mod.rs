@@ -8,6 +8,7 @@
 //! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
 //! | [`addresses`] | a node that starts at another address |
 //! | [`peers`] | the links to other nodes, by URL |
+//! | `worker_peers` | the other nodes, for the choice of the node that runs a worker |
 //! | [`nodes`], [`node_link`] | the layout's nodes, and whether enough of them are online |
 
 pub mod addresses;
@@ -19,3 +20,4 @@ pub mod node_level;
 pub mod node_link;
 pub mod nodes;
 pub mod peers;
+pub(crate) mod worker_peers;

@@ -10,6 +10,7 @@
 //! | `cut-HOST:PORT-HOST:PORT` | what the first node dials to the second neither connects nor moves |
 //! | `delay-drives-PID` | every call to a file of the process's drives takes 5 ms longer |
 //! | `delay-links-PID` | round trips on the connections that the process dials take 5 ms longer |
+//! | `panic-workers-PID` | every round of a background worker panics |
 //! | `count-PID` | the [`Counter`]s run; afterwards, `count-PID.json` has their totals |
 //! | `slow-SECTION-PID` | while the counters run, each pass through the section sleeps 1 ms |
 
@@ -128,6 +129,13 @@ impl Faults {
             return dialer;
         }
         Arc::new(CutDialer { faults: self.clone(), from: authority(name), dialer })
+    }
+
+    /// A function that panics while the workers are to do so.
+    pub(crate) fn worker_panics(&self) -> Box<dyn Fn() + Send + Sync> {
+        let name = || format!("panic-workers-{}", std::process::id());
+        let switch = self.switch(name).unwrap_or_default();
+        Box::new(move || assert!(!switch.is_on(), "injected fault"))
     }
 
     fn switch(&self, name: impl FnOnce() -> String) -> Option<Arc<Switch>> {

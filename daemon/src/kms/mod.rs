@@ -16,6 +16,8 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{Admin, reports::keys};
 use holdfast_engine::keys::{KeyRing, KeySettings, LocalRootKey, RootKey};
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
+use holdfast_macros::dyn_async;
 
 use self::vault::Vault;
 use crate::{
@@ -62,28 +64,53 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
 
 /// Moves the key ring off the old cluster secret as soon as that is safe. Operators who rotate the
 /// secret may not know that it also wraps the ring, and would lose data by discarding it.
-pub(crate) fn leave_old_secret(config: &Config, ring: Arc<KeyRing>, admin: Arc<Admin>) {
+pub(crate) fn leave_old_secret(
+    config: &Config,
+    ring: Arc<KeyRing>,
+    admin: Arc<Admin>,
+    workers: &Arc<WorkerRunner>,
+) {
     let Some(old) = config.old_secret.as_ref().filter(|old| config.secret.as_ref() != Some(old))
     else {
         return;
     };
     let old = derived(old).id().to_owned();
-    tokio::spawn(async move {
-        let mut last_error = String::new();
-        loop {
-            if let Some(status) = keys::status(&ring).await {
-                if !status.depends_on(&old) {
-                    return;
-                }
-                let Err(error) = admin.rewrap_key_ring().await else { return };
-                if error.message() != last_error {
-                    error.message().clone_into(&mut last_error);
-                    tracing::warn!("keep HOLDFAST_CLUSTER_SECRET_OLD for now: {last_error}");
-                }
-            }
-            tokio::time::sleep(REWRAP_RETRY).await;
+    workers.start(KeyRingRewrapper { ring, admin, old, is_done: false });
+}
+
+struct KeyRingRewrapper {
+    ring: Arc<KeyRing>,
+    admin: Arc<Admin>,
+    /// The ID of the root key that the old secret gives.
+    old: String,
+    is_done: bool,
+}
+
+#[dyn_async]
+impl Worker for KeyRingRewrapper {
+    fn name(&self) -> &'static str {
+        "key-ring-rewrap"
+    }
+
+    fn pause(&self) -> Duration {
+        REWRAP_RETRY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let failed = |why: &str| {
+            WorkerError::Failed(format!("keep HOLDFAST_CLUSTER_SECRET_OLD for now: {why}"))
+        };
+        let status = keys::status(&self.ring).await;
+        if status.ok_or_else(|| failed("cannot read the key ring"))?.depends_on(&self.old) {
+            self.admin.rewrap_key_ring().await.map_err(|error| failed(error.message()))?;
         }
-    });
+        self.is_done = true;
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.is_done
+    }
 }
 
 fn derived(secret: &NodeSecret) -> LocalRootKey {

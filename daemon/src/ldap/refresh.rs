@@ -2,33 +2,56 @@
 //!
 //! Every node does this, so that revocation does not depend on any one of them.
 
-use std::sync::{Arc, Weak};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_iam::directory::ExternalUser;
-use holdfast_s3_gateway::identity::Users;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
+use holdfast_services::{Services, Users};
 use holdfast_types::seam::Clock;
 
 use super::LdapClient;
 use crate::config::ldap::LdapTransport;
 
+const FAILURE: &str = "cannot refresh LDAP users, so they keep their permissions";
+
 /// Refreshes at startup, which also reports wrong settings, and then at the configured interval.
-pub(crate) async fn keep_refreshing(client: LdapClient, users: Weak<Users>, clock: Arc<dyn Clock>) {
+pub(crate) fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn Clock>) {
     if client.settings.transport == LdapTransport::Plain || client.settings.skips_verification {
         tracing::warn!(
             "LDAP passwords can be intercepted; turn off HOLDFAST_LDAP_SERVER_INSECURE and \
              HOLDFAST_LDAP_TLS_SKIP_VERIFY"
         );
     }
-    while let Some(users) = users.upgrade() {
-        refresh_once(&client, users, &*clock).await;
-        tokio::time::sleep(client.settings.refresh_interval).await;
+    services.workers.start(LdapRefresher { client, users: services.users.clone(), clock });
+}
+
+struct LdapRefresher {
+    client: LdapClient,
+    users: Arc<Users>,
+    clock: Arc<dyn Clock>,
+}
+
+#[dyn_async]
+impl Worker for LdapRefresher {
+    fn name(&self) -> &'static str {
+        "ldap"
+    }
+
+    fn pause(&self) -> Duration {
+        self.client.settings.refresh_interval
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let outcome = refresh(&self.client, self.users.clone(), self.clock.wall_micros()).await;
+        outcome.map_err(|cause| WorkerError::Failed(format!("{FAILURE}: {cause}")))
     }
 }
 
 /// Refreshes now, and logs a failure.
 pub(crate) async fn refresh_once(client: &LdapClient, users: Arc<Users>, clock: &dyn Clock) {
     if let Err(cause) = refresh(client, users, clock.wall_micros()).await {
-        tracing::warn!("cannot refresh LDAP users, so they keep their permissions: {cause}");
+        tracing::warn!("{FAILURE}: {cause}");
     }
 }
 

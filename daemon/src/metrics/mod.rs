@@ -24,22 +24,27 @@ mod reencoding;
 mod replication;
 mod requests;
 mod upkeep;
+mod workers;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_admin::{Admin, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
-use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
 use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
+use holdfast_services::Services;
 use holdfast_tls::Certs;
-use holdfast_types::{node_url::authority_of, seam::Clock};
+use holdfast_types::seam::Clock;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::Full;
 use tokio::sync::Semaphore;
 
-use crate::{destinations::DestinationMonitor, events::EventMonitor, node_sizes::NodeSizes};
+use crate::{
+    destinations::DestinationMonitor,
+    events::{BACKLOG_WORKER, EventMonitor},
+    node_sizes::NodeSizes,
+};
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
@@ -72,9 +77,11 @@ pub struct MetricSources {
     /// Counts the cluster's abandoned uploads; use it through `abandoned_counter`.
     pub abandoned: AbandonedCounter,
     /// Its bucket notifications.
-    pub(crate) events: EventMonitor,
+    pub(crate) events: Arc<EventMonitor>,
     /// Its replication.
-    pub(crate) destinations: DestinationMonitor,
+    pub(crate) destinations: Arc<DestinationMonitor>,
+    /// The shared state and the workers.
+    pub(crate) services: Arc<Services>,
 }
 
 /// What was measured for one scrape.
@@ -101,17 +108,10 @@ impl MetricSources {
         clock.wall_micros().saturating_sub(clock.monotonic_micros())
     }
 
-    /// The counter of abandoned uploads, if this node is the first of the connected nodes. One node
-    /// counts for all, because a count lists every bucket.
+    /// The counter of abandoned uploads, if this node counts for the cluster. One node counts for
+    /// all, because a count lists every bucket.
     pub(crate) fn abandoned_counter(&self) -> Option<&AbandonedCounter> {
-        self.counts_for_cluster().then_some(&self.abandoned)
-    }
-
-    /// Whether this node is the one that counts what concerns the whole cluster.
-    pub(crate) fn counts_for_cluster(&self) -> bool {
-        let mut connected = self.peers.now().into_iter().filter(|peer| peer.is_up());
-        let is_first = connected.all(|peer| authority_of(peer.name()) > self.server.as_str());
-        is_first && self.drives.is_some()
+        self.services.workers.is_active(BACKLOG_WORKER).then_some(&self.abandoned)
     }
 
     /// Measures drives and process. A drive may be deciding, so that this has a thread of its own.
@@ -245,6 +245,7 @@ impl Metrics {
         all.extend(reencoding::families(&sources.engine.overview.heal().reencoding));
         all.extend(events::families(&sources.events));
         all.extend(replication::families(sources));
+        all.extend(workers::families(&sources.services.workers.views()));
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));

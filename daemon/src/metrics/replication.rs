@@ -8,7 +8,7 @@ use super::{
 };
 
 pub(super) fn families(sources: &MetricSources) -> Vec<MetricFamily> {
-    let own = sources.destinations.counters(sources.events.replicator());
+    let own = sources.destinations.counters();
     let all = sources.destinations.measured();
     let counter = MetricFamily::counter;
     let gauge = MetricFamily::gauge;

@@ -26,17 +26,23 @@ use std::{
 };
 
 use holdfast_engine::{Engine, StoreError};
+use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{
     Layout, PlacementError, Pool, PoolSpace, PoolSpec, Scheme, parse_volumes,
 };
 use holdfast_types::{NodeIndex, seam::Random};
-use parking_lot::Mutex;
 
 use crate::cluster::{
     layout_discovery::{LocalStartup, StartupNode},
     level::LevelKeeper,
     nodes::ClusterNodes,
 };
+
+/// The worker that finishes pool commands.
+const COMMANDS_WORKER: &str = "pools";
+
+/// The worker that adds the pools that were appended to the volumes.
+const VOLUMES_WORKER: &str = "appended-pools";
 
 /// The pool management of one process.
 pub(crate) struct PoolManager {
@@ -54,8 +60,8 @@ pub(crate) struct PoolManager {
     pub level: Arc<LevelKeeper>,
     /// The source of drive IDs.
     pub random: Arc<dyn Random>,
-    /// Why this node's last round of upkeep failed.
-    pub obstacle: Mutex<Option<String>>,
+    /// Runs the upkeep, and knows why its last round failed.
+    pub workers: Arc<WorkerRunner>,
     /// The newest generation of the layout that this process has had the other nodes read.
     pub announced: AtomicU32,
 }

@@ -5,12 +5,16 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use holdfast_admin::CommandOptions;
+use holdfast_drive_api::node::Node as _;
 use holdfast_engine::StoreError;
+use holdfast_jobs::{Worker, WorkerError, WorkerScope};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};
 use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
+use tokio::sync::watch;
 
 use super::{
-    PoolManager, refused, retiring,
+    COMMANDS_WORKER, PoolManager, VOLUMES_WORKER, refused, retiring,
     view::{has_moved, pools_to_retire},
 };
 use crate::{
@@ -28,50 +32,111 @@ const SLOW_ROUNDS: u64 = 15;
 /// layout of every drive of a node, and news spreads from peer to peer.
 const PEERS_SURVEYED: usize = 3;
 
-/// The background work of one process.
-pub(crate) struct PoolUpkeep {
-    pub manager: Arc<PoolManager>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PoolDuty {
+    /// Keeps the links and the list of other nodes in line with the layout.
+    FollowNodes,
+    FollowLayout,
+    /// Adds a pool that only this node's volumes may have.
+    AddAppended,
+    FinishCommands,
+}
+
+/// Starts the workers of one process.
+pub(crate) fn start(manager: &Arc<PoolManager>) {
+    let worker = |duty| PoolUpkeep {
+        manager: manager.clone(),
+        duty,
+        changes: manager.engine.membership.changes(),
+        rounds: 0,
+        has_announced: false,
+    };
+    manager.workers.start(worker(PoolDuty::FollowNodes));
+    manager.workers.start(worker(PoolDuty::FollowLayout));
+    manager.workers.start_after_pause(worker(PoolDuty::AddAppended));
+    manager.workers.start_after_pause(worker(PoolDuty::FinishCommands));
+}
+
+struct PoolUpkeep {
+    manager: Arc<PoolManager>,
+    duty: PoolDuty,
+    changes: watch::Receiver<u64>,
+    rounds: u64,
+    has_announced: bool,
+}
+
+#[dyn_async]
+impl Worker for PoolUpkeep {
+    fn name(&self) -> &'static str {
+        match self.duty {
+            PoolDuty::FollowNodes => "node-links",
+            PoolDuty::FollowLayout => "layout",
+            PoolDuty::AddAppended => VOLUMES_WORKER,
+            PoolDuty::FinishCommands => COMMANDS_WORKER,
+        }
+    }
+
+    fn scope(&self) -> WorkerScope {
+        if self.duty != PoolDuty::FinishCommands {
+            return WorkerScope::EveryNode;
+        }
+        self.predecessors(&self.manager.layout()).map_or(WorkerScope::Elsewhere, WorkerScope::After)
+    }
+
+    fn pause(&self) -> Duration {
+        ROUND
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        self.rounds += 1;
+        let known = self.manager.layout();
+        let outcome = match self.duty {
+            PoolDuty::FollowNodes => {
+                self.manager.nodes.follow(&known, &self.manager.engine.membership.nodes_of_sets());
+                Ok(())
+            }
+            PoolDuty::FollowLayout => self.follow_layout(&known).await,
+            PoolDuty::AddAppended => self.add_appended(&known).await,
+            PoolDuty::FinishCommands => {
+                self.finish_command(&known, self.rounds.is_multiple_of(SLOW_ROUNDS)).await
+            }
+        };
+        outcome.map_err(|error| match error {
+            StoreError::InvalidRequest { message } | StoreError::InvalidArgument { message } => {
+                WorkerError::Failed(message)
+            }
+            other => other.into(),
+        })
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        if self.duty == PoolDuty::FollowLayout || self.changes.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
 }
 
 impl PoolUpkeep {
-    /// Runs until it is dropped.
-    pub async fn run(self) {
-        tokio::join!(self.follow_nodes(), self.follow_layout(), self.finish_commands());
-    }
-
-    /// Keeps the links and the list of other nodes in line with the layout.
-    async fn follow_nodes(&self) {
-        let mut changes = self.manager.engine.membership.changes();
-        loop {
-            self.manager
-                .nodes
-                .follow(&self.manager.layout(), &self.manager.engine.membership.nodes_of_sets());
-            let _ = tokio::time::timeout(ROUND, changes.changed()).await;
-        }
-    }
-
     /// Reads the layout register. When that fails or a set lacks nodes, the registry or those nodes
     /// may have moved, so the layout is also read from the drives of connected nodes.
-    async fn follow_layout(&self) {
-        let mut has_announced = false;
-        loop {
-            let known = self.manager.layout();
-            if self.manager.level.mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
-                let is_read = self.manager.engine.search_layout().await.is_ok();
-                let sets = self.manager.engine.membership.nodes_of_sets();
-                if !is_read || self.manager.nodes.missing(&sets).is_some() {
-                    self.learn_from_peers().await;
-                }
-                // Nodes whose volumes do not have this node's new address find it in the register.
-                let has_moved =
-                    self.manager.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
-                if is_read && has_moved && !has_announced {
-                    let unchanged = |now: &Layout| Ok(now.clone());
-                    has_announced = self.manager.engine.change_layout(&unchanged).await.is_ok();
-                }
-            }
-            tokio::time::sleep(ROUND).await;
+    async fn follow_layout(&mut self, known: &Layout) -> Result<(), StoreError> {
+        if self.manager.level.mark.get() < ClusterLevel::POOLS && !known.needs_pool_level() {
+            return Ok(());
         }
+        let read = self.manager.engine.search_layout().await;
+        let sets = self.manager.engine.membership.nodes_of_sets();
+        if read.is_err() || self.manager.nodes.missing(&sets).is_some() {
+            self.learn_from_peers().await;
+        }
+        read?;
+        // Nodes whose volumes do not have this node's new address find it in the register.
+        let has_moved = self.manager.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
+        if has_moved && !self.has_announced {
+            let unchanged = |now: &Layout| Ok(now.clone());
+            self.manager.engine.change_layout(&unchanged).await?;
+            self.has_announced = true;
+        }
+        Ok(())
     }
 
     async fn learn_from_peers(&self) {
@@ -84,44 +149,15 @@ impl PoolUpkeep {
             .adopt_layout(&with_news(LayoutDocument::of(self.manager.layout()), &surveys).layout);
     }
 
-    async fn finish_commands(&self) {
-        let mut changes = self.manager.engine.membership.changes();
-        for round in 1_u64.. {
-            let _ = tokio::time::timeout(ROUND, changes.changed()).await;
-            let outcome = self.take_next_step(round.is_multiple_of(SLOW_ROUNDS)).await;
-            let obstacle = outcome.err().map(|error| match error {
-                StoreError::InvalidRequest { message } => message,
-                other => other.to_string(),
-            });
-            let mut logged = self.manager.obstacle.lock();
-            if let Some(why) = obstacle.as_ref().filter(|_| *logged != obstacle) {
-                tracing::warn!("pool management is waiting: {why}");
-            }
-            *logged = obstacle;
+    async fn add_appended(&self, known: &Layout) -> Result<(), StoreError> {
+        let may_add = known.adding().is_none() && self.predecessors(known).is_some();
+        match self.appended_pool(known) {
+            Some(spec) if may_add => self.manager.add_appended(&spec).await,
+            _ => Ok(()),
         }
     }
 
-    async fn take_next_step(&self, is_slow_round: bool) -> Result<(), StoreError> {
-        let known = self.manager.layout();
-        let Some(rank) = self.rank(&known) else { return Ok(()) };
-        if let Some(spec) = self.appended_pool(&known).filter(|_| known.adding().is_none()) {
-            let added = self.manager.add_appended(&spec).await;
-            // A pool that cannot be added must not keep another from retiring.
-            return self.finish_command(&known, rank, is_slow_round).await.and(added);
-        }
-        self.finish_command(&known, rank, is_slow_round).await
-    }
-
-    async fn finish_command(
-        &self,
-        known: &Layout,
-        rank: usize,
-        is_slow_round: bool,
-    ) -> Result<(), StoreError> {
-        // The first node may be connected and still unable to work, so the second one helps out.
-        if rank > usize::from(is_slow_round) {
-            return Ok(());
-        }
+    async fn finish_command(&self, known: &Layout, is_slow_round: bool) -> Result<(), StoreError> {
         if known.has_pending_loss() || (is_slow_round && !known.losses.is_empty()) {
             self.manager.engine.lost_sets().finish_losses().await?;
         }
@@ -139,12 +175,14 @@ impl PoolUpkeep {
         Ok(())
     }
 
-    /// How many connected nodes of active pools come before this one; `None` if it is not one.
-    fn rank(&self, layout: &Layout) -> Option<usize> {
+    /// The nodes of active pools that come before this one; `None` if it is not one.
+    fn predecessors(&self, layout: &Layout) -> Option<Vec<String>> {
         let me = self.manager.nodes.me()?;
         let slots = layout.active_sets().flat_map(|set| &set.drives);
         let nodes: BTreeSet<_> = slots.map(|slot| slot.node).collect();
-        nodes.into_iter().filter(|node| self.manager.nodes.is_up(*node)).position(|node| node == me)
+        let peers = &self.manager.nodes.peers;
+        let before = nodes.range(..me).map(|node| peers.reach(&layout.nodes[node.get()].url));
+        nodes.contains(&me).then(|| before.map(|peer| peer.name().to_owned()).collect())
     }
 
     /// The first pool of this node's volumes that the layout does not have.

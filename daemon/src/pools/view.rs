@@ -21,7 +21,9 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     let (cluster, status) = tokio::join!(manager.engine.overview.cluster(), move_status(manager));
     let layout = manager.layout();
     retiring::announce(manager, &layout).await;
-    let mut obstacles: Vec<String> = manager.obstacle.lock().iter().cloned().collect();
+    let workers = [super::COMMANDS_WORKER, super::VOLUMES_WORKER];
+    let error = workers.iter().find_map(|name| manager.workers.current_error(name));
+    let mut obstacles = Vec::from_iter(error);
     let progress = status.unwrap_or_else(|why| {
         obstacles.push(format!("cannot read the move's status: {why}"));
         MoveStatus::default()

@@ -8,10 +8,10 @@
 //! | `Requests`, `Remembered` | [`requests`] |
 //! | `Process`, `Order` | [`process`] |
 //! | `Healing`, `HealNow` | [`health`] |
-//! | `Events`, `EventTargets` | [`holdfast_s3_gateway::events`] |
+//! | `Events`, `EventTargets` | [`holdfast_services::events`] |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
-//! | `LayoutGeneration`, `ServingDrives` | [`parts`], for other nodes |
+//! | `LayoutGeneration`, `ServingDrives`, `Workers` | [`parts`], for other nodes |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
@@ -58,11 +58,12 @@ impl ReportSource for LocalReports {
                 return Ok(self.until_end(requests));
             }
             NodeQuestion::Events(bucket) => {
-                let events = sources.events.notifier().listen(bucket);
+                let events = sources.services.notifier.listen(bucket);
                 return Ok(self.until_end(events.map(Ok).boxed()));
             }
             NodeQuestion::EventTargets => return Ok(parts.event_targets()),
             NodeQuestion::Destinations => return Ok(parts.destinations()),
+            NodeQuestion::Workers => return Ok(parts.workers()),
             NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),
             NodeQuestion::Time => return Ok(links::time(&parts.clock)),

@@ -83,6 +83,7 @@ impl NodeParts {
                 heal: admin.heal().await,
                 quarantine,
                 sizes,
+                workers: sources.services.workers.views(),
                 failed_requests: failed as u64,
                 certificate_warnings: sources
                     .certs
@@ -103,7 +104,7 @@ impl NodeParts {
     pub(super) fn event_targets(&self) -> ReportStream {
         let sources = self.sources.clone();
         one(async move {
-            let refreshed = sources.events.notifier().targets.refresh().await;
+            let refreshed = sources.services.notifier.targets.refresh().await;
             refreshed.map(|()| sources.events.targets()).map_err(|error| error.to_string())
         })
     }
@@ -112,9 +113,14 @@ impl NodeParts {
     pub(super) fn destinations(&self) -> ReportStream {
         let sources = self.sources.clone();
         one(async move {
-            sources.destinations.registry.refresh().await.map_err(|error| error.to_string())?;
-            Ok(sources.destinations.counters(sources.events.replicator()))
+            sources.services.destinations.refresh().await.map_err(|error| error.to_string())?;
+            Ok(sources.destinations.counters())
         })
+    }
+
+    /// The background workers.
+    pub(super) fn workers(&self) -> ReportStream {
+        one(ready(Ok(self.sources.services.workers.views())))
     }
 
     /// The generation of the layout, after it was read again.

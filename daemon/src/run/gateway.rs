@@ -13,19 +13,24 @@ use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_hub::Hub;
+use holdfast_notify::event::EventSite;
 use holdfast_placement::endpoint::authority_of;
 use holdfast_replication::{Replicator, verify::Verifier};
 use holdfast_s3_gateway::{
-    ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
+    GatewayConfig, GatewayService,
     activity::Activity,
     config::EncryptionConfig,
     lifecycle::{self, AbandonedCounter, Turns},
     service,
 };
+use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
 
 use super::Process;
 use crate::{
-    cluster::{level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses},
+    cluster::{
+        level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses,
+        worker_peers::FabricWorkerPeers,
+    },
     config::redacted,
     destinations::DestinationMonitor,
     events::EventMonitor,
@@ -33,7 +38,7 @@ use crate::{
     metrics::{MetricSources, Metrics},
     node_sizes::NodeSizes,
     openid::OpenIdProviders,
-    pools::PoolManager,
+    pools::{PoolManager, upkeep},
     reports::{
         LocalReports,
         parts::NodeParts,
@@ -47,10 +52,7 @@ use crate::{
 impl Process {
     /// What settings say of S3.
     fn gateway_config(&self, bounds: &Sizes, openid: &OpenIdProviders) -> GatewayConfig {
-        let root = RootCredentials::new(self.root.user.as_str(), self.root.password.as_str());
-        let mut config = GatewayConfig::new(root, self.clock.clone(), self.random.clone());
-        let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
-        config.secrets = ClusterSecrets { current: self.lasting_secret.clone(), old };
+        let mut config = GatewayConfig::new(self.clock.clone(), self.random.clone());
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
         config.web_identity = openid.for_sts();
@@ -67,9 +69,6 @@ impl Process {
         // Where sizes are scaled down, the days of lifecycle rules are, too.
         config.lifecycle_day /= bounds.machine.scale.max(1);
         config.tls = self.certs.is_some();
-        config.event_targets.clone_from(&self.config.event_targets.targets);
-        config.outbound = self.config.outbound.clone();
-        config.connector = self.config.connector().with_network(self.platform.target_network());
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {
             config.region.clone_from(region);
@@ -80,28 +79,39 @@ impl Process {
         config
     }
 
-    /// Sets what events say about the cluster.
-    fn describe_site(&self, config: &mut GatewayConfig, engine: &Engine, node: &str) {
-        let cluster = engine.membership.current_layout().cluster.to_string();
-        config.deployment_id = holdfast_admin::uuid(&cluster);
-        // A gateway has no URL of its own, so it names a node.
+    /// Builds the shared state, and starts to keep it current.
+    fn start_services(&self, config: &GatewayConfig, engine: &Engine, node: &str) -> Arc<Services> {
+        // A gateway has no URL of its own, so its events name a node.
         let own = node.contains("://").then(|| node.to_owned());
         let url = self.config.console.public_url.clone().or(own);
         let of_node = || self.config.node_urls().into_iter().next();
-        config.origin_endpoint = url.or_else(of_node).unwrap_or_default();
+        let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
+        let config = ServicesConfig {
+            root: RootCredentials::new(self.root.user.as_str(), self.root.password.as_str()),
+            secrets: ClusterSecrets { current: self.lasting_secret.clone(), old },
+            clock: self.clock.clone(),
+            random: self.random.clone(),
+            node: node.to_owned(),
+            workers: self.workers.clone(),
+            event_site: EventSite {
+                region: config.region.clone(),
+                deployment_id: config.deployment_id.clone(),
+                endpoint: url.or_else(of_node).unwrap_or_default(),
+            },
+            event_targets: self.config.event_targets.targets.clone(),
+            outbound: self.config.outbound.clone(),
+            connector: self.config.connector().with_network(self.platform.target_network()),
+        };
+        let services = Services::new(engine.store.clone(), &config);
+        services.keep_fresh();
+        if let Some(client) = self.ldap_client() {
+            ldap::keep_refreshing(client, &services, self.clock.clone());
+        }
+        services
     }
 
     pub(super) fn ldap_client(&self) -> Option<LdapClient> {
         Some(LdapClient::new(self.config.ldap.clone()?, self.config.connector()))
-    }
-
-    /// Follows the changes in the user directory and in LDAP.
-    fn keep_users_fresh(&self, gateway: &GatewayService) {
-        gateway.users().keep_fresh();
-        if let Some(client) = self.ldap_client() {
-            let users = Arc::downgrade(gateway.users());
-            tokio::spawn(ldap::keep_refreshing(client, users, self.clock.clone()));
-        }
     }
 
     /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
@@ -116,11 +126,10 @@ impl Process {
     }
 
     /// Starts this node's lifecycle jobs, and lets it take over the jobs of others.
-    fn start_jobs(&self, config: &GatewayConfig, gateway: &GatewayService, turns: Turns) {
+    fn start_jobs(&self, config: &GatewayConfig, services: &Services, turns: Turns) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
-        let notifier = gateway.notifier();
-        let jobs = gateway.jobs();
+        let Services { jobs, notifier, .. } = services;
         jobs.keep_resuming();
         lifecycle::keep(jobs, activity.clone(), day, turns.clone(), notifier);
         if let Some(expiry) = self.config.uploads_expiry {
@@ -128,15 +137,42 @@ impl Process {
         }
     }
 
-    /// Starts replication, and returns the monitor of all that the feed delivers.
-    fn start_senders(&self, engine: &Engine, gateway: &GatewayService) -> EventMonitor {
-        let replicator = Replicator::start(
-            engine.store.clone(),
-            engine.feed.changes(),
-            gateway.destinations().clone(),
-            self.clock.clone(),
+    /// Starts to send changes to the destinations, and to repair them.
+    fn start_replication(
+        &self,
+        config: &GatewayConfig,
+        engine: &Engine,
+        services: &Services,
+    ) -> (Arc<DestinationMonitor>, Arc<Verifier>) {
+        let Services { store, destinations, jobs, .. } = services;
+        let changes = engine.feed.changes();
+        let replicator =
+            Replicator::start(store.clone(), changes, destinations.clone(), self.clock.clone());
+        let verifier = Verifier::new(
+            jobs.clone(),
+            changes.clone(),
+            destinations.clone(),
+            replicator.clone(),
+            config.lifecycle_day,
         );
-        EventMonitor::new(gateway.notifier().clone(), replicator, self.clock.clone())
+        verifier.keep_repairing();
+        (DestinationMonitor::new(destinations.clone(), replicator, self.clock.clone()), verifier)
+    }
+
+    /// Starts the workers that need the administration.
+    fn start_admin_workers(&self, admin: &Arc<Admin>, sources: &MetricSources) {
+        let ring = sources.engine.keys.clone();
+        crate::kms::leave_old_secret(&self.config, ring, admin.clone(), &self.workers);
+        sources.destinations.start(&self.workers, admin.clone());
+        holdfast_admin::start_site_worker(admin);
+    }
+
+    /// Lets this process share the cluster's work with the other nodes.
+    fn join_cluster(&self, node: &str, pools: &Arc<PoolManager>) {
+        let node = pools.nodes.me().map(|_| node.to_owned());
+        let others = pools.nodes.others.clone();
+        self.workers.join_cluster(Arc::new(FabricWorkerPeers { node, others }));
+        upkeep::start(pools);
     }
 
     /// Adds this node's drives and its peers to the administration's defaults.
@@ -185,17 +221,19 @@ impl Process {
         sizes: &Arc<NodeSizes>,
         pools: &Arc<PoolManager>,
     ) -> Arc<LocalReports> {
-        let others = &pools.nodes.others;
         let openid = OpenIdProviders::open(&self.config, &self.clock);
         let mut config = self.gateway_config(&sizes.current(), &openid);
-        self.describe_site(&mut config, engine, &sizes.view().node);
+        let cluster = engine.membership.current_layout().cluster.to_string();
+        config.deployment_id = holdfast_admin::uuid(&cluster);
         config.encryption = self.start_encryption(engine);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
         let node = sizes.view().node;
-        let clock = self.clock.clone();
-        config.activity = Activity::new(clock.clone(), node.clone());
+        config.activity = Activity::new(self.clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node);
-        let gateway = service(store.clone(), config.clone());
+        self.join_cluster(&node, pools);
+        let services = self.start_services(&config, engine, &node);
+        let gateway = service(services.clone(), config.clone());
+        let (destinations, verifier) = self.start_replication(&config, engine, &services);
         let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
             began_at: MetricSources::began_at(self.clock.as_ref()),
@@ -203,14 +241,14 @@ impl Process {
             engine: engine.clone(),
             drives,
             owns_process: self.platform.owns_process(),
-            peers: others.clone(),
+            peers: pools.nodes.others.clone(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
-            destinations: DestinationMonitor::new(gateway.destinations().clone(), clock.clone()),
-            abandoned: AbandonedCounter::new(store.clone(), clock.clone(), config.lifecycle_day),
-            events: self.start_senders(engine, &gateway),
+            destinations,
+            abandoned: AbandonedCounter::new(store, self.clock.clone(), config.lifecycle_day),
+            events: EventMonitor::start(&services, &engine.feed, self.clock.clone()),
+            services,
         });
-        tokio::spawn(deliver_events(sources.clone()));
         speed::drives::clean(sizes, self.platform.storage());
         let parts = NodeParts {
             admin,
@@ -226,20 +264,18 @@ impl Process {
         speed::objects::clean(&parts);
         let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
-        let reports = self.cluster_reports(&here, others.clone());
+        let reports = self.cluster_reports(&here, sources.peers.clone());
         let mut admin =
-            self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
+            self.admin_config(AdminConfig::new(engine.store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());
-        admin.verifier = Some(start_verifier(&gateway, &config, sources.clone()));
+        admin.verifier = Some(verifier);
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
             let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
-            self.start_jobs(&config, &gateway, turns);
+            self.start_jobs(&config, &sources.services, turns);
         }
         let admin = holdfast_admin::install(&gateway, admin);
-        crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
-        self.keep_users_fresh(&gateway);
-        tokio::spawn(run_replication(sources.clone(), admin.clone()));
+        self.start_admin_workers(&admin, &sources);
         let metrics = self.metrics(sources, &gateway, admin.clone());
         router.install(gateway.clone(), admin, metrics, self.model_hub(&gateway));
         self.open_console(router, engine, gateway, reports, &openid);
@@ -283,33 +319,4 @@ impl Process {
         };
         self.console.open(settings, config, self.certs.as_ref(), router);
     }
-}
-
-/// Every node runs the jobs of replication, and one starts those that are due.
-fn start_verifier(
-    gateway: &GatewayService,
-    config: &GatewayConfig,
-    sources: Arc<MetricSources>,
-) -> Arc<Verifier> {
-    let verifier = Verifier::new(
-        gateway.jobs().clone(),
-        sources.engine.feed.changes().clone(),
-        gateway.destinations().clone(),
-        sources.events.replicator().clone(),
-        config.lifecycle_day,
-    );
-    verifier.clone().keep_repairing(Box::new(move || sources.counts_for_cluster()));
-    verifier
-}
-
-/// Watches the destinations and works for the site, while this node is the one that does so.
-async fn run_replication(sources: Arc<MetricSources>, admin: Arc<Admin>) {
-    let is_leader = || sources.counts_for_cluster();
-    let report = |problem| *sources.events.site_problem.lock() = problem;
-    let site = holdfast_admin::run_site(admin.clone(), &is_leader, &report);
-    tokio::join!(sources.destinations.run(&admin, is_leader), site);
-}
-
-async fn deliver_events(sources: Arc<MetricSources>) {
-    sources.events.run(&sources.engine.feed, || sources.counts_for_cluster()).await;
 }

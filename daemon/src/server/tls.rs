@@ -1,17 +1,23 @@
 //! TLS at the listener and towards peers, and the renewal of certificates.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures::future::BoxFuture;
 use holdfast_fabric::{
     Connection, Dialer,
     client::{dial::connect_tcp, link::TLS_MARK},
 };
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
+use holdfast_macros::dyn_async;
 use holdfast_tls::{Certs, TlsError, peer::explain, roots::server_name};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
-    signal::unix::{SignalKind, signal},
+    signal::unix::{Signal, SignalKind, signal},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
@@ -149,43 +155,67 @@ async fn connect(
 
 /// Loads renewed certificates when their files change or SIGHUP asks for it, and warns of those that expire soon. Runs
 /// without certificates, too, because SIGHUP must not end the process.
-pub async fn renew(certs: Option<Arc<Certs>>) {
-    let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
+pub(crate) fn keep_renewing(certs: Option<Arc<Certs>>, workers: &Arc<WorkerRunner>) {
+    let Ok(hangup) = signal(SignalKind::hangup()) else { return };
     // The first warnings come from the start itself, once it has accepted the certificates.
-    let mut remind = tokio::time::interval(REMIND);
-    remind.reset();
-    let mut said = String::new();
-    loop {
-        let asked = tokio::select! {
-            _ = hangup.recv() => true,
-            () = tokio::time::sleep(LOOK_AGAIN), if certs.is_some() => false,
-            _ = remind.tick(), if certs.is_some() => {
-                certs.iter().for_each(|certs| remind_of(certs));
-                continue;
+    let reminded = Instant::now();
+    workers.start_after_pause(CertificateReloader { certs, hangup, is_requested: false, reminded });
+}
+
+struct CertificateReloader {
+    certs: Option<Arc<Certs>>,
+    hangup: Signal,
+    /// Whether SIGHUP started this round. The log then always has the result.
+    is_requested: bool,
+    reminded: Instant,
+}
+
+#[dyn_async]
+impl Worker for CertificateReloader {
+    fn name(&self) -> &'static str {
+        "certificates"
+    }
+
+    fn pause(&self) -> Duration {
+        LOOK_AGAIN
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let is_requested = std::mem::take(&mut self.is_requested);
+        let Some(certs) = self.certs.clone() else {
+            if is_requested {
+                tracing::info!("nothing to reload: no certificates are in use");
             }
+            return Ok(());
         };
-        let Some(certs) = certs.clone() else {
-            tracing::info!("nothing to reload: no certificates are in use");
-            continue;
-        };
+        if self.reminded.elapsed() >= REMIND {
+            self.reminded = Instant::now();
+            remind_of(&certs);
+        }
         let reloading = holdfast_blocking::spawn(move || (certs.reload(), certs)).await;
         let (outcome, certs) = reloading.expect("reading certificates does not panic");
         match outcome {
             Ok(true) => {
                 tracing::info!("certificates renewed");
                 remind_of(&certs);
-                said.clear();
             }
-            Ok(false) if asked => tracing::info!("certificates are unchanged"),
-            Ok(false) => said.clear(),
+            Ok(false) if is_requested => tracing::info!("certificates are unchanged"),
+            Ok(false) => {}
             Err(error) => {
                 let text = format!("cannot reload the certificates: {error}; {}", error.cure());
-                if asked || text != said {
-                    tracing::warn!("{text}; the previous certificates stay in use");
+                let text = format!("{text}; the previous certificates stay in use");
+                if is_requested {
+                    tracing::warn!("{text}");
                 }
-                said = text;
+                return Err(WorkerError::Failed(text));
             }
         }
+        Ok(())
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        self.hangup.recv().await;
+        self.is_requested = true;
     }
 }
 

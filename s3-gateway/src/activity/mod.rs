@@ -70,7 +70,7 @@ pub struct ClientAddress(pub IpAddr);
 /// The activity of a node's clients.
 pub struct Activity {
     clock: Arc<dyn Clock>,
-    pub(crate) node: String,
+    node: String,
     operations: RwLock<BTreeMap<&'static str, Arc<RequestCounters>>>,
     listeners: broadcast::Sender<Arc<RequestView>>,
     slowed_down: AtomicU64,

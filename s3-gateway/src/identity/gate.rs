@@ -36,7 +36,11 @@ impl Authorizer {
             Caller::Root => {
                 Some(Requester { identity: "root", user: self.users.root().to_owned() })
             }
-            _ => self.users.directory().await.ok().and_then(|known| caller.introduction(&known)),
+            _ => {
+                let known = self.users.directory().await.ok();
+                let signer = known.and_then(|known| caller.introduction(&known));
+                signer.map(|(identity, user)| Requester { identity, user })
+            }
         };
         signer.into_iter().for_each(|signer| activity.introduce(signer));
     }

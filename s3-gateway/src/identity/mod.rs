@@ -10,12 +10,8 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`users`] | [`Users`], the cluster's directory of users, kept fresh |
-//! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
-//! | [`site`] | the role in a pair of sites, and the other site's key |
+//! | [`site`] | what the other site of a pair may do |
 //! | `throttle` | the rate limit for failed sign-ins |
-//! | [`caller`] | who signed a request |
-//! | [`credentials`] | root's keys and the cluster's secrets |
 //! | [`rules`] | [`BucketRules`], what a bucket's settings say, and the names of the settings |
 //! | [`asks`] | what each operation asks for |
 //! | [`authority`] | [`Authority`], the decision |
@@ -27,21 +23,15 @@
 
 pub(crate) mod asks;
 pub(crate) mod authority;
-pub(crate) mod caller;
 mod continued_upload;
-pub(crate) mod credentials;
 pub(crate) mod denial;
-mod external;
 pub(crate) mod facts;
 mod gate;
 pub(crate) mod rules;
 pub mod site;
 mod throttle;
-pub mod users;
 pub(crate) mod verdict;
 
 pub(crate) use authority::Authority;
-pub use caller::Caller;
-pub use external::LdapDirectory;
+pub use holdfast_services::{Caller, LdapDirectory, Users, users};
 pub use throttle::SignInThrottle;
-pub use users::Users;

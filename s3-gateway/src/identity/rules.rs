@@ -8,9 +8,10 @@ use std::{
 pub(crate) use holdfast_engine::attributes::Acl;
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::Policy;
+use holdfast_services::settings_cache::SettingsCache;
 use serde::{Deserialize, Serialize};
 
-use crate::{cors::CorsRules, settings_cache::SettingsCache};
+use crate::cors::CorsRules;
 
 /// Settings of a bucket, by the names under which the store keeps them.
 pub(crate) mod names {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_engine::{api::UploadInfo, meta::ObjectMeta, settings::BucketSettings};
+use holdfast_services::settings_cache::SettingsCache;
 use percent_encoding::utf8_percent_encode;
 use s3s::dto::Timestamp;
 
@@ -11,7 +12,6 @@ use crate::{
     convert::URL,
     dates::{http_date, timestamp},
     identity::rules::names,
-    settings_cache::SettingsCache,
 };
 
 /// The end of the year 9999, which dates do not go beyond; microseconds since 1970.

@@ -4,13 +4,11 @@
 //! has one. A bucket goes to another node in each round, so a node that is offline delays its
 //! expiration by one round. If abandoned uploads expire, their jobs have rounds of their own.
 
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::StoreError;
-use holdfast_jobs::{JobError, Jobs, bucket_names};
+use holdfast_jobs::{JobError, Jobs, Worker, WorkerError, bucket_names};
+use holdfast_macros::dyn_async;
 use holdfast_types::view::{JobState, JobView};
 use tokio::task::JoinHandle;
 
@@ -61,7 +59,7 @@ impl Turns {
     }
 }
 
-/// Applies the rules of buckets, as long as `jobs` exists. Must be called within a tokio runtime.
+/// Applies the rules of buckets. Must be called within a tokio runtime.
 pub fn keep(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,
@@ -74,8 +72,7 @@ pub fn keep(
     start(jobs, turns, ExpiryWork { store: jobs.store.clone(), activity, notifier, day, kind });
 }
 
-/// Aborts uploads that have received no part for `expiry`, as long as `jobs` exists. Must be
-/// called within a tokio runtime.
+/// Aborts uploads that have received no part for `expiry`. Must be called within a tokio runtime.
 pub fn expire_uploads(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,
@@ -89,50 +86,87 @@ pub fn expire_uploads(
 }
 
 fn start(jobs: &Arc<Jobs>, turns: Turns, work: ExpiryWork) {
-    let rounds = run_rounds(Arc::downgrade(jobs), work.day, turns, work.kind);
-    jobs.register(work.kind.job_kind(), Arc::new(work));
-    tokio::spawn(rounds);
+    let ExpiryWork { day, kind, .. } = work;
+    jobs.register(kind.job_kind(), Arc::new(work));
+    jobs.workers.start_after_pause(ExpiryScheduler {
+        jobs: jobs.clone(),
+        day,
+        turns,
+        kind,
+        checked: None,
+        next: None,
+        running: None,
+        scan_error: None,
+    });
 }
 
-async fn run_rounds(jobs: Weak<Jobs>, day: Duration, turns: Turns, kind: ExpiryKind) {
-    let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX);
-    let period = match kind {
-        ExpiryKind::Rules => day / ROUNDS_A_DAY,
-        ExpiryKind::IdleUploads(expiry) => (expiry.min(day) / ROUNDS_A_DAY).max(PERIOD_MIN),
-    };
-    let period_micros = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
-    let mut looked = None;
-    // The last round whose delay was logged.
-    let mut warned = None;
-    // The round that comes next, and the time that it goes by.
-    let mut next: Option<(u64, u64)> = None;
-    let mut running: Option<JoinHandle<Result<(), StoreError>>> = None;
-    loop {
-        tokio::time::sleep(CHECK_MAX.min(day / 100).min(period / 4)).await;
-        let Some(jobs) = jobs.upgrade() else { return };
-        if let Some(ended) = running.take_if(|running| running.is_finished())
-            && let Ok(Err(error)) = ended.await
-        {
-            tracing::warn!("the lifecycle scan failed: {error}; retrying in a minute");
-            looked = None;
+struct ExpiryScheduler {
+    jobs: Arc<Jobs>,
+    day: Duration,
+    turns: Turns,
+    kind: ExpiryKind,
+    /// The last round for which the calendar was checked.
+    checked: Option<u64>,
+    /// The round that comes next, and its time.
+    next: Option<(u64, u64)>,
+    running: Option<JoinHandle<Result<(), StoreError>>>,
+    /// Why the last scan that ended has failed.
+    scan_error: Option<String>,
+}
+
+#[dyn_async]
+impl Worker for ExpiryScheduler {
+    fn name(&self) -> &'static str {
+        self.kind.job_kind()
+    }
+
+    fn pause(&self) -> Duration {
+        CHECK_MAX.min(self.day / 100).min(self.period() / 4)
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        if let Some(ended) = self.running.take_if(|running| running.is_finished()) {
+            self.scan_error = match ended.await {
+                Ok(outcome) => outcome.err().map(|error| error.to_string()),
+                Err(panic) => Some(panic.to_string()),
+            };
+            self.checked.take_if(|_| self.scan_error.is_some());
         }
-        let round = jobs.clock.wall_micros() / period_micros;
-        if looked != Some(round) {
-            // Also while a long round is running: the calendar is about clocks, not about work.
-            match calendar::is_open(&jobs.store, &*jobs.clock, day_micros).await {
-                Ok(open) => (looked, next) = (Some(round), open.map(|now| (round, now))),
-                Err(error) if warned.replace(round) != Some(round) => {
-                    tracing::warn!("lifecycle expiration is delayed: {error}; will retry");
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "cannot check the lifecycle schedule; will retry");
-                }
-            }
+        // Also while a long round is running: the calendar is about clocks, not about work.
+        let calendar = self.check_calendar().await;
+        if let Some((round, now)) = self.next.take_if(|_| self.running.is_none()) {
+            let jobs = self.jobs.clone();
+            let new = ExpiryRound { jobs, turns: self.turns.clone(), kind: self.kind, round, now };
+            self.running = Some(tokio::spawn(async move { new.run().await }));
         }
-        if let Some((round, now)) = next.take_if(|_| running.is_none()) {
-            let new = ExpiryRound { jobs, turns: turns.clone(), kind, round, now };
-            running = Some(tokio::spawn(async move { new.run().await }));
+        let problem = match (calendar, &self.scan_error) {
+            (Err(error), _) => format!("lifecycle expiration is delayed: {error}; will retry"),
+            (Ok(()), Some(error)) => format!("the lifecycle scan failed: {error}; will retry"),
+            (Ok(()), None) => return Ok(()),
+        };
+        Err(WorkerError::Failed(problem))
+    }
+}
+
+impl ExpiryScheduler {
+    fn period(&self) -> Duration {
+        let day = self.day;
+        match self.kind {
+            ExpiryKind::Rules => day / ROUNDS_A_DAY,
+            ExpiryKind::IdleUploads(expiry) => (expiry.min(day) / ROUNDS_A_DAY).max(PERIOD_MIN),
         }
+    }
+
+    async fn check_calendar(&mut self) -> Result<(), StoreError> {
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let Jobs { store, clock, .. } = &*self.jobs;
+        let round = clock.wall_micros() / micros(self.period());
+        if self.checked != Some(round) {
+            let open = calendar::is_open(store, &**clock, micros(self.day)).await?;
+            self.checked = Some(round);
+            self.next = open.map(|now| (round, now));
+        }
+        Ok(())
     }
 }
 

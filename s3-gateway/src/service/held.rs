@@ -30,7 +30,7 @@ impl GatewayParts {
             caller => {
                 let known = users.directory().await.ok();
                 let signer = known.and_then(|known| caller.introduction(&known));
-                signer.map_or_else(|| STRANGERS.into(), |signer| signer.user.into())
+                signer.map_or_else(|| STRANGERS.into(), |(_, user)| user.into())
             }
         }
     }

@@ -69,7 +69,7 @@ pub(super) async fn answer(
         Some(admin) => admin.events_of_all_nodes(bucket).await,
         None => None,
     };
-    let events = of_all_nodes.unwrap_or_else(|| gateway.notifier.listen(bucket));
+    let events = of_all_nodes.unwrap_or_else(|| gateway.services.notifier.listen(bucket));
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ping_seconds = value(query, "ping").and_then(|text| text.parse().ok());
@@ -160,7 +160,7 @@ impl EventListener {
                 return None;
             }
             if self.filter.selects(EventFormat::Minio, &event.name, event.key.as_bytes()) {
-                return Some(event.listener_line(self.permission.gateway.notifier.site()));
+                return Some(event.listener_line(self.permission.gateway.services.notifier.site()));
             }
         }
     }

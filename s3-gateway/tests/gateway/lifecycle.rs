@@ -79,7 +79,8 @@ async fn what_is_old_goes() {
     let (store, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let turns = Turns::new("node1:9000", &[]);
-    keep(harness.service.jobs(), activity, DAY, turns, harness.service.notifier());
+    let services = harness.service.services();
+    keep(&services.jobs, activity, DAY, turns, &services.notifier);
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -164,7 +165,8 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     let mut records = activity.listen();
     tokio::time::pause();
     let turns = Turns::new("node1:9000", &[]);
-    keep(harness.service.jobs(), activity, DAY, turns, harness.service.notifier());
+    let services = harness.service.services();
+    keep(&services.jobs, activity, DAY, turns, &services.notifier);
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The walk looks at the clock every minute.

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use crate::{imports, is_test_file, product, report, sources};
 
 /// The gateway's top-level modules, from the top to the bottom.
-const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle events usage \
-    destinations inventory cached_count sse config sts proxies identity settings_cache cors xml \
-    convert extra_checksums body post_form headers error idle_timeout context query dates activity";
+const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle inventory \
+    cached_count sse config sts proxies identity cors xml convert extra_checksums body post_form \
+    headers error idle_timeout context query dates activity";
 
 /// The daemon's top-level modules. Only `main` can name the real machine, `linux`.
 const DAEMON_LAYERS: &str = "main linux faults run server reconciler reports metrics pools cluster \

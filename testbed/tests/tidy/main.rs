@@ -66,14 +66,22 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/hub-format", &["sigv4", "remote"]),
     ("crates/hub", &["types", "sigv4", "remote", "hub-format", "s3-gateway"]),
     ("crates/jobs", &["types", "engine"]),
+    ("crates/services", &["jobs", "types", "iam", "remote", "notify", "engine"]),
     (
         "s3-gateway",
-        &["jobs", "types", "hashes", "trace", "sigv4", "iam", "remote", "notify", "engine"],
+        &[
+            "services", "jobs", "types", "hashes", "trace", "sigv4", "iam", "remote", "notify",
+            "engine",
+        ],
     ),
-    ("crates/replication", &["jobs", "types", "hashes", "sigv4", "remote", "engine", "s3-gateway"]),
+    (
+        "crates/replication",
+        &["services", "jobs", "types", "hashes", "sigv4", "remote", "engine", "s3-gateway"],
+    ),
     (
         "crates/admin",
         &[
+            "services",
             "jobs",
             "replication",
             "remote",
@@ -92,6 +100,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "crates/console",
         &[
+            "jobs",
             "types",
             "sigv4",
             "iam",
@@ -106,6 +115,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
+            "jobs",
+            "services",
             "settings",
             "replication",
             "provision",

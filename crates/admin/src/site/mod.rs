@@ -33,7 +33,10 @@ use holdfast_engine::StoreError;
 use holdfast_s3_gateway::identity::site::SiteState;
 use sha2::{Digest as _, Sha256};
 
-pub use self::{commands::is_primary, worker::run_site};
+pub use self::{
+    commands::is_primary,
+    worker::{SITE_WORKER, start_site_worker},
+};
 
 /// The error of a step that the state of the sites does not allow.
 fn refused(message: impl Into<String>) -> StoreError {

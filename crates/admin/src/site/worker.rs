@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use holdfast_engine::StoreError;
+use holdfast_jobs::{Worker, WorkerError, WorkerScope};
+use holdfast_macros::dyn_async;
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::identity::site::SiteState;
 use holdfast_types::view::ClusterRole;
@@ -22,71 +23,85 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 /// A cluster that is no longer paired still removes a role that a slow request gave a bucket.
 const ROUNDS_PER_CLEANUP: u64 = 60;
 
-/// Works for the site while `is_leader`, and calls `report` with its problem, or with an empty
-/// text. Never returns.
-pub fn run_site<'a>(
-    admin: Arc<Admin>,
-    is_leader: &'a (dyn Fn() -> bool + Send + Sync),
-    report: &'a (dyn Fn(String) + Send + Sync),
-) -> BoxFuture<'a, ()> {
-    Box::pin(run_rounds(admin, is_leader, report))
-}
+/// The worker's name.
+pub const SITE_WORKER: &str = "site";
 
-async fn run_rounds(
-    admin: Arc<Admin>,
-    is_leader: &(dyn Fn() -> bool + Send + Sync),
-    report: &(dyn Fn(String) + Send + Sync),
-) {
+/// Lets this node work for the site. Needs a tokio runtime.
+pub fn start_site_worker(admin: &Arc<Admin>) {
     let Ok(verifier) = admin.verifier() else { return };
-    verifier.set_site_check(Arc::new(SettingsCheck(Arc::downgrade(&admin))));
-    let mut worker = SiteWorker { admin: &admin, verifier, peer: None, quiet_since: None };
-    for round in 0_u64.. {
-        tokio::time::sleep(ROUND_EVERY).await;
-        if !is_leader() {
-            report(String::new());
-            continue;
-        }
-        match Box::pin(worker.run_round(round.is_multiple_of(ROUNDS_PER_CLEANUP))).await {
-            Ok(problem) => report(problem),
-            Err(error) => tracing::debug!(%error, "cannot read or store the site's state"),
-        }
-    }
+    verifier.set_site_check(Arc::new(SettingsCheck(Arc::downgrade(admin))));
+    admin.services.workers.start_after_pause(SiteWorker {
+        admin: admin.clone(),
+        verifier: verifier.clone(),
+        rounds: 0,
+        peer: None,
+        quiet_since: None,
+    });
 }
 
-struct SiteWorker<'a> {
-    admin: &'a Admin,
-    verifier: &'a Verifier,
+struct SiteWorker {
+    admin: Arc<Admin>,
+    verifier: Arc<Verifier>,
+    rounds: u64,
     /// Kept for its connections while the state stays the same.
     peer: Option<Arc<SitePeer>>,
     /// During a switch, a time by which the events of all writes were stored.
     quiet_since: Option<u64>,
 }
 
-impl SiteWorker<'_> {
-    async fn run_round(&mut self, is_cleanup_due: bool) -> Result<String, StoreError> {
-        let admin = self.admin;
+#[dyn_async]
+impl Worker for SiteWorker {
+    fn name(&self) -> &'static str {
+        SITE_WORKER
+    }
+
+    fn scope(&self) -> WorkerScope {
+        WorkerScope::OneNode
+    }
+
+    fn pause(&self) -> Duration {
+        ROUND_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let is_cleanup_due = self.rounds.is_multiple_of(ROUNDS_PER_CLEANUP);
+        self.rounds += 1;
         // An unpaired cluster reads too, because `site add` may have reached another node.
-        let state = admin.site().read().await?;
+        let state = self.admin.site().read().await?;
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
-            return Ok(String::new());
+            return Ok(());
         }
-        let problem = self.work(&state).await.err().map(message_of).unwrap_or_default();
-        let mut view = admin.site_status().await?;
-        if view.role == ClusterRole::None {
-            return Ok(String::new());
+        let problem = Box::pin(self.work(&state)).await.err().map(message_of).unwrap_or_default();
+        let view = self.admin.site_status().await?;
+        if view.role == ClusterRole::None || (view.role != state.role && !problem.is_empty()) {
+            return Ok(());
         }
-        if view.problem != problem && (view.role == state.role || problem.is_empty()) {
-            if !problem.is_empty() {
-                tracing::warn!("site: {problem}");
-            }
-            admin.site_progress.update(view.term, &|it| it.problem.clone_from(&problem)).await?;
-            view.problem = problem;
+        if view.problem != problem {
+            self.store_problem(view.term, &problem).await?;
         }
-        Ok(view.problem)
+        match state.role {
+            _ if problem.is_empty() => Ok(()),
+            ClusterRole::Demoted => Err(WorkerError::Blocked(problem)),
+            _ => Err(WorkerError::Failed(problem)),
+        }
+    }
+
+    fn reset(&mut self) {
+        self.peer = None;
+    }
+}
+
+impl SiteWorker {
+    /// One node's failure is not the site's problem while another node does the work.
+    async fn store_problem(&self, term: u64, problem: &str) -> Result<(), StoreError> {
+        if !problem.is_empty() && self.admin.services.workers.works_elsewhere(SITE_WORKER).await {
+            return Ok(());
+        }
+        self.admin.site_progress.update(term, &|it| problem.clone_into(&mut it.problem)).await
     }
 
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
-        let admin = self.admin;
+        let admin = &*self.admin.clone();
         // Taken first, because it counts only once the settings of that time are sent too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
@@ -124,7 +139,7 @@ impl SiteWorker<'_> {
             return Ok(peer.clone());
         }
         self.quiet_since = None;
-        let peer = SitePeer::new(self.admin, state.clone()).await?;
+        let peer = SitePeer::new(&self.admin, state.clone()).await?;
         Ok(self.peer.insert(Arc::new(peer)).clone())
     }
 
@@ -134,7 +149,7 @@ impl SiteWorker<'_> {
         peer: &SitePeer,
         point: Result<Option<u64>, StoreError>,
     ) -> Result<(), StoreError> {
-        let admin = self.admin;
+        let admin = &*self.admin.clone();
         let state = &peer.state;
         let Ok(point) = point else {
             // The stored point is still true, and a failing primary is when it is needed.
@@ -166,7 +181,7 @@ impl SiteWorker<'_> {
         state: &SiteState,
         point: Option<u64>,
     ) -> Result<bool, StoreError> {
-        let Admin { store, feed, clock, .. } = self.admin;
+        let Admin { store, feed, clock, .. } = &*self.admin;
         let feed = feed.as_ref().ok_or_else(|| refused("this node has no feed"))?;
         if self.quiet_since.is_some() {
             // The count includes the records of nodes whose clocks are ahead.
@@ -174,7 +189,7 @@ impl SiteWorker<'_> {
             return Ok(backlog.changes == 0 && point >= self.quiet_since);
         }
         let mut ids = BTreeSet::new();
-        for name in buckets::list(self.admin).await?.into_keys() {
+        for name in buckets::list(&self.admin).await?.into_keys() {
             // This completes a change of the role that not all drives know of.
             store.settings(&name).await?;
             ids.insert(store.bucket(&name).await?.id);

@@ -261,7 +261,7 @@ async fn usage_is_current() {
     put(&harness, "/bkt", b"").await.ok();
     for (path, objects) in [("/bkt/a", 1), ("/bkt/b", 2)] {
         put(&harness, path, b"1234").await.ok();
-        let total = harness.service.usage().look().await.expect("known").total();
+        let total = harness.service.services().usage.look().await.expect("known").total();
         assert_eq!((total.objects, total.bytes), (objects, 4 * objects));
     }
 }

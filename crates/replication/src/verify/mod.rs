@@ -37,7 +37,7 @@ use std::{
 };
 
 use holdfast_engine::{ChangeFeed, StoreError};
-use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobState, JobView};
@@ -119,21 +119,9 @@ impl Verifier {
         self.verify.site_check.get_or_init(|| check);
     }
 
-    /// Starts the repairs that are due, while this node `is_leader`. Two leaders do no harm. Must
-    /// be called within a tokio runtime.
-    pub fn keep_repairing(self: Arc<Self>, is_leader: Box<dyn Fn() -> bool + Send + Sync>) {
-        tokio::spawn(async move {
-            loop {
-                let count = self.context.registry.all().len() as u32;
-                tokio::time::sleep(CHECK_EVERY + CHECK_PER_DESTINATION * count).await;
-                if count > 0
-                    && is_leader()
-                    && let Err(error) = self.start_due_repairs().await
-                {
-                    tracing::debug!(%error, "cannot start the repairs of replication; will retry");
-                }
-            }
-        });
+    /// From now on, starts the repairs that are due. Needs a tokio runtime.
+    pub fn keep_repairing(self: &Arc<Self>) {
+        self.jobs.workers.start_after_pause(RepairScheduler(self.clone()));
     }
 
     /// The present recovery point (INV-REPAIR-1). It costs a short scan of every set.
@@ -339,13 +327,34 @@ impl Verifier {
                 RepairStep::None => continue,
                 RepairStep::First => complete_micros = None,
                 RepairStep::Weekly => {}
-                RepairStep::Continue(last) => {
-                    let JobView { arguments, started_micros, progress, .. } = last.clone();
-                    job = JobView { arguments, started_micros, progress, ..job };
-                }
+                RepairStep::Continue(last) => job = self.jobs.continuation(job, last),
             }
             let new = RepairRecord { scope, losses, job, complete_micros };
             self.replace_repair(&destination.id, old, &new).await?;
+        }
+        Ok(())
+    }
+}
+
+struct RepairScheduler(Arc<Verifier>);
+
+#[dyn_async]
+impl Worker for RepairScheduler {
+    fn name(&self) -> &'static str {
+        "replication-repair"
+    }
+
+    fn scope(&self) -> WorkerScope {
+        WorkerScope::OneNode
+    }
+
+    fn pause(&self) -> Duration {
+        CHECK_EVERY + CHECK_PER_DESTINATION * self.0.context.registry.all().len() as u32
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        if !self.0.context.registry.all().is_empty() {
+            self.0.start_due_repairs().await?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DestinationView, HealView, QuarantineView, SizesView};
+use super::{DestinationView, HealView, NodeWorkerView, QuarantineView, SizesView};
 
 /// A node's own condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +18,8 @@ pub struct NodeConditionView {
     pub heal: HealView,
     /// What it has on record as beyond repair.
     pub quarantine: QuarantineView,
+    /// Its background workers; none for an older release.
+    pub workers: Vec<NodeWorkerView>,
     /// What it takes on at a time.
     pub sizes: SizesView,
     /// Requests that it remembers as failed on its side, with a 5xx.

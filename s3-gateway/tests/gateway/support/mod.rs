@@ -13,6 +13,7 @@ use holdfast_admin::AdminConfig;
 use holdfast_engine::{ObjectStore, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Holder, Secret};
 use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
+use holdfast_services::{Services, ServicesConfig};
 use holdfast_types::{
     ClusterLevel,
     seam::{Clock, ManualClock, SeededRandom},
@@ -90,21 +91,32 @@ impl Harness {
         change: impl FnOnce(&mut GatewayConfig),
         change_admin: impl FnOnce(&mut AdminConfig),
     ) -> Self {
+        Self::build(ACCESS_KEY, store, manual, change, change_admin)
+    }
+
+    fn build(
+        root_name: &str,
+        store: Arc<dyn ObjectStore>,
+        manual: ManualClock,
+        change: impl FnOnce(&mut GatewayConfig),
+        change_admin: impl FnOnce(&mut AdminConfig),
+    ) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(manual.clone());
-        let root = RootCredentials::new(ACCESS_KEY, SECRET_KEY);
-        let mut config = GatewayConfig::new(root, clock, Arc::new(SeededRandom::new(8)));
+        let root = RootCredentials::new(root_name, SECRET_KEY);
+        let mut config = GatewayConfig::new(clock, Arc::new(SeededRandom::new(8)));
         change(&mut config);
         let mut admin = AdminConfig::new(store.clone(), &config);
         change_admin(&mut admin);
-        let service = service(store.clone(), config);
+        let mut shared = ServicesConfig::new(root, config.clock.clone(), config.random.clone());
+        shared.event_site.region.clone_from(&config.region);
+        let service = service(Services::new(store.clone(), &shared), config);
         holdfast_admin::install(&service, admin);
         Self { service, clock: manual, store }
     }
 
     /// Another gateway over the same store, which has this name for root.
     pub fn with_root(&self, name: &str) -> Self {
-        let root = RootCredentials::new(name, SECRET_KEY);
-        Self::over(self.store.clone(), self.clock.clone(), |config| config.root = root, |_| {})
+        Self::build(name, self.store.clone(), self.clock.clone(), |_| {}, |_| {})
     }
 
     /// A gateway with bucket `bkt`.

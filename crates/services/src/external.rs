@@ -6,7 +6,7 @@ use holdfast_engine::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
 use holdfast_macros::dyn_async;
 
-use super::{Users, users::UsersError};
+use crate::users::{Users, UsersError};
 
 /// A record outlasts a session by a week, so that most sign-ins write nothing.
 const RECORD_RESERVE_MICROS: u64 = 7 * 86_400 * 1_000_000;
@@ -28,7 +28,8 @@ pub trait LdapDirectory: Send + Sync + 'static {
 impl Users {
     /// Gives the access keys of an OpenID user the policies and claims of this sign-in, unless they
     /// were created through another client.
-    pub(crate) async fn record_openid_login(
+    #[dyn_async]
+    pub async fn record_openid_login(
         &self,
         name: &str,
         policies: &[String],
@@ -47,7 +48,8 @@ impl Users {
     }
 
     /// Makes sure that an LDAP user's record is current, and is kept until a session expires.
-    pub(crate) async fn record_ldap_login(
+    #[dyn_async]
+    pub async fn record_ldap_login(
         &self,
         name: &str,
         user: ExternalUser,

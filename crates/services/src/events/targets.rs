@@ -10,24 +10,20 @@ use std::{
     },
 };
 
-use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
-};
+use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_notify::{
-    event::EventSite,
     settings::{TargetName, TargetSettings},
     target::{EventTarget, TargetContext},
 };
-use holdfast_types::{ClusterLevel, OperationId, seam::Random};
+use holdfast_types::{ClusterLevel, seam::Random};
 use parking_lot::RwLock;
 
 use crate::{
-    config::GatewayConfig,
-    identity::{Users, users::fill},
+    config::ServicesConfig,
+    encrypted_entries::{EncryptedEntries, SealedEntries, parse},
+    users::{Users, fill},
 };
 
 /// The name of the document.
@@ -39,7 +35,7 @@ const TARGETS_MAX: usize = 100;
 /// The size of one target's settings, which keeps the document small.
 const SETTINGS_BYTES_MAX: usize = 8 << 10;
 
-type SealedTargets = Arc<BTreeMap<String, String>>;
+type SealedTargets = SealedEntries<String>;
 
 /// The targets as this node knows them.
 pub struct TargetRegistry {
@@ -49,25 +45,19 @@ pub struct TargetRegistry {
     random: Arc<dyn Random>,
     targets: RwLock<BTreeMap<String, Arc<EventTarget>>>,
     has_any: AtomicBool,
-    document: CachedDocument<SealedTargets>,
-    /// The version of the document that `targets` follows.
-    known: tokio::sync::Mutex<OperationId>,
+    document: EncryptedEntries<String>,
 }
 
 impl TargetRegistry {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
         users: Arc<Users>,
-        config: &GatewayConfig,
+        config: &ServicesConfig,
     ) -> Self {
         let context = TargetContext {
             guard: config.outbound.clone(),
             connector: config.connector.clone(),
-            site: EventSite {
-                region: config.region.clone(),
-                deployment_id: config.deployment_id.clone(),
-                endpoint: config.origin_endpoint.clone(),
-            },
+            site: config.event_site.clone(),
             clock: config.clock.clone(),
         };
         let targets = config.event_targets.iter().map(|(name, settings)| {
@@ -76,13 +66,14 @@ impl TargetRegistry {
         });
         let targets = RwLock::new(targets.collect());
         let has_any = AtomicBool::new(!config.event_targets.is_empty());
-        let document = CachedDocument::new(DOCUMENT, config.clock.clone());
+        let document = EncryptedEntries::new(DOCUMENT, store.clone(), config.clock.clone());
         let random = config.random.clone();
-        let known = OperationId::NIL.into();
-        Self { context, store, users, random, targets, has_any, document, known }
+        Self { context, store, users, random, targets, has_any, document }
     }
 
-    pub(crate) fn has_any(&self) -> bool {
+    /// Whether there is a target. Takes no lock.
+    #[inline]
+    pub fn has_any(&self) -> bool {
         self.has_any.load(Relaxed)
     }
 
@@ -105,20 +96,16 @@ impl TargetRegistry {
     /// When the store does not respond.
     #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
-        let mut known = self.known.lock().await;
-        let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
-        if version == *known {
-            return Ok(());
-        }
-        let keys = self.users.keys().await?;
-        let mut resealed = stored.clone();
+        self.document.refresh(&self.users, &|keys, stored| self.apply(keys, stored)).await
+    }
+
+    fn apply(&self, keys: &SealingKeys, stored: &mut BTreeMap<String, String>) {
         let mut targets = self.targets.read().clone();
         targets.retain(|name, target| target.is_from_environment || stored.contains_key(name));
-        for (text, sealed) in &*stored {
+        for (text, sealed) in stored {
             let opened = open(keys, text, sealed);
             if let Ok((settings, false)) = &opened {
-                Arc::make_mut(&mut resealed)
-                    .insert(text.clone(), seal(keys, text, settings, &*self.random));
+                *sealed = seal(keys, text, settings, &*self.random);
             }
             let settings = opened.map(|(settings, _)| settings);
             let is_kept = targets.get(text).is_some_and(|target| {
@@ -131,11 +118,6 @@ impl TargetRegistry {
         }
         self.has_any.store(!targets.is_empty(), Relaxed);
         *self.targets.write() = targets;
-        if resealed != stored {
-            self.document.replace(self, version, &resealed).await?;
-        }
-        *known = version;
-        Ok(())
     }
 
     /// Creates a target or changes some of its settings; without `changes`, removes it.
@@ -179,23 +161,9 @@ impl TargetRegistry {
             Ok(())
         };
         let site = self.users.site.begin_change().await?;
-        self.document.change(self, edit).await?;
+        self.document.change(edit).await?;
         self.users.site.end_change(&site).await?;
         self.refresh().await
-    }
-}
-
-impl DocumentOwner<SealedTargets> for TargetRegistry {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<SealedTargets, StoreError> {
-        parse(bytes.as_deref())
-    }
-
-    async fn encode(&self, stored: &SealedTargets) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**stored).expect("texts are JSON"))
     }
 }
 
@@ -211,7 +179,7 @@ pub fn decrypt_all(
         Ok((settings, _)) => Ok((name.clone(), settings)),
         Err(why) => Err(StoreError::InvalidRequest { message: format!("target {name}: {why}") }),
     };
-    parse(stored)?.iter().map(decrypt).collect()
+    parse::<String>(DOCUMENT, stored)?.iter().map(decrypt).collect()
 }
 
 /// The document that stores these targets.
@@ -223,13 +191,6 @@ pub fn encrypt_all(
 ) -> Vec<u8> {
     let sealed = targets.iter().map(|(name, settings)| (name, seal(keys, name, settings, random)));
     serde_json::to_vec(&sealed.collect::<BTreeMap<_, _>>()).expect("texts are JSON")
-}
-
-fn parse(bytes: Option<&[u8]>) -> Result<SealedTargets, StoreError> {
-    let Some(bytes) = bytes else { return Ok(Arc::default()) };
-    serde_json::from_slice(bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-        message: format!("cannot read the notification targets: {error}"),
-    })
 }
 
 fn seal(keys: &SealingKeys, name: &str, settings: &TargetSettings, random: &dyn Random) -> String {

@@ -34,10 +34,10 @@ use crate::settings_cache::SettingsCache;
 const BACKLOG_MAX: usize = 8192;
 
 /// The name of the last event that such a listener gets from a node.
-pub(crate) const OVERRUN: &str = "overrun";
+pub const OVERRUN: &str = "overrun";
 
 /// What S3 reports for an object that was stored without a content type.
-pub(crate) const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
+pub const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
 
 /// Matches events with rules, and passes them to targets and listeners.
 pub struct Notifier {
@@ -57,7 +57,7 @@ impl Notifier {
     }
 
     /// The targets whose rules select an event, each once with its first such rule.
-    pub(crate) fn recipients(
+    pub fn recipients(
         &self,
         settings: &BucketSettings,
         name: &str,
@@ -78,7 +78,7 @@ impl Notifier {
     }
 
     /// The note that makes the engine store the event of a write.
-    pub(crate) fn note(
+    pub fn note(
         &self,
         settings: &BucketSettings,
         name: &str,
@@ -90,16 +90,19 @@ impl Notifier {
         is_wanted.then(|| EventNote { name: name.into(), recipients, context: origin().encode() })
     }
 
-    pub(crate) const fn site(&self) -> &EventSite {
+    /// What events say about the cluster.
+    pub const fn site(&self) -> &EventSite {
         &self.targets.context.site
     }
 
-    pub(crate) fn has_listeners(&self) -> bool {
+    /// Whether a client listens to the events of this node.
+    #[inline]
+    pub fn has_listeners(&self) -> bool {
         Arc::strong_count(&self.listening) > 1
     }
 
     /// Passes an event to listeners, and to `recipients` without storing it.
-    pub(crate) fn announce(&self, mut event: ObjectEvent, recipients: Vec<EventRecipient>) {
+    pub fn announce(&self, mut event: ObjectEvent, recipients: Vec<EventRecipient>) {
         event.time_micros = self.targets.context.clock.wall_micros();
         if event.sequencer.is_empty() {
             event.sequencer = sequencer_at(event.time_micros);
@@ -115,7 +118,7 @@ impl Notifier {
     }
 
     /// Passes a finished deletion to listeners.
-    pub(crate) fn announce_deletion(
+    pub fn announce_deletion(
         &self,
         name: &str,
         bucket: &str,

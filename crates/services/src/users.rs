@@ -25,12 +25,9 @@ use holdfast_types::{
 use tokio::sync::OnceCell;
 
 use crate::{
-    error::rejected,
-    identity::{
-        Caller,
-        credentials::{ClusterSecrets, CredentialSource, RootCredentials},
-        site::{SiteDocument, parse_link_key},
-    },
+    caller::Caller,
+    credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    site::{SiteDocument, parse_link_key},
 };
 
 /// The name of the document.
@@ -43,7 +40,7 @@ const FRESH_MICROS: u64 = 3_000_000;
 const SEALING_KEY: &str = "sealing-key";
 
 /// How often it is looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Clocks that measure the same time may differ by this much of it.
 const SLACK: Duration = Duration::from_millis(100);
@@ -92,19 +89,9 @@ impl Users {
         Arc::new(Self { site, root, secrets, keys, store, clock, random, document })
     }
 
-    /// Looks at the directory every second, until nobody needs it any more. Must be called within a tokio runtime.
-    pub fn keep_fresh(self: &Arc<Self>) {
-        let users = Arc::downgrade(self);
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(LOOK_EVERY).await;
-                let Some(users) = users.upgrade() else { return };
-                let began = users.clock.boottime_micros();
-                if let Err(error) = users.confirmed_since(began).await {
-                    tracing::debug!(%error, "cannot check the user directory");
-                }
-            }
-        });
+    /// Reads the directory, so that requests find a recent copy.
+    pub(crate) async fn refresh(&self) -> Result<(), StoreError> {
+        self.confirmed_since(self.clock.boottime_micros()).await.map(drop)
     }
 
     /// The directory, confirmed within the last three seconds.
@@ -174,7 +161,7 @@ impl Users {
     ///
     /// # Errors
     /// When nobody can tell.
-    pub(crate) async fn signer(
+    pub async fn signer(
         &self,
         access_key: &str,
         token: Option<&str>,
@@ -187,7 +174,9 @@ impl Users {
             return match sessions::open(self.keys().await?, token, access_key, now) {
                 Ok(session) => self.of_session(session, now).await,
                 // SDKs ask for a new one then.
-                Err(SessionError::Expired) => Err(rejected("ExpiredToken", "")),
+                Err(SessionError::Expired) => {
+                    Err(StoreError::BodyRejected { code: "ExpiredToken", message: String::new() })
+                }
                 Err(_) => Ok(None),
             };
         }
@@ -203,7 +192,7 @@ impl Users {
     }
 
     /// What is found in the directory, or else in the newest one.
-    pub(crate) async fn find<T>(
+    pub async fn find<T>(
         &self,
         find: impl Fn(&Directory) -> Option<T>,
     ) -> Result<Option<T>, StoreError> {
@@ -240,7 +229,7 @@ impl Users {
     }
 
     /// Encrypts a value that any node can decrypt with [`SealingKeys::open_value`].
-    pub(crate) async fn encrypt(&self, context: &str, plain: &[u8]) -> Result<Vec<u8>, StoreError> {
+    pub async fn encrypt(&self, context: &str, plain: &[u8]) -> Result<Vec<u8>, StoreError> {
         let keys = self.keys().await?;
         Ok(keys.seal_value(context, plain, &mut |buffer| fill(&*self.random, buffer)))
     }

@@ -1,7 +1,6 @@
 //! This cluster's role in a pair of sites (`docs/standby.md`), as far as requests depend on it.
 //! `holdfast-admin` changes the role.
 
-pub(crate) mod access;
 mod state;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -21,10 +20,7 @@ use holdfast_types::{
 };
 
 pub(super) use self::state::parse_link_key;
-pub use self::{
-    access::revision_header,
-    state::{SiteLink, SiteState, link_access_key},
-};
+pub use self::state::{SiteLink, SiteState, link_access_key};
 
 const DOCUMENT: &str = "site";
 

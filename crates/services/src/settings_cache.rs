@@ -11,11 +11,11 @@ const BUCKETS_MAX: usize = 4096;
 
 /// What was read already, by the change that the settings are of.
 #[derive(Debug, Default)]
-pub(crate) struct SettingsCache<T>(RwLock<HashMap<OperationId, Arc<T>>>);
+pub struct SettingsCache<T>(RwLock<HashMap<OperationId, Arc<T>>>);
 
 impl<T> SettingsCache<T> {
     /// What `read` makes of the settings, or made of them before.
-    pub(crate) fn of(&self, settings: &BucketSettings, read: impl FnOnce() -> T) -> Arc<T> {
+    pub fn of(&self, settings: &BucketSettings, read: impl FnOnce() -> T) -> Arc<T> {
         if let Some(known) = self.0.read().get(&settings.id) {
             return known.clone();
         }

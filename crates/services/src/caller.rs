@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use holdfast_iam::directory::{self, Directory, sessions::Session};
 
-use crate::activity::Requester;
-
 /// Who sends a request. What he may do is looked up anew for each decision.
 #[derive(Clone, Debug, Default)]
 pub enum Caller {
@@ -45,15 +43,15 @@ impl Caller {
     }
 
     /// The temporary key that he signs with.
-    pub(crate) fn session(&self) -> Option<&Session> {
+    pub fn session(&self) -> Option<&Session> {
         match self {
             Self::Session(session) => Some(session),
             _ => None,
         }
     }
 
-    /// How somebody of the directory is told. One who left it a moment ago has no name.
-    pub(crate) fn introduction(&self, directory: &Directory) -> Option<Requester> {
+    /// The kind of identity and the user's name, which is empty if the user was just removed.
+    pub fn introduction(&self, directory: &Directory) -> Option<(&'static str, String)> {
         let (identity, user) = match self {
             Self::Anonymous | Self::Root => return None,
             Self::Site { .. } => ("site", "the other site"),
@@ -64,11 +62,11 @@ impl Caller {
                 ("access-key", key.map_or("", |key| directory.name_of(&key.parent)))
             }
         };
-        Some(Requester { identity, user: user.to_owned() })
+        Some((identity, user.to_owned()))
     }
 
     /// What a directory knows of a key or session that holds; `None` also for root and strangers, whom it does not know.
-    pub(crate) fn known_in<'a>(
+    pub fn known_in<'a>(
         &'a self,
         directory: &'a Directory,
         now_micros: u64,
@@ -81,7 +79,7 @@ impl Caller {
     }
 
     /// Why a directory that has his name does not know him.
-    pub(crate) fn why_unknown(&self, directory: &Directory) -> &'static str {
+    pub fn why_unknown(&self, directory: &Directory) -> &'static str {
         let (key, user) = match self {
             Self::Session(session) => (None, directory.name_of(&session.parent)),
             Self::Key(name) => {

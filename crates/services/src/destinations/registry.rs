@@ -5,21 +5,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
-};
+use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
-use holdfast_types::{ClusterLevel, OperationId, seam::Random};
+use holdfast_types::{ClusterLevel, seam::Random};
 use parking_lot::RwLock;
 
 use super::RemoteDestination;
 use crate::{
-    config::GatewayConfig,
-    identity::{Users, users::fill},
+    config::ServicesConfig,
+    encrypted_entries::{EncryptedEntries, SealedEntries},
+    users::{Users, fill},
 };
 
 const DOCUMENT: &str = "replication-destinations";
@@ -30,7 +27,7 @@ const DESTINATIONS_MAX: usize = 250;
 /// The size of one stored destination, which keeps the document small.
 const DESTINATION_BYTES_MAX: usize = 4 << 10;
 
-type SealedDestinations = Arc<BTreeMap<String, RemoteDestination>>;
+type SealedDestinations = SealedEntries<RemoteDestination>;
 
 /// The destinations as this node knows them.
 pub struct DestinationRegistry {
@@ -39,25 +36,22 @@ pub struct DestinationRegistry {
     random: Arc<dyn Random>,
     connector: Connector,
     opened: RwLock<BTreeMap<String, Arc<RemoteDestination>>>,
-    document: CachedDocument<SealedDestinations>,
-    /// The version of the document that `opened` follows.
-    known: tokio::sync::Mutex<OperationId>,
+    document: EncryptedEntries<RemoteDestination>,
 }
 
 impl DestinationRegistry {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
         users: Arc<Users>,
-        config: &GatewayConfig,
+        config: &ServicesConfig,
     ) -> Arc<Self> {
         Arc::new(Self {
-            store,
             users,
             random: config.random.clone(),
             connector: config.connector.clone().with_guard(config.outbound.clone()),
             opened: RwLock::default(),
-            document: CachedDocument::new(DOCUMENT, config.clock.clone()),
-            known: OperationId::NIL.into(),
+            document: EncryptedEntries::new(DOCUMENT, store.clone(), config.clock.clone()),
+            store,
         })
     }
 
@@ -92,29 +86,21 @@ impl DestinationRegistry {
     /// When the store does not respond.
     #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
-        let mut known = self.known.lock().await;
-        let DocumentCopy { content: stored, version, .. } = self.document.read(self).await?;
-        if version == *known {
-            return Ok(());
-        }
-        let keys = self.users.keys().await?;
-        let mut resealed = stored.clone();
+        self.document.refresh(&self.users, &|keys, stored| self.apply(keys, stored)).await
+    }
+
+    fn apply(&self, keys: &SealingKeys, stored: &mut BTreeMap<String, RemoteDestination>) {
         let mut opened = BTreeMap::new();
-        for (id, sealed) in &*stored {
+        for (id, sealed) in stored {
             let (secret_key, is_current) = open(keys, sealed).unwrap_or((String::new(), true));
             let destination = RemoteDestination { secret_key, ..sealed.clone() };
             if !is_current {
-                Arc::make_mut(&mut resealed).insert(id.clone(), self.seal(keys, &destination));
+                *sealed = self.seal(keys, &destination);
             }
             let unchanged = self.get(id).filter(|old| **old == destination);
             opened.insert(id.clone(), unchanged.unwrap_or_else(|| Arc::new(destination)));
         }
         *self.opened.write() = opened;
-        if resealed != stored {
-            self.document.replace(self, version, &resealed).await?;
-        }
-        *known = version;
-        Ok(())
     }
 
     /// An ID for a new destination.
@@ -152,7 +138,7 @@ impl DestinationRegistry {
             }
             Ok(())
         };
-        self.document.change(self, edit).await?;
+        self.document.change(edit).await?;
         self.refresh().await
     }
 
@@ -165,7 +151,7 @@ impl DestinationRegistry {
         let edit = |stored: &mut SealedDestinations| {
             Ok::<_, StoreError>(Arc::make_mut(stored).remove(id).is_some())
         };
-        let existed = self.document.change(self, edit).await?;
+        let existed = self.document.change(edit).await?;
         self.refresh().await?;
         Ok(existed)
     }
@@ -188,23 +174,6 @@ impl DestinationRegistry {
         let context = format!("{DOCUMENT} {}", destination.id);
         let sealed = keys.seal_value(&context, destination.secret_key.as_bytes(), random);
         RemoteDestination { secret_key: hex::encode(sealed), ..destination.clone() }
-    }
-}
-
-impl DocumentOwner<SealedDestinations> for DestinationRegistry {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<SealedDestinations, StoreError> {
-        let Some(bytes) = bytes else { return Ok(Arc::default()) };
-        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-            message: format!("cannot read the replication destinations: {error}"),
-        })
-    }
-
-    async fn encode(&self, stored: &SealedDestinations) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**stored).expect("plain values"))
     }
 }
 

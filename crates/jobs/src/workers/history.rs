@@ -1,0 +1,74 @@
+//! The results of a worker's rounds. Pure; times are microseconds of the monotonic clock.
+
+use holdfast_types::view::NodeWorkerView;
+
+use super::{election::FAILOVER_MICROS, worker::WorkerError};
+
+/// A failure of the store is logged once it has lasted this long.
+const STORE_GRACE_MICROS: u64 = 30_000_000;
+
+/// The shortest time between two warnings about one series of failures, if the cause has changed.
+const NEW_WARNING_MICROS: u64 = 10_000_000;
+
+/// The same, if it has not.
+const REMINDER_MICROS: u64 = 600_000_000;
+
+#[derive(Default)]
+pub(super) struct RoundHistory {
+    view: NodeWorkerView,
+    /// When the first round of the present series of failures began.
+    failing_since: Option<u64>,
+    /// The time and text of the last warning about that series.
+    warned: Option<(u64, String)>,
+}
+
+impl RoundHistory {
+    pub(super) fn view(&self, name: &str, now: u64) -> NodeWorkerView {
+        let failing_seconds = self.failing_since.map(|at| now.saturating_sub(at) / 1_000_000);
+        NodeWorkerView { name: name.to_owned(), failing_seconds, ..self.view.clone() }
+    }
+
+    /// Returns whether this is a change.
+    pub(super) fn set_active(&mut self, is_active: bool) -> bool {
+        if !is_active {
+            self.end_failures();
+            self.view.last_success_micros = None;
+        }
+        std::mem::replace(&mut self.view.is_active, is_active) != is_active
+    }
+
+    /// Returns whether this ends failures that were logged.
+    pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
+        self.view.last_success_micros = Some(wall_micros);
+        self.end_failures()
+    }
+
+    /// Returns whether a warning is due.
+    pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
+        let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
+        let view = &mut self.view;
+        view.last_error = error.to_string();
+        view.failures += 1;
+        view.panics += u64::from(matches!(error, WorkerError::Panicked(_)));
+        view.needs_failover =
+            lasted >= FAILOVER_MICROS && !matches!(error, WorkerError::Blocked(_));
+        let is_of_store = matches!(error, WorkerError::Store(_));
+        let is_due = match &self.warned {
+            None => !is_of_store || lasted >= STORE_GRACE_MICROS,
+            Some((at, text)) if is_of_store || *text == view.last_error => {
+                now >= at + REMINDER_MICROS
+            }
+            Some((at, _)) => now >= at + NEW_WARNING_MICROS,
+        };
+        if is_due {
+            self.warned = Some((now, view.last_error.clone()));
+        }
+        is_due
+    }
+
+    fn end_failures(&mut self) -> bool {
+        self.failing_since = None;
+        self.view.needs_failover = false;
+        self.warned.take().is_some()
+    }
+}

@@ -1,0 +1,19 @@
+//! Work that a node repeats for as long as it runs.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `worker` | [`Worker`], which each kind of work implements |
+//! | `runner` | [`WorkerRunner`]: timers, recovery from panics, and shutdown |
+//! | `election` | which node does the work that needs only one |
+//! | `history` | the results of a worker's rounds, and which of them are logged |
+
+mod election;
+mod history;
+mod runner;
+mod worker;
+
+pub use self::{
+    election::{PeerWorkers, WorkerPeers},
+    runner::WorkerRunner,
+    worker::{Worker, WorkerError, WorkerScope},
+};

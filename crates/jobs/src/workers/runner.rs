@@ -1,0 +1,188 @@
+//! Runs the workers of one process.
+
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    panic::AssertUnwindSafe,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures::FutureExt as _;
+use holdfast_macros::dyn_async;
+use holdfast_types::{seam::Clock, view::NodeWorkerView};
+use parking_lot::Mutex;
+use tokio::{task::JoinSet, time::timeout};
+
+use super::{
+    election::{WorkerElection, WorkerPeers},
+    history::RoundHistory,
+    worker::{Worker, WorkerError, WorkerScope},
+};
+
+/// Between rounds, a node checks this often whether the work is its own.
+const ELECTION_EVERY: Duration = Duration::from_secs(1);
+
+/// The pause after a panic.
+const RESTART_AFTER: Duration = Duration::from_secs(2);
+
+/// The workers of this process, and the results of their rounds.
+pub struct WorkerRunner {
+    clock: Arc<dyn Clock>,
+    before_round: Box<dyn Fn() + Send + Sync>,
+    election: OnceLock<WorkerElection>,
+    histories: Mutex<BTreeMap<&'static str, RoundHistory>>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl WorkerRunner {
+    /// A runner without workers or peers. `before_round` is for fault injection.
+    #[must_use]
+    pub fn new(clock: Arc<dyn Clock>, before_round: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
+        Arc::new(Self {
+            clock,
+            before_round,
+            election: OnceLock::new(),
+            histories: Mutex::default(),
+            tasks: Mutex::default(),
+        })
+    }
+
+    /// Shares the work with these nodes. Until then, only workers for every node run.
+    pub fn join_cluster(&self, peers: Arc<dyn WorkerPeers>) {
+        self.election.get_or_init(|| WorkerElection::new(peers, self.clock.clone()));
+    }
+
+    /// Starts a worker with a round. Needs a tokio runtime.
+    pub fn start(self: &Arc<Self>, worker: impl Worker) {
+        self.spawn(Duration::ZERO, Box::new(worker));
+    }
+
+    /// Starts a worker with a pause. Needs a tokio runtime.
+    pub fn start_after_pause(self: &Arc<Self>, worker: impl Worker) {
+        self.spawn(worker.pause(), Box::new(worker));
+    }
+
+    /// Stops all workers, also within a round.
+    pub fn stop(&self) {
+        self.tasks.lock().abort_all();
+    }
+
+    /// All workers, by name.
+    #[must_use]
+    pub fn views(&self) -> Vec<NodeWorkerView> {
+        let now = self.clock.monotonic_micros();
+        self.histories.lock().iter().map(|(name, history)| history.view(name, now)).collect()
+    }
+
+    /// Whether this node runs a worker at present.
+    #[must_use]
+    pub fn is_active(&self, name: &str) -> bool {
+        self.view(name).is_some_and(|view| view.is_active)
+    }
+
+    /// The error of a worker's last round, if that failed.
+    #[must_use]
+    pub fn current_error(&self, name: &str) -> Option<String> {
+        self.view(name).filter(|view| view.failing_seconds.is_some()).map(|view| view.last_error)
+    }
+
+    /// Whether another node is known to run a worker with success.
+    #[dyn_async]
+    pub async fn works_elsewhere(&self, name: &str) -> bool {
+        let Some(election) = self.election.get() else { return false };
+        election.works_elsewhere(name).await
+    }
+
+    pub(crate) fn has_peers(&self) -> bool {
+        self.election.get().is_some_and(|election| !election.peers.connected().is_empty())
+    }
+
+    fn view(&self, name: &str) -> Option<NodeWorkerView> {
+        Some(self.histories.lock().get(name)?.view(name, self.clock.monotonic_micros()))
+    }
+
+    fn spawn(self: &Arc<Self>, pause: Duration, worker: Box<dyn Worker>) {
+        let is_active = matches!(worker.scope(), WorkerScope::EveryNode);
+        self.update(worker.name(), |history| history.set_active(is_active));
+        self.tasks.lock().spawn(self.clone().supervise(worker, pause));
+    }
+
+    async fn supervise(self: Arc<Self>, mut worker: Box<dyn Worker>, mut pause: Duration) {
+        let name = worker.name();
+        loop {
+            let rounds = AssertUnwindSafe(self.run_rounds(&mut *worker, pause));
+            let Err(panic) = rounds.catch_unwind().await else { break };
+            let error = WorkerError::Panicked(panic_message(&*panic));
+            self.record_failure(name, &error, self.clock.monotonic_micros());
+            worker.reset();
+            tokio::time::sleep(RESTART_AFTER).await;
+            pause = Duration::ZERO;
+        }
+        self.histories.lock().remove(name);
+    }
+
+    async fn run_rounds(&self, worker: &mut dyn Worker, mut pause: Duration) {
+        let name = worker.name();
+        while !worker.is_finished() {
+            let rank = self.wait_for_round(worker, pause).await;
+            let began = self.clock.monotonic_micros();
+            (self.before_round)();
+            let outcome = worker.round().await;
+            if let Err(error) = &outcome {
+                self.record_failure(name, error, began);
+            } else if self.update(name, |it| it.record_success(self.clock.wall_micros())) {
+                tracing::info!("worker {name} works again");
+            }
+            // If the work fails everywhere, all nodes try it, so the later ones do so rarely.
+            pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
+        }
+    }
+
+    /// Waits until the pause is over and the work is this node's, and returns the node's rank.
+    async fn wait_for_round(&self, worker: &mut dyn Worker, mut pause: Duration) -> u32 {
+        if matches!(worker.scope(), WorkerScope::EveryNode) {
+            let _ = timeout(pause, worker.wait_for_trigger()).await;
+            return 0;
+        }
+        let name = worker.name();
+        loop {
+            let step = pause.min(ELECTION_EVERY);
+            let is_triggered = timeout(step, worker.wait_for_trigger()).await.is_ok();
+            pause -= step;
+            let rank = match self.election.get() {
+                Some(election) => election.rank(name, worker.scope()).await,
+                None => None,
+            };
+            if self.update(name, |history| history.set_active(rank.is_some())) {
+                match rank {
+                    None => worker.reset(),
+                    Some(0) => {}
+                    Some(_) => tracing::info!("worker {name} takes over from a failing node"),
+                }
+            }
+            match rank {
+                Some(rank) if is_triggered || pause.is_zero() => return rank,
+                Some(_) => {}
+                None => pause = ELECTION_EVERY,
+            }
+        }
+    }
+
+    fn record_failure(&self, name: &'static str, error: &WorkerError, began: u64) {
+        let now = self.clock.monotonic_micros();
+        match self.update(name, |history| history.record_failure(error, began, now)) {
+            true => tracing::warn!("worker {name}: {error}"),
+            false => tracing::debug!("worker {name}: {error}"),
+        }
+    }
+
+    fn update(&self, name: &'static str, edit: impl FnOnce(&mut RoundHistory) -> bool) -> bool {
+        edit(self.histories.lock().entry(name).or_default())
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("see the log").to_owned()
+}

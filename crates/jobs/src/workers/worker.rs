@@ -1,0 +1,67 @@
+//! The interface between a kind of background work and the runner.
+
+use std::time::Duration;
+
+use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
+
+/// Background work that is done in rounds.
+#[dyn_async]
+pub trait Worker: Send + 'static {
+    /// The name in `adminctl status workers`, in metrics and between nodes. It never changes.
+    fn name(&self) -> &'static str;
+
+    /// Where it runs.
+    fn scope(&self) -> WorkerScope {
+        WorkerScope::EveryNode
+    }
+
+    /// The pause before the next round, also after a failure.
+    fn pause(&self) -> Duration;
+
+    /// Does the work once.
+    async fn round(&mut self) -> Result<(), WorkerError>;
+
+    /// Ends a pause early by returning. Must be safe to cancel.
+    async fn wait_for_trigger(&mut self) {
+        std::future::pending::<()>().await;
+    }
+
+    /// Discards what it keeps between rounds, after a panic or when another node has the work.
+    fn reset(&mut self) {}
+
+    /// Whether no further round is needed.
+    fn is_finished(&self) -> bool {
+        false
+    }
+}
+
+/// The nodes that run a worker. Choosing one only avoids duplicate work: several run it during a
+/// failover or a partition, so its rounds must be safe to overlap.
+pub enum WorkerScope {
+    /// Every process that starts it.
+    EveryNode,
+    /// The first node by name that can do the work.
+    OneNode,
+    /// This node, if none of the nodes with these URLs can do the work.
+    After(Vec<String>),
+    /// Not this node.
+    Elsewhere,
+}
+
+/// Why a round did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub enum WorkerError {
+    /// The store failed. That is usual while nodes start, so it is logged only if it lasts.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Something else failed.
+    #[error("{0}")]
+    Failed(String),
+    /// The work waits for an operator, so no other node tries it.
+    #[error("{0}")]
+    Blocked(String),
+    /// The runner caught a panic with this message.
+    #[error("internal error (panic): {0}")]
+    Panicked(String),
+}

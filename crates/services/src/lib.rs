@@ -1,0 +1,36 @@
+//! The state that all nodes share, as one node holds it. The daemon builds one [`Services`], and
+//! passes it to the gateway, replication, administration and metrics. Never handles HTTP requests.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`users`] | [`Users`], the directory of users |
+//! | `caller`, `credentials` | the owner of an access key; root's keys and the cluster's secrets |
+//! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
+//! | [`site`] | the role in a pair of sites, and the other site's key |
+//! | [`events`] | bucket notifications: rules, targets and listeners |
+//! | [`destinations`] | the servers that buckets are replicated to |
+//! | `encrypted_entries` | the stored form of targets and destinations |
+//! | [`usage`] | the last known usage of all buckets |
+//! | [`settings_cache`] | parsed bucket settings |
+//! | `refresh` | the workers that keep this node's copies current |
+
+mod caller;
+mod config;
+mod credentials;
+pub mod destinations;
+mod encrypted_entries;
+pub mod events;
+mod external;
+mod refresh;
+mod services;
+pub mod settings_cache;
+pub mod site;
+pub mod usage;
+pub mod users;
+
+pub use caller::Caller;
+pub use config::ServicesConfig;
+pub use credentials::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use external::LdapDirectory;
+pub use services::Services;
+pub use users::Users;

@@ -1,0 +1,68 @@
+//! [`Services`], the one owner of the shared state.
+
+use std::sync::Arc;
+
+use holdfast_engine::ObjectStore;
+use holdfast_jobs::{Jobs, WorkerRunner};
+
+use crate::{
+    config::ServicesConfig,
+    destinations::DestinationRegistry,
+    events::{Notifier, TargetRegistry},
+    refresh::RefreshWorker,
+    site::SiteDocument,
+    usage::UsageCounter,
+    users::Users,
+};
+
+/// The cluster's shared state and background work, on this node.
+pub struct Services {
+    /// The store, without any request's permissions.
+    pub store: Arc<dyn ObjectStore>,
+    /// Everyone who may sign requests.
+    pub users: Arc<Users>,
+    /// Bucket notifications.
+    pub notifier: Arc<Notifier>,
+    /// The destinations of replication.
+    pub destinations: Arc<DestinationRegistry>,
+    /// The usage of the buckets.
+    pub usage: Arc<UsageCounter>,
+    /// Bucket jobs.
+    pub jobs: Arc<Jobs>,
+    /// The background workers.
+    pub workers: Arc<WorkerRunner>,
+}
+
+impl Services {
+    /// Reads and starts nothing yet.
+    #[must_use]
+    pub fn new(store: Arc<dyn ObjectStore>, config: &ServicesConfig) -> Arc<Self> {
+        let ServicesConfig { root, secrets, clock, random, node, workers, .. } = config;
+        let users =
+            Users::new(root.clone(), secrets.clone(), store.clone(), clock.clone(), random.clone());
+        let jobs =
+            Jobs::new(store.clone(), clock.clone(), random.clone(), node.clone(), workers.clone());
+        Arc::new(Self {
+            notifier: Notifier::new(TargetRegistry::new(store.clone(), users.clone(), config)),
+            destinations: DestinationRegistry::new(store.clone(), users.clone(), config),
+            usage: Arc::new(UsageCounter::new(store.clone(), clock.clone())),
+            workers: workers.clone(),
+            store,
+            users,
+            jobs,
+        })
+    }
+
+    /// The cluster's role in a pair of sites.
+    #[must_use]
+    pub fn site(&self) -> &SiteDocument {
+        &self.users.site
+    }
+
+    /// Starts to follow the changes that other nodes make. Needs a tokio runtime.
+    pub fn keep_fresh(&self) {
+        self.workers.start_after_pause(RefreshWorker::Users(self.users.clone()));
+        self.workers.start(RefreshWorker::EventTargets(self.notifier.clone()));
+        self.workers.start(RefreshWorker::Destinations(self.destinations.clone()));
+    }
+}

@@ -1,0 +1,33 @@
+//! The background workers of a node.
+
+use serde::{Deserialize, Serialize};
+
+/// One worker on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeWorkerView {
+    /// The same on all nodes and in all releases.
+    pub name: String,
+    /// False while this node leaves the work to another one.
+    pub is_active: bool,
+    /// Whether the next node should do the work too, because it keeps failing here.
+    pub needs_failover: bool,
+    /// For how long its rounds have been failing, if the last one failed.
+    pub failing_seconds: Option<u64>,
+    /// When a round last succeeded since it became active, in microseconds since the Unix epoch.
+    pub last_success_micros: Option<u64>,
+    /// The error of the last round that failed, even if later ones succeeded.
+    pub last_error: String,
+    /// Rounds that failed since the node started.
+    pub failures: u64,
+    /// Those of them that ended in a panic.
+    pub panics: u64,
+}
+
+impl NodeWorkerView {
+    /// Whether it is active, and its last round succeeded.
+    #[must_use]
+    pub const fn is_working(&self) -> bool {
+        self.is_active && self.failing_seconds.is_none() && self.last_success_micros.is_some()
+    }
+}

@@ -1,0 +1,101 @@
+"""Background workers: their status, their restart after a panic, and failover to another node."""
+
+import os
+import re
+import socket
+from pathlib import Path
+
+import pytest
+from harness import shared, until
+from replication import root_keys, with_keys
+from test_metrics import scrape
+from test_standby import Relay, add_user, can_sign_in, read, status, wait_caught_up, wait_for
+
+ON_ONE_NODE = {"site", "replication-repair", "replication-status", "event-backlog"}
+ON_EVERY_NODE = {"users", "event-targets", "destinations", "jobs", "lifecycle", "certificates", "layout"}
+
+
+def workers(cluster, node):
+    [report] = [it for it in cluster.ask("status", "workers") if it["node"] == cluster.endpoints[node - 1]]
+    return {worker["name"]: worker for worker in report["workers"]}
+
+
+def working(cluster, node):
+    found = workers(cluster, node).values()
+    return {it["name"] for it in found if it["last_success_micros"] and it["failing_seconds"] is None}
+
+
+def panicked(cluster, node):
+    return {name for name, worker in workers(cluster, node).items() if worker["panics"]}
+
+
+def nodes_by_name(cluster):
+    return [cluster.endpoints.index(url) + 1 for url in sorted(cluster.endpoints)]
+
+
+class NodeFilter(Relay):
+    """Closes the connections of one process at once."""
+
+    def __init__(self, cluster, pid):
+        self.process = Path("/proc", str(pid))
+        super().__init__(cluster)
+
+    def serve(self, near):
+        ends = f":{near.getpeername()[1]:04X} 0100007F:{near.getsockname()[1]:04X} "
+        inodes = [row.split()[9] for row in (self.process / "net/tcp").read_text().splitlines() if ends in row]
+        files = {Path(os.path.realpath(link)).name for link in (self.process / "fd").iterdir()}
+        if any(f"socket:[{inode}]" in files for inode in inodes):
+            near.close()
+        else:
+            super().serve(near)
+
+
+@pytest.mark.provokes(r"panicked at .*\n.*injected fault")
+def test_workers_that_panic_are_reported_replaced_and_restarted():
+    with shared(2, 2, scale="1/1024", env={"RUST_BACKTRACE": "0"}) as cluster:
+        first, second = nodes_by_name(cluster)
+        names = set(workers(cluster, first))
+        # Pools order the nodes as the layout does.
+        names -= set() if first == 1 else {"pools"}
+        assert names >= ON_ONE_NODE | ON_EVERY_NODE
+
+        def only_the_first_node_leads():
+            return working(cluster, first) >= names and not working(cluster, second) & ON_ONE_NODE
+
+        switch = cluster.dir / "faults" / f"panic-workers-{cluster.facts['nodes'][first - 1]['pid']}"
+        switch.touch()
+        until("each worker should panic", lambda: names <= panicked(cluster, first))
+        until("the second node should take over", lambda: working(cluster, second) >= ON_ONE_NODE)
+        problem = re.compile(r"worker users has failed for \d+ s .*injected fault")
+        until("it should be a problem", lambda: problem.search(cluster.adminctl("status", "problems").stdout))
+        assert re.search(r"site .* failing for .*injected fault", cluster.adminctl("status", "workers").stdout)
+        for metric in ("panics_total", "failures_total", "failing_seconds"):
+            assert re.search(rf'holdfast_background_{metric}{{worker="users"}} [1-9]', scrape(cluster, node=first)[1])
+
+        switch.unlink()
+        until("the workers should run again", only_the_first_node_leads, details=lambda: workers(cluster, first))
+        assert "worker users was restarted after a panic" in cluster.adminctl("status", "problems").stdout
+        assert cluster.log(first).count("worker users: internal error") == 1
+
+
+def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it():
+    with shared(2, 2) as primary, shared(1, 1) as standby:
+        first, second = nodes_by_name(primary)
+        relay = NodeFilter(standby, primary.facts["nodes"][first - 1]["pid"])
+        with_keys(primary, root_keys(standby), "site", "add", relay.url, node=second)
+        wait_caught_up(primary)
+
+        keys = add_user(primary, "ann")
+        primary.s3(first).create_bucket(Bucket="new")
+        primary.s3(second).put_object(Bucket="new", Key="key", Body=b"sent")
+        wait_caught_up(primary)
+        assert read(standby.s3(), "new", "key") == b"sent" and can_sign_in(standby, keys)
+        primary.adminctl("user", "disable", "ann")
+        until("the standby should refuse the user", lambda: not can_sign_in(standby, keys))
+
+        wait_for(primary, "the site should have no problem", lambda it: not it["problem"])
+        problems = primary.adminctl("status", "problems").stdout
+        assert f"{primary.endpoints[first - 1]}: cannot reach the other site" in problems
+        primary.adminctl("site", "switch", node=second)
+        assert (status(primary)["role"], status(standby)["role"]) == ("standby", "primary")
+        relay.listener.shutdown(socket.SHUT_RDWR)
