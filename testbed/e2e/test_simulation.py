@@ -87,6 +87,13 @@ def test_sites_converge_after_a_failover_under_faults(failover):
     simulate(f"--seeds 1 --replication {failover} --shapes 1x4 --faults kill --overlap 1 --wan-faults lossy")
 
 
+@pytest.mark.long("CI cuts a node of a real cluster off")
+@pytest.mark.timeout(3600)
+def test_a_switch_finishes_while_one_node_cannot_reach_the_standby():
+    summary = simulate("--seeds 1 --replication switch --shapes 3x1 --faults none --wan-faults node-cut")
+    assert summary["faults"]["wan-node-cut"] == 1, summary
+
+
 @pytest.mark.long("CI runs three seeds")
 @pytest.mark.timeout(3600)
 def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():

@@ -14,6 +14,9 @@ use crate::clock::RealClock;
 /// The connections that arrive at a port.
 pub type Listener = BoxStream<'static, io::Result<Box<dyn Connection>>>;
 
+/// The same, each with the number of the node that opened it.
+pub type NodeListener = BoxStream<'static, io::Result<(Box<dyn Connection>, usize)>>;
+
 /// The network and the wall clock of the machine on which clients run.
 #[derive(Clone)]
 pub struct ClientHost {

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use anyhow::Result;
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use holdfast_testbed::{
-    machines::{Action, ClientHost, LinkAction, Listener, Machines},
+    machines::{Action, ClientHost, LinkAction, Listener, Machines, NodeListener},
     simulate::{Scenario, Simulator},
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -77,6 +77,18 @@ impl Simulator for SimCluster {
     fn listen(&self, port: u16) -> BoxFuture<'_, io::Result<Listener>> {
         Box::pin(async move {
             Ok(self.network.listen(port).await?.map_ok(|(stream, _)| stream).boxed())
+        })
+    }
+
+    fn listen_to_nodes(&self, port: u16) -> BoxFuture<'_, io::Result<NodeListener>> {
+        Box::pin(async move {
+            let hosts: Vec<_> =
+                self.nodes.iter().map(|it| turmoil::lookup(it.name.as_str())).collect();
+            let arrivals = self.network.listen(port).await?.map_ok(move |(stream, client)| {
+                let index = hosts.iter().position(|host| *host == client.ip());
+                (stream, 1 + index.expect("only nodes connect"))
+            });
+            Ok(arrivals.boxed())
         })
     }
 

@@ -17,7 +17,7 @@ use super::{plan::Plan, selection::Workload};
 use crate::{
     admin::metrics,
     bench::{client::Target, sign::Credentials},
-    machines::{Action, ClientHost, DriveAction, Listener, Machines, NodeAction},
+    machines::{Action, ClientHost, DriveAction, Listener, Machines, NodeAction, NodeListener},
     torture::{
         BUCKET, Shared, availability::Outage, book::Book, events::Webhook, injector::Injector,
         lifecycle::DAY, moves, pace::Pace, wiping::unhealthy,
@@ -64,6 +64,9 @@ pub trait Simulator: Machines {
 
     /// Listens on a port of [`CLIENT_HOST`].
     fn listen(&self, port: u16) -> BoxFuture<'_, io::Result<Listener>>;
+
+    /// The same, for a port that only nodes connect to.
+    fn listen_to_nodes(&self, port: u16) -> BoxFuture<'_, io::Result<NodeListener>>;
 
     /// Sets the arguments and the environment for the later starts of a node.
     fn configure(&self, node: usize, args: Vec<String>, env: Vec<(String, String)>);

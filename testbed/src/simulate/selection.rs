@@ -124,6 +124,10 @@ pub(super) enum WanFaultKind {
     Late,
     /// Some writes fail for their sender, and arrive after all tombstones are purged.
     VeryLate,
+    /// The requests of one node fail, from the setup until the last wave has ended.
+    NodeCut,
+    /// The same, but they get no response.
+    NodeStall,
 }
 
 /// Limits on what a seed picks.

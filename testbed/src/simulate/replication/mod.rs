@@ -7,6 +7,7 @@
 //! | `scenario` | The phases of one run |
 //! | `pair` | The state that all parts of a run share |
 //! | `wan` | The network between the clusters, which loses and delays requests |
+//! | `isolation` | A lasting fault of one node's link to the other side |
 //! | `operator` | The admin requests |
 //! | `failover` | Switching sites, and promoting the standby |
 //! | `writer` | The clients |
@@ -15,6 +16,7 @@
 
 mod failover;
 mod history;
+mod isolation;
 mod operator;
 mod pair;
 mod plan;

@@ -16,6 +16,9 @@ pub(super) const WAVES: usize = 2;
 /// The faults of the second cluster are numbered from here, and those of the WAN from twice this.
 const FAULT_NUMBERS: usize = 100;
 
+/// The faults that last through all waves.
+const LASTING: [WanFaultKind; 2] = [WanFaultKind::NodeCut, WanFaultKind::NodeStall];
+
 /// A fault of the network between the clusters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WanFault {
@@ -26,6 +29,15 @@ pub(super) struct WanFault {
     pub side: usize,
 }
 
+/// A node of the first side whose requests do not reach the other side.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct IsolatedNode {
+    pub number: usize,
+    pub kind: WanFaultKind,
+    /// Counted from 1.
+    pub node: usize,
+}
+
 /// One run.
 #[derive(Clone, Debug)]
 pub(in crate::simulate) struct PairPlan {
@@ -33,6 +45,7 @@ pub(in crate::simulate) struct PairPlan {
     pub(super) seed: u64,
     pub(super) mode: Replication,
     pub(super) wan_faults: [WanFault; WAVES],
+    pub(super) isolated: Option<IsolatedNode>,
     /// Whether one body is large enough for the sender's second queue.
     pub(super) has_large_body: bool,
     /// Whether the bucket without versions has versioning suspended, instead of never enabled.
@@ -50,6 +63,7 @@ impl PairPlan {
         let mut plan = Self {
             seed,
             mode,
+            isolated: None,
             sides: [draw_side(seed, 0, selection), draw_side(!seed, FAULT_NUMBERS, selection)],
             has_large_body: random.random_ratio(1, 6),
             is_suspended: random.random_ratio(1, 3) && mode != Replication::Mirror,
@@ -59,6 +73,7 @@ impl PairPlan {
                 draw_wan_fault(wave, mode, selection, &mut random)
             }),
         };
+        plan.isolated = draw_isolated(plan.sides[0].nodes(), selection, &mut random);
         plan.sides.iter_mut().for_each(|side| side.mix.is_suspended = plan.is_suspended);
         plan
     }
@@ -91,6 +106,24 @@ fn draw_side(seed: u64, first_number: usize, selection: &Selection) -> Plan {
     plan
 }
 
+fn draw_isolated(
+    nodes: usize,
+    selection: &Selection,
+    random: &mut ChaCha8Rng,
+) -> Option<IsolatedNode> {
+    let number = 2 * FAULT_NUMBERS + WAVES;
+    // Stalls take minutes to time out, which multiplies the cost of a run.
+    let usual =
+        (selection.wan_faults.is_empty() && random.random()).then_some(WanFaultKind::NodeCut);
+    let mut kinds = LASTING.to_vec();
+    kinds.retain(|kind| usual == Some(*kind) || selection.wan_faults.contains(kind));
+    let kind = *kinds.choose(random)?;
+    // The first node runs the cluster's workers.
+    let node = if random.random() { 1 } else { random.random_range(1..=nodes) };
+    let is_possible = nodes > 1 && !selection.drop_faults.contains(&number);
+    is_possible.then_some(IsolatedNode { number, kind, node })
+}
+
 fn draw_wan_fault(
     wave: usize,
     mode: Replication,
@@ -108,9 +141,10 @@ fn draw_wan_fault(
     let kind = selection.wan_faults.choose(random).copied().unwrap_or(usual);
     // A cut outlasts the 10 s in which a tombstone refuses replicas, and the retry after them.
     let seconds = if [Cut, OneWayCut].contains(&kind) { 25..40 } else { 5..20 };
+    let is_dropped = selection.drop_faults.contains(&number) || LASTING.contains(&kind);
     WanFault {
         number,
-        kind: if selection.drop_faults.contains(&number) { WanFaultKind::None } else { kind },
+        kind: if is_dropped { WanFaultKind::None } else { kind },
         length: Duration::from_secs(random.random_range(seconds)),
         side: random.random_range(0..2),
     }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::{
     failover,
     history::ALL_DUE,
-    operator,
+    isolation, operator,
     pair::{POLL_INTERVAL, Pair, wait_for},
     plan::{PairPlan, WanFault},
     snapshot::Snapshot,
@@ -91,6 +91,9 @@ async fn run_faults(pair: &Pair) -> Result<()> {
                 .await?;
         }
     }
+    if let Some(fault) = pair.plan.isolated {
+        isolation::begin(pair, fault).boxed_local().await?;
+    }
     run_waves(pair, 0).await?;
     if mode == Replication::Switch {
         tokio::try_join!(run_waves(pair, 1), failover::switch(pair).boxed_local())?;
@@ -100,6 +103,7 @@ async fn run_faults(pair: &Pair) -> Result<()> {
     } else {
         run_waves(pair, 1).await?;
     }
+    pair.wan.isolate(None);
     pair.sides.iter().for_each(|side| side.shared.pace.stop());
     Ok(())
 }

@@ -19,7 +19,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{sleep, timeout};
 
-use super::plan::WanFault;
+use super::plan::{IsolatedNode, WanFault};
 use crate::{
     bench::client::Target,
     simulate::{CLIENT_HOST, cluster::SimulatedCluster, selection::WanFaultKind},
@@ -59,6 +59,7 @@ struct WanState {
     random: ChaCha8Rng,
     /// The current fault, and its end.
     fault: Option<(WanFault, Instant)>,
+    isolated: Option<IsolatedNode>,
     kept: Vec<(Target, Buffered)>,
     /// When the last request for a bucket arrived or will arrive, and its request line.
     last_request: (Instant, String),
@@ -69,6 +70,7 @@ impl Wan {
         Arc::new(Self(Mutex::new(WanState {
             random: ChaCha8Rng::seed_from_u64(seed),
             fault: None,
+            isolated: None,
             kept: Vec::new(),
             last_request: (Instant::now(), String::new()),
         })))
@@ -82,14 +84,17 @@ impl Wan {
     ) -> Result<Vec<String>> {
         let mut urls = Vec::new();
         for (port, node) in (FIRST_PORT + 100 * side..).zip(cluster.shared.targets.clone()) {
-            let mut listener = cluster.simulator.listen(port as u16).await?;
+            let mut listener = cluster.simulator.listen_to_nodes(port as u16).await?;
             let wan = self.clone();
-            let service = service_fn(move |request| wan.clone().relay(side, node.clone(), request));
             tokio::spawn(async move {
                 while let Some(accepted) = listener.next().await {
-                    let Ok(stream) = accepted else { continue };
+                    let Ok((stream, sender)) = accepted else { continue };
+                    let wan = wan.clone();
+                    let node = node.clone();
+                    let relay =
+                        move |request| wan.clone().relay(sender, side, node.clone(), request);
                     let builder = server::conn::http1::Builder::new();
-                    tokio::spawn(builder.serve_connection(TokioIo::new(stream), service.clone()));
+                    tokio::spawn(builder.serve_connection(TokioIo::new(stream), service_fn(relay)));
                 }
             });
             urls.push(format!("http://{CLIENT_HOST}:{port}"));
@@ -100,6 +105,15 @@ impl Wan {
     /// Begins or ends a fault.
     pub(super) fn set_fault(&self, fault: Option<WanFault>) {
         self.state().fault = fault.map(|fault| (fault, Instant::now() + fault.length));
+    }
+
+    /// Begins or ends the lasting fault.
+    pub(super) fn isolate(&self, fault: Option<IsolatedNode>) {
+        self.state().isolated = fault;
+    }
+
+    fn isolation_of(&self, node: usize) -> Option<WanFaultKind> {
+        self.state().isolated.filter(|fault| fault.node == node).map(|fault| fault.kind)
     }
 
     /// The last request for a bucket, unless it arrived more than `time` ago.
@@ -124,12 +138,19 @@ impl Wan {
     /// An error breaks the sender's connection.
     async fn relay(
         self: Arc<Self>,
+        sender: usize,
         side: usize,
         node: Target,
         request: Request<Incoming>,
     ) -> Result<Response<Full<Bytes>>> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, Full::new(body.collect().await?.to_bytes()));
+        if self.isolation_of(sender).is_some() {
+            while self.isolation_of(sender) == Some(WanFaultKind::NodeStall) {
+                sleep(Duration::from_secs(1)).await;
+            }
+            bail!("the sender is cut off");
+        }
         let fate = self.state().admit(side, &request);
         match fate {
             Fate::Forwarded(delay) => {
