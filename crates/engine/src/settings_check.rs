@@ -7,7 +7,7 @@ use holdfast_types::ClusterLevel;
 use crate::{
     bucket_lock,
     error::StoreError,
-    replication::ReplicationConfig,
+    replication::{ReplicationConfig, SiteRole, SiteSetting},
     settings::{
         BucketSettings, OBJECT_LOCK, REPLICATION, SETTINGS_BYTES_MAX, SITE, VERSIONING, Versioning,
     },
@@ -24,8 +24,10 @@ pub fn check_change(
     level: ClusterLevel,
 ) -> Result<(), StoreError> {
     check_origin(before, after)?;
-    bucket_lock::check_settings(before.contains_key(OBJECT_LOCK), after)?;
-    check_transition(Versioning::of(before), after, level)?;
+    let none = BTreeMap::new();
+    let binding = if ends_rejoin(before, after) { &none } else { before };
+    bucket_lock::check_settings(binding.contains_key(OBJECT_LOCK), after)?;
+    check_transition(Versioning::of(binding), after, level)?;
     let needed = ClusterLevel::RECOVERY;
     let is_new = |name: &str| after.contains_key(name) && !before.contains_key(name);
     if level < needed && (is_new(REPLICATION) || is_new(SITE)) {
@@ -33,6 +35,14 @@ pub fn check_change(
     }
     ReplicationConfig::check(Versioning::of(before), after)?;
     check_size(after)
+}
+
+/// Whether a former primary opens the bucket to the new one. It has removed the versions that
+/// differ by then, so it may undo versioning and object lock, too (INV-LOCK-3).
+fn ends_rejoin(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> bool {
+    let standby_term =
+        |texts| SiteSetting::of(texts).filter(|it| it.role == SiteRole::Standby).map(|it| it.term);
+    standby_term(before) == Some(0) && standby_term(after) > Some(0)
 }
 
 /// Fails unless a bucket's versioning may change from `before` to what `settings` say.

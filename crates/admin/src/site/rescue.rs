@@ -4,18 +4,18 @@
 //! reached. It deletes the originals, because a later `null` version or later tags would win over
 //! the primary's. A bucket is opened to the primary only afterwards (INV-SITE-4).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::{
     ObjectStore, StoreError,
-    api::{DeleteKey, ListedObject, ListedVersion, ObjectAttributes},
+    api::{DeleteKey, GetObject, ListedObject, ListedVersion, ObjectAttributes},
     replication::SiteSetting,
     settings::BucketSettings,
     settings_check::check_change,
-    shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, SITE_SOURCE, is_shared, shared_settings},
 };
-use holdfast_types::limits::PAGE_KEYS_MAX;
+use holdfast_types::{DriveState, limits::PAGE_KEYS_MAX};
 
 use super::{
     buckets::{self, BucketTexts},
@@ -28,6 +28,10 @@ use super::{
 use crate::operations::Admin;
 
 const MOVES_AT_ONCE: usize = 8;
+
+/// A version counts as unreadable after this many failed reads, which outlast a brief fault.
+const UNREADABLE_READS: u32 = 3;
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Lists the users and settings that the primary will replace, and rescues all remaining buckets.
 pub(super) async fn rescue_all(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
@@ -53,69 +57,161 @@ async fn rescue(
     let term = peer.state.term;
     let theirs: Option<BucketTexts> =
         peer.call(admin, LinkRequest::Settings(bucket.to_owned())).await?;
-    // Versioning and object lock cannot be turned off, so such a bucket is recreated.
-    let is_kept = theirs.is_some_and(|theirs| {
+    let level = admin.store.level();
+    let mut theirs = theirs.filter(|theirs| {
+        let mut opened = settings.texts.clone();
+        open(&mut opened, term, Some(theirs));
         theirs.get(SITE_BUCKET) == settings.texts.get(SITE_BUCKET)
-            && check_change(&shared_settings(&settings.texts), &theirs, admin.store.level()).is_ok()
+            && !theirs.contains_key(SITE_LOCAL)
+            && check_change(&settings.texts, &opened, level).is_ok()
     });
-    let next = is_kept.then(VersionMarker::default);
-    let mut primary = PrimaryVersions { admin, peer, bucket, listed: BTreeSet::new(), next };
     let store = buckets::while_unchanged(admin, settings);
     let target = RescueBucket::new(admin, term);
-    let mut request = first_page(bucket, PAGE_KEYS_MAX);
-    loop {
-        let page = store.list_versions(request.clone()).await?;
-        let mut moves = Vec::new();
-        for version in &page.versions {
-            if !primary.contains(version).await? {
-                moves.push(Box::pin(move_version(&*store, &target, bucket, version)));
-            }
-        }
-        let notes: Vec<Option<String>> =
-            stream::iter(moves).buffer_unordered(MOVES_AT_ONCE).try_collect().await?;
-        admin.site_progress.add_notes(term, notes.into_iter().flatten().collect()).await?;
-        let Some(next) = page.next else { break };
-        (request.list.after, request.after_version) = next;
+    let mover = VersionMover { admin, peer, store: &*store, target, bucket };
+    let has_leftovers = mover.move_all(theirs.is_some()).await?;
+    // If the primary's settings cannot hold the leftovers, the bucket is given up as a whole.
+    let own = shared_settings(&settings.texts);
+    if theirs.take_if(|it| has_leftovers && check_change(&own, it, level).is_err()).is_some() {
+        mover.move_all(false).await?;
     }
-    let open = |texts: &mut BucketTexts| {
-        SiteSetting { term, ..SiteSetting::of(texts).unwrap_or_default() }.store(texts);
-        texts.remove(SITE_SOURCE);
-        if !is_kept {
-            texts.remove(SITE_BUCKET);
-        }
+    let edit = |texts: &mut BucketTexts| {
+        open(texts, term, theirs.as_ref());
         Ok(())
     };
-    store.configure(bucket, &open).await
+    store.configure(bucket, &edit).await
 }
 
-/// Saves and deletes a version, and returns what the operator should know about it.
-async fn move_version(
-    store: &dyn ObjectStore,
-    target: &RescueBucket<'_>,
-    bucket: &str,
-    ListedVersion { object, is_delete_marker, .. }: &ListedVersion,
-) -> Result<Option<String>, StoreError> {
-    let key = String::from_utf8_lossy(&object.key);
-    let subject = format!("version {} of {bucket}/{key}", object.version);
-    if object.has_customer_key() {
-        return Ok(Some(format!(
-            "bucket {bucket} keeps its SSE-C objects, which cannot be copied"
-        )));
-    }
-    let note = if *is_delete_marker {
-        Some(format!("{subject} was a delete marker that the primary does not have"))
+/// Opens a bucket to the primary, which has it with the settings `theirs`, or else will delete it.
+fn open(texts: &mut BucketTexts, term: u64, theirs: Option<&BucketTexts>) {
+    SiteSetting { term, ..SiteSetting::of(texts).unwrap_or_default() }.store(texts);
+    texts.remove(SITE_SOURCE);
+    if let Some(theirs) = theirs {
+        // Only this change can turn versioning or object lock off.
+        texts.retain(|name, _| !is_shared(name));
+        texts.extend(theirs.clone());
     } else {
-        let saved = target.save(bucket, object).await;
-        let renamed = saved.map_err(|error| refused(format!("cannot save {subject}: {error}")))?;
-        renamed.map(|name| format!("{subject} is saved as {name}, because its key is too long"))
-    };
-    let version = Some(object.version);
-    let key = DeleteKey { key: object.key.clone(), version, ..DeleteKey::default() };
-    match store.delete_object(bucket, key).await {
-        Err(StoreError::ObjectLocked { .. }) => {
-            Ok(Some(format!("{subject} is saved, and also stays in place because it is locked")))
+        texts.remove(SITE_BUCKET);
+    }
+}
+
+struct VersionMover<'a> {
+    admin: &'a Admin,
+    peer: &'a SitePeer,
+    store: &'a dyn ObjectStore,
+    target: RescueBucket<'a>,
+    bucket: &'a str,
+}
+
+struct MoveOutcome {
+    /// What the operator should know about the version.
+    note: Option<String>,
+    /// Whether it stays in place, and needs versioning or object lock.
+    is_leftover: bool,
+}
+
+impl VersionMover<'_> {
+    /// Moves the versions that the primary lacks, and returns whether there are leftovers.
+    async fn move_all(&self, is_at_primary: bool) -> Result<bool, StoreError> {
+        let Self { admin, peer, store, bucket, .. } = *self;
+        let next = is_at_primary.then(VersionMarker::default);
+        let mut primary = PrimaryVersions { admin, peer, bucket, listed: BTreeSet::new(), next };
+        let mut request = first_page(bucket, PAGE_KEYS_MAX);
+        let mut has_leftovers = false;
+        loop {
+            let page = store.list_versions(request.clone()).await?;
+            let mut moves = Vec::new();
+            for version in &page.versions {
+                if !primary.contains(version).await? {
+                    let object = &version.object;
+                    let hides_primary = object.version.is_null() && primary.has_key(&object.key);
+                    moves.push(Box::pin(self.move_version(version, hides_primary)));
+                }
+            }
+            let outcomes: Vec<_> =
+                stream::iter(moves).buffer_unordered(MOVES_AT_ONCE).collect().await;
+            // A retry does not see the moved versions again, so their notes come before any error.
+            let notes = outcomes.iter().flatten().filter_map(|it| it.note.clone()).collect();
+            admin.site_progress.add_notes(peer.state.term, notes).await?;
+            for outcome in outcomes {
+                has_leftovers |= outcome?.is_leftover;
+            }
+            let Some(next) = page.next else { return Ok(has_leftovers) };
+            (request.list.after, request.after_version) = next;
         }
-        outcome => outcome.map(|_| note),
+    }
+
+    /// Saves and deletes a version. An unreadable one is deleted only if it `hides_primary`.
+    async fn move_version(
+        &self,
+        ListedVersion { object, is_delete_marker, .. }: &ListedVersion,
+        hides_primary: bool,
+    ) -> Result<MoveOutcome, StoreError> {
+        let bucket = self.bucket;
+        let key = String::from_utf8_lossy(&object.key);
+        let subject = format!("version {} of {bucket}/{key}", object.version);
+        let is_locked = object.attributes.as_ref().is_some_and(|it| it.lock.protects());
+        let is_leftover = is_locked || !object.version.is_null();
+        let stays = |note| Ok(MoveOutcome { note: Some(note), is_leftover });
+        if object.has_customer_key() {
+            return stays(format!(
+                "bucket {bucket} keeps its SSE-C objects, which cannot be copied"
+            ));
+        }
+        let note = if *is_delete_marker {
+            Some(format!("{subject} was a delete marker that the primary does not have"))
+        } else {
+            match self.target.save(bucket, object).await {
+                Ok(renamed) => renamed.map(|name| {
+                    format!("{subject} is saved as {name}, because its key is too long")
+                }),
+                Err(error) if self.is_unreadable(object).await => {
+                    let note = format!("{subject} is unreadable, and is not saved: {error}");
+                    if is_locked || !hides_primary {
+                        return stays(note);
+                    }
+                    Some(note)
+                }
+                Err(error) => return Err(refused(format!("cannot save {subject}: {error}"))),
+            }
+        };
+        let version = Some(object.version);
+        let key = DeleteKey { key: object.key.clone(), version, ..DeleteKey::default() };
+        match self.store.delete_object(bucket, key).await {
+            Err(StoreError::ObjectLocked { .. }) => {
+                stays(format!("{subject} is saved, and also stays in place because it is locked"))
+            }
+            outcome => outcome.map(|_| MoveOutcome { note, is_leftover: false }),
+        }
+    }
+
+    /// Whether waiting cannot help: reads keep failing although every drive serves.
+    async fn is_unreadable(&self, object: &ListedObject) -> bool {
+        use StoreError::{BelowQuorum, Internal, NoSuchKmsKey};
+        let serves = |state| matches!(state, DriveState::Healthy | DriveState::Retired);
+        for _ in 0..UNREADABLE_READS {
+            let outcome = self.read(object).await;
+            if !matches!(outcome, Err(BelowQuorum { .. } | Internal { .. } | NoSuchKmsKey { .. })) {
+                return false;
+            }
+            let cluster = self.admin.cluster().await.ok();
+            if !cluster.is_some_and(|it| it.drives.iter().all(|drive| serves(drive.state))) {
+                return false;
+            }
+            tokio::time::sleep(UNREADABLE_PAUSE).await;
+        }
+        true
+    }
+
+    async fn read(&self, object: &ListedObject) -> Result<(), StoreError> {
+        let get = GetObject {
+            bucket: self.bucket.to_owned(),
+            key: object.key.clone(),
+            version: Some(object.version),
+            ..GetObject::default()
+        };
+        let mut body = self.store.get_object(get).await?.body;
+        while body.try_next().await?.is_some() {}
+        Ok(())
     }
 }
 
@@ -140,6 +236,12 @@ impl PrimaryVersions<'_> {
             self.next = page.next;
         }
         Ok(self.listed.contains(&wanted))
+    }
+
+    /// Whether the primary has any version of the key that was last asked for.
+    fn has_key(&self, key: &[u8]) -> bool {
+        let first = (String::from_utf8_lossy(key).into_owned(), String::new());
+        self.listed.range(&first..).next().is_some_and(|(key, _)| *key == first.0)
     }
 }
 
