@@ -41,6 +41,9 @@ pub(crate) enum SiteCommand {
         cancel: bool,
     },
     /// Make this standby the primary, because the primary is lost or unreachable.
+    ///
+    /// If the standby refuses a primary that has lost data, run this at the site whose data and
+    /// users you want to keep.
     Promote {
         /// Accept that changes after the recovery point may be missing.
         #[arg(long)]
@@ -90,7 +93,11 @@ pub(crate) async fn run(
             if before.role == ClusterRole::Standby {
                 eprintln!("This cluster is the standby already. To switch back, use the primary.");
             }
-            wait_until_standby(client, post(client, "switch", &[]).await?).await?
+            let view = post(client, "switch", &[]).await?;
+            for destination in &view.stopped_destinations {
+                eprintln!("warning: the {destination} stops while this cluster is the standby");
+            }
+            wait_until_standby(client, view).await?
         }
         SiteCommand::Promote { force: true } => post(client, "promote", &[]).await?,
         SiteCommand::Promote { force: false } => {
@@ -152,8 +159,9 @@ async fn wait_until_standby(client: &Client, mut view: SiteView) -> Result<SiteV
     let mut shown = None;
     let mut problem_polls = 0;
     while matches!(view.role, Draining | HandingOver | Rejoining) {
-        if shown.replace(view.role) != Some(view.role) {
-            eprintln!("This cluster is {}.", view.role.description());
+        let role = role_of(&view);
+        if shown.replace(role) != Some(role) {
+            eprintln!("This cluster is {role}.");
         }
         problem_polls = if view.problem.is_empty() { 0 } else { problem_polls + 1 };
         if problem_polls > PROBLEM_POLLS_MAX {
@@ -180,15 +188,27 @@ pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<
 
 /// The role and the recovery point in one line.
 pub(crate) fn summary(view: &SiteView) -> String {
-    format!("{}, and the recovery point is {}", view.role.description(), recovery_point(view))
+    format!("{}, and the recovery point is {}", role_of(view), recovery_point(view))
+}
+
+/// A sentence for each mirror or bucket destination that gets no changes.
+pub(crate) fn stopped_destinations(view: &SiteView) -> impl Iterator<Item = String> {
+    view.stopped_destinations
+        .iter()
+        .map(|it| format!("{it}; to continue it, add it at the primary"))
+}
+
+const fn role_of(view: &SiteView) -> &'static str {
+    if view.is_comparing { "comparing both sites for a switch" } else { view.role.description() }
 }
 
 fn describe(view: &SiteView) -> String {
-    let role = view.role.description();
+    let role = role_of(view);
     if view.role == ClusterRole::None {
         return format!("this cluster is {role}; `adminctl site add URL` adds a standby");
     }
-    let access = if view.role.accepts_changes() { "accepts writes" } else { "read-only" };
+    let is_writable = view.role.accepts_changes() || view.is_comparing;
+    let access = if is_writable { "accepts writes" } else { "read-only" };
     let promotion = |at| format!("with every write that was acknowledged before {}", time(at));
     let rows = [
         ("this cluster", format!("{role} ({access}), term {}", view.term)),
@@ -198,7 +218,8 @@ fn describe(view: &SiteView) -> String {
         ("problem", view.problem.clone()),
         ("rescue bucket", view.rescue_bucket.clone()),
     ];
-    let rows = rows.into_iter().chain(view.notes.iter().map(|note| ("note", note.clone())));
+    let rows = rows.into_iter().chain(stopped_destinations(view).map(|text| ("stopped", text)));
+    let rows = rows.chain(view.notes.iter().map(|note| ("note", note.clone())));
     let rows = rows.filter(|(_, text)| !text.is_empty());
     rows.map(|(name, text)| format!("{name:<16}{text}")).collect::<Vec<_>>().join("\n")
 }

@@ -1,16 +1,19 @@
-"""A primary loses a pool, and with it a part of the changes that wait for its standby."""
+"""A primary or its standby loses a pool."""
 
 import json
 import os
 
+import pytest
 from harness import BIN, run, shared, until
-from replication import root_keys
+from replication import root_keys, with_keys
 from test_pool_recovery import Site
 from test_pools import ROOT, fill, stored
+from test_standby import keys_in, read, refusal, wait_caught_up, wait_for
 
 
-def test_an_abandoned_pool_ends_the_recovery_point_until_a_repair_that_removes_nothing(start, folder):
-    """INV-REPAIR-1 and INV-REPAIR-2."""
+@pytest.mark.parametrize("kept", ["standby", pytest.param("primary", marks=pytest.mark.long)])
+def test_a_primary_that_abandons_a_pool_is_refused_and_nothing_is_lost(start, folder, kept):
+    """INV-REPAIR-1, INV-REPAIR-2 and INV-SITE-6."""
     primary = Site(start, folder, [2, 2]).form()
     admin = primary.admin()
     objects = fill(primary.s3(), 30)
@@ -28,6 +31,44 @@ def test_an_abandoned_pool_ends_the_recovery_point_until_a_repair_that_removes_n
         admin("pool", "abandon", 1, "--yes")
         assert status()["recovery_point_micros"] is None
         admin("jobs", "pace", "repair", 100)
-        until("the repair should end", lambda: status()["recovery_point_micros"], details=status)
-        assert len(stored(primary.s3())) < len(objects)
+        wait_for(standby, "the standby should refuse", lambda it: "site promote --force" in it["problem"])
+        left = stored(primary.s3())
+        assert len(left) < len(objects)
+        assert "has lost objects" in refusal(admin("site", "switch", check=False))
+        primary.s3().put_object(Bucket="data", Key="later", Body=b"after the loss")
+        until("the write should be refused", lambda: "refuses" in status()["error"], details=status)
+        until("the repair should end", lambda: not status()["resync"], details=status)
+        assert status()["recovery_point_micros"] is None
+        assert stored(standby.s3()) == objects
+
+        if kept == "standby":
+            standby.adminctl("site", "promote", "--force")
+            admin("site", "rejoin")
+            wait_caught_up(standby)
+            assert stored(primary.s3()) == objects
+            assert read(primary.s3(), "rescue-term-2", "data/null/later") == b"after the loss"
+        else:
+            admin("site", "promote", "--force")
+            wait_caught_up(standby)
+            assert stored(standby.s3()) == left | {"later": b"after the loss"}
+            assert keys_in(standby, "rescue-term-3") == {f"data/null/{key}" for key in objects.keys() - left.keys()}
+
+
+def test_a_standby_that_abandons_a_pool_has_no_recovery_point_until_it_is_complete(start, folder):
+    """INV-SITE-6."""
+    standby = Site(start, folder, [2, 2]).form()
+    admin = standby.admin()
+    with shared(1, 1) as primary:
+        objects = fill(primary.s3(), 30)
+        with_keys(primary, tuple(ROOT.values()), "site", "add", standby.urls[0])
+        wait_caught_up(primary)
+        primary.adminctl("jobs", "pace", "repair", 0)
+        standby.kill(1)
+        admin("pool", "abandon", 1, "--yes")
+        assert json.loads(admin("--json", "site", "status").stdout)["recovery_point_micros"] is None
+        assert "the standby has lost" in refusal(primary.adminctl("site", "switch", check=False))
+        assert primary.ask("site", "status")["recovery_point_micros"] is None
+        assert len(stored(standby.s3())) < len(objects)
+        primary.adminctl("jobs", "pace", "repair", 100)
+        wait_caught_up(primary)
         assert stored(standby.s3()) == objects

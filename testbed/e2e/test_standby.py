@@ -120,7 +120,7 @@ def wait_caught_up(cluster):
 
 
 def wait_role(cluster, role):
-    wait_for(cluster, f"the role should be {role}", lambda it: it["role"] == role)
+    wait_for(cluster, f"the role should be {role}", lambda it: it["role"] == role and not it.get("is_comparing"))
 
 
 def read(s3, bucket, key):

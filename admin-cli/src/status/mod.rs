@@ -132,6 +132,9 @@ pub(crate) async fn run(
             }
             if let Some(site) = &site {
                 text += &format!("\nsite      this cluster is {}", site::summary(site));
+                for stopped in site::stopped_destinations(site) {
+                    text += &format!("\nstopped   {stopped}");
+                }
             }
             print(json, &all, || text).map(|text| (text, true))
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_engine::{Feed, ObjectStore, StoreError, keys::KeyRing};
-use holdfast_jobs::Jobs;
+use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_replication::verify::Verifier;
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
@@ -12,7 +12,7 @@ use holdfast_s3_gateway::{
         error::{AdminResult, invalid, not_implemented},
         settings_editor::SettingsEditor,
     },
-    destinations::DestinationRegistry,
+    destinations::{DestinationKind, DestinationRegistry},
     events::Notifier,
     identity::site::SiteDocument,
     usage::UsageCounter,
@@ -32,6 +32,7 @@ use crate::{
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
     sealed::SealedBodies,
+    site_history::{self, SiteHistory},
     site_progress::ProgressDocument,
     users::UserAdmin,
 };
@@ -127,6 +128,7 @@ pub struct Admin {
     pub(crate) region: String,
     pub(crate) deployment_id: String,
     pub(crate) site_progress: ProgressDocument,
+    pub(crate) site_history: JsonDocument<SiteHistory>,
     /// This node's URL.
     pub(crate) node: String,
     pub(crate) restart_turn: RestartTurn,
@@ -152,6 +154,8 @@ impl Admin {
             random: config.random.clone(),
         };
         let site_progress = ProgressDocument::new(config.store.clone(), config.clock.clone());
+        let site_history =
+            JsonDocument::new(site_history::DOCUMENT, config.store.clone(), config.clock.clone());
         let node = (config.sizes)().node;
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
@@ -177,6 +181,7 @@ impl Admin {
             region: config.region,
             deployment_id: config.deployment_id,
             site_progress,
+            site_history,
             node,
             restart_turn: RestartTurn::default(),
             sealed: SealedBodies::new(),
@@ -204,7 +209,31 @@ impl Admin {
 
     /// The role with its recovery point.
     pub(crate) async fn site_status(&self) -> Result<SiteView, StoreError> {
-        Box::pin(self.site_progress.view(self.site())).await
+        let state = self.site().read().await?;
+        let mut history = SiteHistory::default();
+        if state.is_paired() {
+            history.clone_from(&*Box::pin(self.site_history.read()).await?);
+            history.refresh(&state.peer_cluster, self.drive_losses());
+        }
+        Box::pin(self.site_progress.view(&state, &history, &self.bucket_destinations())).await
+    }
+
+    /// How often the cluster has given up data with its drives.
+    pub(crate) fn drive_losses(&self) -> usize {
+        self.feed.as_ref().map_or(0, |feed| feed.changes().losses())
+    }
+
+    /// This cluster's mirrors and bucket destinations, in words.
+    pub(crate) fn bucket_destinations(&self) -> Vec<String> {
+        let all = self.destinations.all().into_iter().filter_map(|destination| {
+            let kind = match destination.kind {
+                DestinationKind::Site => return None,
+                DestinationKind::Mirror => "mirror",
+                DestinationKind::Holdfast | DestinationKind::Minio => "replication",
+            };
+            Some(format!("{kind} of bucket {} to {}", destination.bucket, destination.url()))
+        });
+        all.collect()
     }
 
     /// The pools.

@@ -29,6 +29,9 @@ const ROUTES: &str = "/_admin/";
 /// Their paths that take a body.
 const BODY_ROUTES: &str = "/minio/admin/holdfast/v1/";
 
+/// What a former primary still does for its administrators.
+const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_admin/v1/site/rejoin"];
+
 /// Makes `gateway` serve the admin APIs.
 ///
 /// # Panics
@@ -53,6 +56,10 @@ impl Administration for AdminService {
         request: &AdminRequest<'_>,
         mut body: AdminRequestBody,
     ) -> AdminResult<Response<AdminBody>> {
+        let caller = request.permissions.caller();
+        if !(caller.is_root() || caller.is_site() || REJOIN_ROUTES.contains(&request.path)) {
+            self.admin.site().admit(false).await?;
+        }
         if let Some(path) = request.path.strip_prefix(ROUTES) {
             let path = path.strip_prefix("v1/").unwrap_or_default();
             permissions::check_path(request, path).await?;

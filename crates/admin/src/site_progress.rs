@@ -7,13 +7,16 @@ use std::{
 
 use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_jobs::JsonDocument;
-use holdfast_s3_gateway::identity::site::SiteDocument;
+use holdfast_s3_gateway::identity::site::SiteState;
 use holdfast_types::{
     OperationId,
+    limits::CLOCK_SKEW_MICROS_MAX,
     seam::Clock,
     view::{ClusterRole, SiteView},
 };
 use serde::{Deserialize, Serialize};
+
+use crate::site_history::SiteHistory;
 
 const DOCUMENT: &str = "site-progress";
 
@@ -43,14 +46,30 @@ impl ProgressDocument {
         Self { document: JsonDocument::new(DOCUMENT, store, clock.clone()), clock }
     }
 
-    /// What operators see of a site.
-    pub(crate) async fn view(&self, site: &SiteDocument) -> Result<SiteView, StoreError> {
-        let state = site.read().await?;
+    /// What operators see of a site that has these mirrors and bucket destinations.
+    pub(crate) async fn view(
+        &self,
+        state: &SiteState,
+        history: &SiteHistory,
+        destinations: &[String],
+    ) -> Result<SiteView, StoreError> {
         let progress = match state.role {
             ClusterRole::None => SiteProgress::default(),
             _ => self.read(state.term).await?,
         };
-        let point = progress.recovery_point_micros.filter(|_| !state.needs_resync);
+        let has_gaps = state.needs_resync
+            || history.loss.is_some()
+            || (state.role.sends() && history.peer.loss.is_some());
+        let latest = self.clock.wall_micros() + CLOCK_SKEW_MICROS_MAX;
+        let point = progress.recovery_point_micros.filter(|at| !has_gaps && *at <= latest);
+        let is_comparing = state.switch_job.is_some();
+        let theirs = history.peer.destinations.as_slice();
+        let (running, stopped) = if state.role.accepts_changes() && !is_comparing {
+            (destinations, theirs)
+        } else {
+            (theirs, destinations)
+        };
+        let stopped = stopped.iter().filter(|it| !running.contains(it));
         Ok(SiteView {
             role: state.role,
             term: state.term,
@@ -61,6 +80,8 @@ impl ProgressDocument {
             problem: progress.problem,
             notes: progress.notes.into_iter().collect(),
             rescue_bucket: progress.rescue_bucket,
+            is_comparing,
+            stopped_destinations: stopped.cloned().collect(),
         })
     }
 

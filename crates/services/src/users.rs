@@ -45,6 +45,9 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Clocks that measure the same time may differ by this much of it.
 const SLACK: Duration = Duration::from_millis(100);
 
+/// After this time, no gateway uses a directory that was replaced.
+pub const REVOCATION_DELAY: Duration = Duration::from_micros(FRESH_MICROS).saturating_add(SLACK);
+
 /// Strangers who try keys have the directory read at most this often.
 const RETRY_MICROS: u64 = 50_000;
 
@@ -151,7 +154,7 @@ impl Users {
         };
         let (outcome, takes_rights) = self.document.change(self, edit).await?;
         if takes_rights {
-            tokio::time::sleep(Duration::from_micros(FRESH_MICROS) + SLACK).await;
+            tokio::time::sleep(REVOCATION_DELAY).await;
         }
         self.document.read(self).await?;
         Ok(outcome)

@@ -103,6 +103,7 @@ impl Process {
             connector: self.config.connector().with_network(self.platform.target_network()),
         };
         let services = Services::new(engine.store.clone(), &config);
+        services.users.site.hold();
         services.keep_fresh();
         if let Some(client) = self.ldap_client() {
             ldap::keep_refreshing(client, &services, self.clock.clone());
@@ -164,6 +165,7 @@ impl Process {
         let ring = sources.engine.keys.clone();
         crate::kms::leave_old_secret(&self.config, ring, admin.clone(), &self.workers);
         sources.destinations.start(&self.workers, admin.clone());
+        holdfast_admin::start_site_watch(admin);
         holdfast_admin::start_site_worker(admin);
     }
 

@@ -192,9 +192,10 @@ pub(crate) fn header_not_implemented(what: &str) -> S3Error {
 
 fn body_status(code: &str) -> StatusCode {
     match code {
-        "SignatureDoesNotMatch" => StatusCode::FORBIDDEN,
+        "SignatureDoesNotMatch" | "InvalidAccessKeyId" => StatusCode::FORBIDDEN,
         "NotImplemented" => StatusCode::NOT_IMPLEMENTED,
         "InternalError" => StatusCode::INTERNAL_SERVER_ERROR,
+        "ServiceUnavailable" => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
     }
 }

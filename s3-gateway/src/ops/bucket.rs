@@ -207,7 +207,8 @@ pub(crate) async fn delete(
     if minio_extensions::is_forced(&request.headers) {
         delete::below(gateway, &request.input.bucket, Bytes::new()).await?;
     }
-    gateway.store.delete_bucket(&request.input.bucket).await.map_err(s3_error)?;
+    let site = &gateway.authority.authorizer.users.site;
+    site.delete_bucket(&*gateway.store, &request.input.bucket).await.map_err(s3_error)?;
     gateway.events.announce_bucket(&gateway.authority, "s3:BucketRemoved:*", &request.input.bucket);
     Ok(S3Response::with_status(DeleteBucketOutput {}, http::StatusCode::NO_CONTENT))
 }

@@ -17,8 +17,11 @@ use crate::{
     context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
     identity::{
-        Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names,
-        site::access::wait_for_revision,
+        Authority, Caller, asks,
+        authority::Authorizer,
+        facts::RequestFacts,
+        rules::names,
+        site::access::{admit, wait_for_revision},
     },
     ops,
     query::pairs,
@@ -49,6 +52,7 @@ impl S3Access for AccessCheck {
         let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
         let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         facts.set_operation(operation);
+        admit(&self.authorizer.users, &caller, context.method()).await.map_err(error::s3_error)?;
         if let Some(bucket) = resource.bucket().filter(|_| caller.is_site()) {
             let waiting = wait_for_revision(&*self.authorizer.store, bucket, &facts.headers);
             Box::pin(waiting).await.map_err(error::s3_error)?;

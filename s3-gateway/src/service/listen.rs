@@ -111,6 +111,7 @@ struct ListenPermission {
 impl ListenPermission {
     async fn check(&self, witness: Witness) -> Result<(), StoreError> {
         let authorizer = self.gateway.authorizer.clone();
+        authorizer.users.site.admit(self.caller.is_root()).await?;
         let settings = match &*self.asked.bucket {
             "*" => Arc::default(),
             bucket => authorizer.store.recent_settings(bucket).await?,

@@ -116,6 +116,7 @@ pub async fn create_missing(admin: &Admin, buckets: &[BucketSpec]) -> Result<(),
 /// When the cluster is unavailable.
 #[dyn_async]
 pub async fn is_read_only(admin: &Admin) -> Result<bool, ProvisionError> {
+    admin.site().wait_for_role().await?;
     Ok(!admin.site().read().await?.role.accepts_changes())
 }
 

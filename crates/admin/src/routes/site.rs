@@ -13,6 +13,7 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
+use holdfast_types::view::ClusterRole;
 use http::{Method, Response};
 
 use crate::{
@@ -30,7 +31,7 @@ pub(crate) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     let unknown = || not_implemented("this method on an admin API path");
     match *request.method {
-        Method::GET if path == "site" => return Ok(json(&admin.site_status().await?)),
+        Method::GET if path == "site" => return status(admin).await,
         Method::POST if path == "site/link" => {
             let reply = receiving::answer(admin, body).boxed().await?;
             return Ok(Response::new(AdminBody::whole(reply)));
@@ -54,5 +55,14 @@ pub(crate) async fn answer(
         _ => return Err(unknown()),
     };
     command.await?;
-    Ok(json(&admin.site_status().await?))
+    status(admin).await
+}
+
+async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
+    let mut view = admin.site_status().await?;
+    if view.is_comparing {
+        // Clients wait for a switch as long as they see this role.
+        view.role = ClusterRole::Draining;
+    }
+    Ok(json(&view))
 }

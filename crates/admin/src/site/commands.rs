@@ -3,9 +3,12 @@
 use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::identity::site::SiteState;
-use holdfast_types::view::ClusterRole;
+use holdfast_types::{
+    ClusterLevel,
+    view::{ClusterRole, JobProgress},
+};
 
-use super::{link::SitePeer, pairing, refused, worker, wrong_role};
+use super::{link::SitePeer, losses, pairing, refused, switch_check, worker, wrong_role};
 use crate::operations::Admin;
 
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
@@ -15,61 +18,90 @@ const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 /// never paired may be an empty reinstallation, so it does not count.
 #[dyn_async]
 pub async fn is_primary(admin: &Admin) -> bool {
-    admin.site().recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
+    let site = admin.site();
+    !site.holds_clients()
+        && site.recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
 }
 
 /// Starts a switch, after checking that it can finish.
 pub(crate) async fn switch(admin: &Admin) -> Result<(), StoreError> {
     let state = admin.site().read().await?;
     match state.role {
-        ClusterRole::Primary => {}
-        ClusterRole::Draining | ClusterRole::HandingOver | ClusterRole::Standby => return Ok(()),
+        ClusterRole::Primary if state.switch_job.is_none() => {}
+        ClusterRole::Primary
+        | ClusterRole::Draining
+        | ClusterRole::HandingOver
+        | ClusterRole::Standby => return Ok(()),
         _ => return Err(wrong_role(&state, "run this command at the primary")),
     }
     let peer = SitePeer::new(admin, state.clone()).await?;
     worker::expect_standby(peer.hello(admin).await?)?;
     pairing::check_way_back(admin, &peer).await?;
+    let history = losses::current(admin, &state).await?;
+    losses::check_primary(history.loss.as_ref())?;
+    losses::check_standby(history.peer.loss.as_ref())?;
     if admin.site_status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
         return Err(refused(
             "the standby has not caught up; wait until `adminctl site status` shows a recent \
              recovery point",
         ));
     }
-    worker::advance(admin, &state, ClusterRole::Draining, state.term).await
+    if admin.store.level() < ClusterLevel::INTEGRITY {
+        // The worker of a node of the previous release would not wait for a comparison.
+        return worker::advance(admin, &state, ClusterRole::Draining, state.term).await;
+    }
+    switch_check::start(admin, &state, JobProgress::default()).await
 }
 
 pub(crate) async fn cancel_switch(admin: &Admin) -> Result<(), StoreError> {
+    let before = admin.site().read().await?;
     let cancel = |state: &mut SiteState| {
         match state.role {
             ClusterRole::Draining => state.enter(ClusterRole::Primary, state.term),
-            ClusterRole::Primary => {}
+            ClusterRole::Primary => state.switch_job = None,
             _ => return Err(wrong_role(state, "there is no switch that can be cancelled")),
         }
         Ok(())
     };
     admin.site().change(&cancel).await?;
+    if let Some(id) = &before.switch_job {
+        admin.jobs.cancel(&|job| job.id == *id).await?;
+    }
     worker::apply_role(admin).await.map(drop)
 }
 
-/// Makes a standby the primary, without asking the other site.
+/// Makes a standby the primary, without asking the other site. At a primary that has lost data, it
+/// accepts that loss, and the new term makes the standby rejoin.
 pub(crate) async fn promote(admin: &Admin) -> Result<(), StoreError> {
     let before = admin.site_status().await?;
+    let found = admin.site().read().await?;
+    let history = losses::current(admin, &found).await?;
+    let mut accepts_loss = history.loss.is_some();
+    if accepts_loss && found.role == ClusterRole::Demoted {
+        let peer = SitePeer::new(admin, found.clone()).await?;
+        accepts_loss = peer.hello(admin).await? == ClusterRole::Standby;
+    }
     let promote = |state: &mut SiteState| {
-        match state.role {
+        let accepts_loss = accepts_loss && state.revision == found.revision;
+        let step = match state.role {
+            ClusterRole::Primary | ClusterRole::Demoted if accepts_loss => 2,
             ClusterRole::Primary => return Ok(()),
-            ClusterRole::Standby | ClusterRole::HandingOver => {}
+            ClusterRole::Standby | ClusterRole::HandingOver => 1,
             ClusterRole::Draining => {
                 return Err(wrong_role(state, "run `adminctl site switch --cancel` instead"));
             }
             _ => return Err(wrong_role(state, "only a standby can be promoted")),
-        }
+        };
         let point = before.recovery_point_micros.filter(|_| before.term == state.term);
-        state.enter(ClusterRole::Primary, state.term + 1);
+        state.enter(ClusterRole::Primary, state.term + step);
         state.needs_resync = true;
         state.promoted_from_micros = point;
         Ok(())
     };
-    admin.site().change(&promote).await?;
+    let state = admin.site().change(&promote).await?;
+    if let Some(loss) = history.loss.as_ref().filter(|_| state.term > found.term) {
+        losses::update(admin, &state, &|history| history.clear_loss(loss.position)).await?;
+    }
     worker::apply_role(admin).await.map(drop)
 }
 
@@ -78,6 +110,14 @@ pub(crate) async fn rejoin(admin: &Admin) -> Result<(), StoreError> {
     let state = admin.site().read().await?;
     if state.is_paired() {
         SitePeer::new(admin, state).await?.hello(admin).await?;
+    }
+    let state = admin.site().read().await?;
+    if state.role == ClusterRole::Demoted
+        && !SitePeer::new(admin, state).await?.hello(admin).await?.sends()
+    {
+        return Err(refused(
+            "the other site is not the primary; run `adminctl site promote --force` there first",
+        ));
     }
     let rejoin = |state: &mut SiteState| {
         match state.role {
@@ -93,9 +133,14 @@ pub(crate) async fn rejoin(admin: &Admin) -> Result<(), StoreError> {
 
 /// Makes this cluster independent and writable, without asking the other site.
 pub(crate) async fn remove(admin: &Admin) -> Result<(), StoreError> {
+    let before = admin.site().read().await?;
+    // A site whose link key cannot be decrypted must be able to leave, too.
+    let peer = SitePeer::new(admin, before.clone()).await.ok().filter(|_| before.role.sends());
+    let last = peer.map(|peer| (before.peer_cluster.clone(), peer.last_message(admin)));
     let leave = |state: &mut SiteState| {
         if state.is_paired() {
             state.leave();
+            state.last_messages.extend(last.clone());
         }
         Ok(())
     };

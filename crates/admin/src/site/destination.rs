@@ -64,8 +64,8 @@ pub(super) async fn store(admin: &Admin, state: &SiteState) -> Result<(), StoreE
     if old.as_deref() == Some(&new) { Ok(()) } else { admin.destinations.insert(&new).await }
 }
 
-/// Prepares the term that a switch begins, in which both sites are equal. No repair follows, so
-/// the destination must exist before the first write.
+/// Prepares the term that a switch begins, which has just compared the sites. No repair follows,
+/// so the destination must exist before the first write.
 pub(super) async fn take_over(admin: &Admin, next: &SiteState) -> Result<(), StoreError> {
     if admin.destinations.find(&next.destination_id()).await?.is_none() {
         verifier(admin)?.assume_equal(&next.destination_id()).await?;
@@ -73,7 +73,7 @@ pub(super) async fn take_over(admin: &Admin, next: &SiteState) -> Result<(), Sto
     store(admin, next).await
 }
 
-fn verifier(admin: &Admin) -> Result<&Arc<Verifier>, StoreError> {
+pub(super) fn verifier(admin: &Admin) -> Result<&Arc<Verifier>, StoreError> {
     admin.verifier().map_err(|error| refused(error.message()))
 }
 

@@ -16,19 +16,20 @@ use http::Method;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{buckets::BucketTexts, destination, digest, refused};
-use crate::operations::Admin;
+use super::{buckets::BucketTexts, destination, digest, losses, refused};
+use crate::{operations::Admin, site_history::SiteReport};
 
 /// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
 const CALL_SECONDS: u64 = 20;
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
 
 pub(super) const REQUEST_CONTEXT: &str = "site request";
+const LEAVING_CONTEXT: &str = "site leaving";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LinkRequest {
-    /// Only exchanges the roles.
+    /// Only exchanges the roles and reports.
     Hello,
     /// Makes the other site send [`Self::Hello`], and returns the error if it cannot.
     CallBack,
@@ -111,6 +112,9 @@ pub(super) struct LinkMessage {
     pub(super) role: ClusterRole,
     pub(super) term: u64,
     pub(super) content: Value,
+    /// A reply has one if its request had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) report: Option<SiteReport>,
 }
 
 /// The way to the other site, for one state of this cluster.
@@ -129,9 +133,23 @@ impl SitePeer {
 
     /// Exchanges the roles, follows the other site's, and returns it.
     pub(super) async fn hello(&self, admin: &Admin) -> Result<ClusterRole, StoreError> {
-        let reply = self.exchange(admin, LinkRequest::Hello).await?;
-        observe(admin, &self.state, &reply).await?;
+        let reply = self.greet(admin, losses::report(admin, &self.state).await?).await?;
+        Box::pin(observe(admin, &self.state, &reply)).await?;
         Ok(reply.role)
+    }
+
+    /// The request of [`Self::hello`].
+    pub(super) async fn greet(
+        &self,
+        admin: &Admin,
+        report: SiteReport,
+    ) -> Result<LinkMessage, StoreError> {
+        Box::pin(self.exchange(admin, LinkRequest::Hello, Some(report))).await
+    }
+
+    /// An entry of [`SiteState::last_messages`].
+    pub(super) fn last_message(&self, admin: &Admin) -> String {
+        hex::encode(encrypt(admin, &self.keys, LEAVING_CONTEXT, &self.state, Value::Null, None))
     }
 
     pub(super) async fn call<T: DeserializeOwned>(
@@ -139,24 +157,35 @@ impl SitePeer {
         admin: &Admin,
         request: LinkRequest,
     ) -> Result<T, StoreError> {
-        parse(Box::pin(self.exchange(admin, request)).await?.content)
+        parse(Box::pin(self.exchange(admin, request, None)).await?.content)
     }
 
-    async fn exchange(
+    pub(super) async fn exchange(
         &self,
         admin: &Admin,
         request: LinkRequest,
+        report: Option<SiteReport>,
     ) -> Result<LinkMessage, StoreError> {
-        let body = encrypt(admin, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request));
+        let body =
+            encrypt(admin, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request), report);
         let context = reply_context(&body);
-        let reply = post(&self.client, "link", body).await.map_err(|error| match error {
-            _ if error.has_code("InvalidAccessKeyId") => refused(
-                "the cluster at the other site's URL is not paired with this one; the URL is \
-                 wrong, or that site was removed or reinstalled",
-            ),
-            error => failure(error),
-        })?;
-        decrypt(&self.keys, &context, &reply)
+        match post(&self.client, "link", body).await {
+            Ok(reply) => decrypt(&self.keys, &context, &reply),
+            Err(CallError::Refused { code, message, .. }) if code == "InvalidAccessKeyId" => {
+                let why = "the cluster at the other site's URL is not paired with this one; the \
+                           URL is wrong, or that site was removed or reinstalled";
+                let is_hello = matches!(request, LinkRequest::Hello);
+                self.find_promotion(&message).filter(|_| is_hello).ok_or_else(|| refused(why))
+            }
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    /// The last message in the error of a site that replaced this primary and then left the pair.
+    fn find_promotion(&self, error: &str) -> Option<LinkMessage> {
+        let body = hex::decode(error.rsplit(' ').next()?).ok()?;
+        let last = decrypt(&self.keys, LEAVING_CONTEXT, &body).ok()?;
+        (self.state.role.sends() && last.term > self.state.term).then_some(last)
     }
 }
 
@@ -178,7 +207,9 @@ pub(super) async fn observe(
         state.observe(message.role, message.term);
         Ok(())
     };
-    admin.site().change(&follow).await
+    let state = admin.site().change(&follow).await?;
+    let Some(report) = &message.report else { return Ok(state) };
+    losses::observe(admin, &state, (message.role, message.term), report).await
 }
 
 pub(super) fn connect(
@@ -224,8 +255,9 @@ pub(super) fn encrypt(
     context: &str,
     state: &SiteState,
     content: Value,
+    report: Option<SiteReport>,
 ) -> Vec<u8> {
-    let message = LinkMessage { role: state.role, term: state.term, content };
+    let message = LinkMessage { role: state.role, term: state.term, content, report };
     let json = serde_json::to_vec(&message).expect("plain values");
     keys.seal_value(context, &json, &mut |nonce| fill(&*admin.random, nonce))
 }

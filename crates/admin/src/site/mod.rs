@@ -7,7 +7,11 @@
 //! |---|---|
 //! | `commands`, `pairing` | what operators ask for |
 //! | `worker` | the work of each role |
+//! | `watch` | each node's check of the role, from its start on |
+//! | `switch_check` | the comparison before a switch |
+//! | `losses` | the consequences of a restore or of lost drives |
 //! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
+//! | `removals` | when the standby may delete a bucket |
 //! | `rescue`, `rescue_bucket` | saving the unsent writes of a former primary |
 //! | `compare` | the differences between the users and settings of the two sites |
 //! | `link` | the messages between the sites |
@@ -21,12 +25,16 @@ mod compare;
 mod destination;
 mod documents;
 mod link;
+mod losses;
 pub(crate) mod pairing;
 pub(crate) mod receiving;
+mod removals;
 mod rescue;
 mod rescue_bucket;
 mod sending;
 mod standby_buckets;
+mod switch_check;
+mod watch;
 mod worker;
 
 use holdfast_engine::StoreError;
@@ -35,6 +43,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::{
     commands::is_primary,
+    watch::start_site_watch,
     worker::{SITE_WORKER, start_site_worker},
 };
 

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     compare,
     link::{self, LinkRequest, SitePeer},
-    refused, worker, wrong_role,
+    losses, refused, worker, wrong_role,
 };
-use crate::operations::Admin;
+use crate::{operations::Admin, site_history::SiteHistory};
 
 const ENDPOINTS_MAX: usize = 32;
 
@@ -44,6 +44,9 @@ pub(crate) struct PairRequest {
 pub(crate) struct PairReply {
     cluster: String,
     term: u64,
+    /// Whether the standby was empty, so that it has nothing that the primary once lost.
+    #[serde(default)]
+    is_new: bool,
 }
 
 /// Pairs this cluster with an empty one, or changes the settings of its pair.
@@ -69,6 +72,9 @@ pub(crate) async fn add(admin: &Admin, asked: NewStandby) -> Result<(), StoreErr
         nonce: admin.random.next_u64(),
     };
     let reply = send(admin, &asked, &request).await?;
+    if reply.is_new {
+        losses::update(admin, &before, &SiteHistory::forget_peer).await?;
+    }
     let store = |state: &mut SiteState| {
         if state.revision != before.revision {
             return Err(refused("the site's role changed during the command; run it again"));
@@ -148,8 +154,10 @@ pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairRepl
             "it is not the primary's standby; run `adminctl site remove` at the primary first";
         return Err(refused(why));
     }
-    if before.role == ClusterRole::None {
+    let is_new = before.role == ClusterRole::None;
+    if is_new {
         check_empty(admin).await?;
+        losses::update(admin, &before, &SiteHistory::forget_peer).await?;
     } else if !is_known {
         return Err(refused(
             "it is paired with another cluster; if that was lost or reinstalled, run `adminctl \
@@ -163,8 +171,10 @@ pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairRepl
         }
         let mut role = ClusterRole::Standby;
         let mut term = state.term.max(asked.term).saturating_add(1);
-        if asked.standby.is_some() {
+        if asked.standby.is_some() || state.role == ClusterRole::Standby {
             state.observe(ClusterRole::Primary, asked.term);
+        }
+        if asked.standby.is_some() {
             term = asked.term;
         }
         if matches!(state.role, ClusterRole::Demoted | ClusterRole::Rejoining) {
@@ -180,7 +190,7 @@ pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairRepl
         Ok(())
     };
     let term = admin.site().change(&store).await?.term;
-    Ok(PairReply { cluster: admin.deployment_id.clone(), term })
+    Ok(PairReply { cluster: admin.deployment_id.clone(), term, is_new })
 }
 
 async fn check_empty(admin: &Admin) -> Result<(), StoreError> {

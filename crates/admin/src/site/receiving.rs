@@ -8,8 +8,8 @@ use holdfast_engine::{
     shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
 };
 use holdfast_iam::directory::SealingKeys;
-use holdfast_s3_gateway::identity::site::SiteState;
-use holdfast_types::view::ClusterRole;
+use holdfast_s3_gateway::identity::{site::SiteState, users};
+use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 
 use super::{
@@ -18,7 +18,7 @@ use super::{
         self, DocumentUpdate, LinkRequest, SitePeer, StandbyBucket, StandbyRequest, StandbySummary,
         to_json,
     },
-    message_of, refused, rescue, standby_buckets, worker,
+    losses, message_of, refused, rescue, standby_buckets, worker,
 };
 use crate::{operations::Admin, site_progress::SiteProgress};
 
@@ -48,14 +48,22 @@ pub(crate) async fn answer(admin: &Admin, body: &[u8]) -> Result<Vec<u8>, StoreE
             to_json(&rescue::fingerprints(admin, &bucket, after).await?)
         }
         LinkRequest::Standby(request) if is_from_primary && state.role == ClusterRole::Standby => {
-            Box::pin(apply(admin, &state, &keys, request)).await?
+            if state.refuses_primary {
+                losses::check_primary(losses::current(admin, &state).await?.peer.loss.as_ref())?;
+            }
+            let resynced = message.report.as_ref().map_or(0, |report| report.resynced);
+            Box::pin(apply(admin, &state, &keys, request, resynced)).await?
         }
         LinkRequest::Standby(_) => {
             let role = state.role.description();
             return Err(refused(format!("it is {role} in term {}", state.term)));
         }
     };
-    Ok(link::encrypt(admin, &keys, &link::reply_context(body), &state, content))
+    let report = match message.report {
+        Some(_) => Some(losses::report(admin, &state).await?),
+        None => None,
+    };
+    Ok(link::encrypt(admin, &keys, &link::reply_context(body), &state, content, report))
 }
 
 async fn apply(
@@ -63,6 +71,7 @@ async fn apply(
     state: &SiteState,
     keys: &SealingKeys,
     request: StandbyRequest,
+    resynced: u64,
 ) -> Result<Value, StoreError> {
     match request {
         StandbyRequest::Summary => return Ok(to_json(&summary(admin, state).await?)),
@@ -80,10 +89,43 @@ async fn apply(
             ring.create(&name).await?;
         }
         StandbyRequest::RecoveryPoint(point) => {
-            admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
+            note_users_arrived(admin, state).await?;
+            store_point(admin, state, point, resynced).await?;
         }
     }
     Ok(Value::Null)
+}
+
+/// Stores a recovery point that accounts for this site's losses up to the position `resynced`.
+async fn store_point(
+    admin: &Admin,
+    state: &SiteState,
+    point: Option<u64>,
+    resynced: u64,
+) -> Result<(), StoreError> {
+    let now = admin.clock.wall_micros();
+    let ahead = point.unwrap_or_default().saturating_sub(now);
+    if ahead > CLOCK_SKEW_MICROS_MAX {
+        return Err(refused(format!(
+            "the primary's clock is {} s ahead of the standby's; synchronize the clocks",
+            ahead / 1_000_000
+        )));
+    }
+    let point = point.map(|at| at.min(now));
+    admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
+    if point.is_some() {
+        // The status shows no recovery point while there is a loss.
+        losses::update(admin, state, &|history| history.clear_loss(resynced)).await?;
+    }
+    Ok(())
+}
+
+async fn note_users_arrived(admin: &Admin, before: &SiteState) -> Result<(), StoreError> {
+    let clear = |state: &mut SiteState| {
+        state.awaits_users &= state.revision != before.revision;
+        Ok(())
+    };
+    if before.awaits_users { admin.site().change(&clear).await.map(drop) } else { Ok(()) }
 }
 
 async fn summary(admin: &Admin, state: &SiteState) -> Result<StandbySummary, StoreError> {
@@ -120,6 +162,11 @@ async fn put_document(
     let content = documents::reencrypt(admin, &name, Some(&sent), keys, own_keys)?;
     if !admin.store.replace_document(&name, expected, content.into()).await? {
         return Err(refused(format!("the document {name} changed concurrently")));
+    }
+    if name == users::DOCUMENT && state.awaits_users {
+        // No node may still use the previous users when clients are admitted again.
+        tokio::time::sleep(users::REVOCATION_DELAY).await;
+        note_users_arrived(admin, state).await?;
     }
     let record = |progress: &mut SiteProgress| {
         progress.documents.insert(name.clone(), revision);

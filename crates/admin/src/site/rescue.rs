@@ -241,7 +241,7 @@ impl PrimaryVersions<'_> {
     /// Whether the primary has any version of the key that was last asked for.
     fn has_key(&self, key: &[u8]) -> bool {
         let first = (String::from_utf8_lossy(key).into_owned(), String::new());
-        self.listed.range(&first..).next().is_some_and(|(key, _)| *key == first.0)
+        self.listed.range(first.clone()..).next().is_some_and(|(key, _)| *key == first.0)
     }
 }
 

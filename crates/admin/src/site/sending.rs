@@ -20,7 +20,7 @@ use super::{
         self, BucketUpdate, DocumentUpdate, LinkRequest::Standby, SitePeer, StandbyBucket,
         StandbyRequest, StandbySummary,
     },
-    message_of, refused,
+    message_of, refused, removals,
 };
 use crate::operations::Admin;
 
@@ -75,14 +75,19 @@ async fn send_buckets(admin: &Admin, peer: &SitePeer, digest: &str) -> Result<()
     }
     let there: BTreeMap<String, StandbyBucket> =
         peer.call(admin, Standby(StandbyRequest::Buckets)).await?;
-    let mut outcome = Ok(());
+    // Another node may have sent a bucket that was created after the first listing.
+    let here = buckets::list(admin).await?;
+    let (due, mut outcome) = match removals::find_due(admin, &peer.state, &there, &here).await {
+        Ok(due) => (due, Ok(())),
+        Err(error) => (BTreeSet::new(), Err(error)),
+    };
     for name in here.keys().chain(there.keys()).collect::<BTreeSet<_>>() {
         let copy = there.get(name);
         let both = here.get(name).zip(copy);
         if both.is_some_and(|(own, copy)| own.id.to_string() == copy.source) {
             continue;
         }
-        if let Err(error) = send_bucket(admin, peer, name, copy).await {
+        if let Err(error) = send_bucket(admin, peer, name, copy, due.contains(name)).await {
             // A standby that has gone would make every further bucket wait for a timeout.
             peer.hello(admin).await?;
             outcome = outcome.and(Err(refused(format!("bucket {name}: {}", message_of(error)))));
@@ -96,6 +101,7 @@ async fn send_bucket(
     peer: &SitePeer,
     name: &str,
     mut copy: Option<&StandbyBucket>,
+    may_remove: bool,
 ) -> Result<(), StoreError> {
     let own = unless_deleted(admin.store.newest_settings(name).await)?;
     let own = own.filter(|settings| settings.get(SITE_LOCAL).is_none());
@@ -104,6 +110,9 @@ async fn send_bucket(
         return Err(refused("it has no role yet"));
     }
     if let Some(old) = copy.take_if(|copy| own.is_none() || copy.identity.as_deref() != identity) {
+        if !may_remove {
+            return Ok(());
+        }
         let request = StandbyRequest::RemoveBucket(name.to_owned(), old.revision);
         peer.call::<()>(admin, Standby(request)).await?;
     }

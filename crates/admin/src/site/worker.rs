@@ -13,10 +13,10 @@ use super::{
     buckets,
     compare::SettingsCheck,
     destination,
-    link::{LinkRequest, SitePeer, StandbyRequest},
-    message_of, refused, rescue, sending, wrong_role,
+    link::{self, LinkRequest, SitePeer, StandbyRequest},
+    losses, message_of, refused, rescue, sending, switch_check, wrong_role,
 };
-use crate::operations::Admin;
+use crate::{operations::Admin, site_history::SiteReport};
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
@@ -102,6 +102,8 @@ impl SiteWorker {
 
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
         let admin = &*self.admin.clone();
+        // The point accounts only for the resyncs that had started before it was taken.
+        let report = losses::report(admin, before).await?;
         // Taken first, because it counts only once the settings of that time are sent too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
@@ -116,8 +118,7 @@ impl SiteWorker {
             return Ok(());
         }
         if state.role == ClusterRole::Demoted {
-            let fix = "the other site was promoted, so run `adminctl site rejoin` here";
-            return Err(wrong_role(&state, fix));
+            return Box::pin(self.explain_demotion(&state)).await;
         }
         let peer = self.connect(&state).await?;
         let other = peer.hello(admin).await?;
@@ -126,12 +127,33 @@ impl SiteWorker {
         }
         if state.role.sends() {
             expect_standby(other)?;
-            Box::pin(self.send(&peer, point)).await?;
+            Box::pin(self.send(&peer, point, report)).await?;
         } else if state.role == ClusterRole::Rejoining {
             Box::pin(rescue::rescue_all(admin, &peer)).await?;
             advance(admin, &state, ClusterRole::Standby, state.term).await?;
+        } else if state.role == ClusterRole::Standby {
+            let history = losses::current(admin, &state).await?;
+            losses::check_primary(history.peer.loss.as_ref())?;
+            losses::check_standby(history.loss.as_ref())?;
         }
         Ok(())
+    }
+
+    /// Fails with the operator's next step.
+    async fn explain_demotion(&mut self, state: &Arc<SiteState>) -> Result<(), StoreError> {
+        let admin = &*self.admin.clone();
+        let fix = match self.connect(state).await?.hello(admin).await {
+            Ok(ClusterRole::Standby) => {
+                return losses::check_primary(losses::current(admin, state).await?.loss.as_ref());
+            }
+            Ok(_) => "the other site was promoted, so run `adminctl site rejoin` here".to_owned(),
+            Err(error) => format!(
+                "run `adminctl site rejoin` here when the link works, or `adminctl site remove` to \
+                 use this cluster on its own ({})",
+                message_of(error)
+            ),
+        };
+        Err(wrong_role(state, &fix))
     }
 
     async fn connect(&mut self, state: &Arc<SiteState>) -> Result<Arc<SitePeer>, StoreError> {
@@ -148,21 +170,31 @@ impl SiteWorker {
         &mut self,
         peer: &SitePeer,
         point: Result<Option<u64>, StoreError>,
+        report: SiteReport,
     ) -> Result<(), StoreError> {
         let admin = &*self.admin.clone();
         let state = &peer.state;
+        let history = losses::current(admin, state).await?;
+        losses::check_primary(history.loss.as_ref())?;
         let Ok(point) = point else {
             // The stored point is still true, and a failing primary is when it is needed.
             return sending::send_all(admin, peer).await.and(point.map(drop));
         };
+        let lost_at = history.peer.loss.as_ref().map_or(0, |loss| loss.position);
+        let point = point.filter(|_| lost_at <= report.resynced);
         let is_drained =
             state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
         sending::send_all(admin, peer).await?;
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
-        peer.call::<()>(admin, request).await?;
+        let reply = Box::pin(peer.exchange(admin, request, Some(report))).await?;
+        if lost_at > 0 {
+            // The reply may say that the loss has ended.
+            Box::pin(link::observe(admin, state, &reply)).await?;
+        }
         admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
-        if state.needs_resync {
+        if state.needs_resync || lost_at > history.resynced {
             self.verifier.resync(&state.destination_id()).await?;
+            losses::update(admin, state, &|it| it.resynced = it.resynced.max(lost_at)).await?;
             let clear = |stored: &mut SiteState| {
                 stored.needs_resync &= stored.revision != state.revision;
                 Ok(())
@@ -172,7 +204,10 @@ impl SiteWorker {
         if is_drained {
             advance(admin, state, ClusterRole::HandingOver, state.term + 1).await?;
         }
-        Ok(())
+        if point.is_some() {
+            return Box::pin(switch_check::proceed(admin, state)).await;
+        }
+        losses::check_standby(history.peer.loss.as_ref())
     }
 
     /// Whether the standby has every object that a client could have written (INV-SITE-3).
@@ -183,7 +218,7 @@ impl SiteWorker {
     ) -> Result<bool, StoreError> {
         let Admin { store, feed, clock, .. } = &*self.admin;
         let feed = feed.as_ref().ok_or_else(|| refused("this node has no feed"))?;
-        if self.quiet_since.is_some() {
+        if self.quiet_since.is_some_and(|since| since <= clock.wall_micros()) {
             // The count includes the records of nodes whose clocks are ahead.
             let backlog = feed.changes().backlog(&state.destination_id()).await?;
             return Ok(backlog.changes == 0 && point >= self.quiet_since);

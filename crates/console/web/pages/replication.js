@@ -31,7 +31,7 @@ import { poll, showPage } from "../router.js";
  *   waiting: number, has_more_waiting: boolean, unknown_reason: string, resync: string,
  *   error: string, failing_keys: {bucket: string, key: string, error: string}[]}} Destination
  * @typedef {Progress & {role: string, term: number, peer: string[], problem: string,
- *   notes: string[]}} Site
+ *   notes: string[], stopped_destinations: string[]}} Site
  */
 
 const REPLICATION = "/_admin/v1/replication";
@@ -129,12 +129,14 @@ function addDestination() {
 /** @param {Site} site */
 function siteSection(site) {
   const role = sentence(site.role.replace("-", " "));
+  const stopped = site.stopped_destinations.map((text) => h("p", {}, sentence(text)));
   const rows = facts([
     ["Role", badge(site.problem ? "warn" : "good", role)],
     ["Term", number(site.term)],
     ["Other site", mono(site.peer.join(", "))],
     ["Recovery point", recoveryPoint(site)],
     site.problem && ["Problem", sentence(site.problem)],
+    stopped.length > 0 && ["Stopped", stopped],
     site.notes.length > 0 && ["Notes", site.notes.map((note) => h("p", {}, sentence(note)))],
   ]);
   return section("This site", null, rows);

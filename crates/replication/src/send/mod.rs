@@ -213,6 +213,9 @@ impl ChangeSink for Replicator {
         queue: ChangeQueue,
     ) -> SendOutcome {
         let destination = match self.context.registry.find(destination).await {
+            Ok(Some(held)) if self.context.registry.is_held(&held) => {
+                return SendOutcome::Unavailable;
+            }
             Ok(Some(destination)) => destination,
             Ok(None) => return SendOutcome::Done,
             Err(error) => {

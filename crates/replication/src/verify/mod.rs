@@ -40,7 +40,7 @@ use holdfast_engine::{ChangeFeed, StoreError};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
-use holdfast_types::view::{JobState, JobView};
+use holdfast_types::view::{JobProgress, JobState, JobView};
 
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
@@ -193,6 +193,18 @@ impl Verifier {
             ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
         };
         Box::pin(self.ledger.change(&insert)).await.map(drop)
+    }
+
+    /// Starts a repair at `progress` that removes nothing, and leaves the recovery point known.
+    ///
+    /// # Errors
+    /// As [`Self::verify`].
+    #[dyn_async]
+    pub async fn recheck(&self, id: &str, progress: JobProgress) -> Result<JobView, StoreError> {
+        let destination = self.context.destination(id).await?;
+        let mut job = JobView { progress, ..self.draft(REPAIR, &destination, false) };
+        job.arguments.insert(AUTOMATIC.into(), "true".into());
+        self.jobs.start(job).await
     }
 
     /// The running repair, or else the last one.

@@ -61,6 +61,12 @@ impl DestinationRegistry {
         self.opened.read().get(id).cloned()
     }
 
+    /// Whether this node must not send to a destination yet (INV-SITE-7).
+    #[must_use]
+    pub fn is_held(&self, destination: &RemoteDestination) -> bool {
+        destination.kind == super::DestinationKind::Site && self.users.site.holds_sender()
+    }
+
     /// This node's copies of all destinations, by ID.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<RemoteDestination>> {

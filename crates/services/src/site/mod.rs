@@ -3,15 +3,24 @@
 
 mod state;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use holdfast_engine::{
     ObjectStore, StoreError,
+    api::{ListObjects, ListVersions},
     cached_document::{CachedDocument, DocumentOwner},
     shared_settings::SITE_BUCKET,
 };
 use holdfast_iam::directory::SealingKeys;
+use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     ClusterLevel, OperationId,
@@ -27,12 +36,23 @@ const DOCUMENT: &str = "site";
 /// The age of the state that is enough for health checks and signatures.
 const RECENT_MICROS: u64 = 1_000_000;
 
+/// The IDs of the last deleted buckets that a standby may have, with their times, oldest first.
+const DELETIONS_DOCUMENT: &str = "site-deleted-buckets";
+const DELETIONS_MAX: usize = 4096;
+
+/// A request waits up to 12 s for a starting node, which waits 5 s for each of two replies.
+const HOLD_POLLS: u32 = 600;
+const HOLD_POLL_EVERY: Duration = Duration::from_millis(20);
+
 /// The stored [`SiteState`].
 pub struct SiteDocument {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     document: CachedDocument<Arc<SiteState>>,
+    deletions: JsonDocument<VecDeque<(String, u64)>>,
+    holds_clients: AtomicBool,
+    holds_sender: AtomicBool,
 }
 
 impl SiteDocument {
@@ -42,7 +62,71 @@ impl SiteDocument {
         random: Arc<dyn Random>,
     ) -> Self {
         let document = CachedDocument::new(DOCUMENT, clock.clone());
-        Self { store, clock, random, document }
+        let deletions = JsonDocument::new(DELETIONS_DOCUMENT, store.clone(), clock.clone());
+        let holds_clients = AtomicBool::new(false);
+        let holds_sender = AtomicBool::new(false);
+        Self { store, clock, random, document, deletions, holds_clients, holds_sender }
+    }
+
+    /// Holds clients and the sender back until this node has asked the other site (INV-SITE-7).
+    pub fn hold(&self) {
+        self.holds_clients.store(true, Ordering::Release);
+        self.holds_sender.store(true, Ordering::Release);
+    }
+
+    /// Whether this node has yet to try to reach the other site.
+    #[must_use]
+    pub fn holds_clients(&self) -> bool {
+        self.holds_clients.load(Ordering::Acquire)
+    }
+
+    /// Whether the other site has yet to confirm that this one did not go back in time.
+    #[must_use]
+    pub fn holds_sender(&self) -> bool {
+        self.holds_sender.load(Ordering::Acquire)
+    }
+
+    /// Ends [`Self::holds_clients`].
+    pub fn release_clients(&self) {
+        self.holds_clients.store(false, Ordering::Release);
+    }
+
+    /// Ends [`Self::holds_sender`].
+    pub fn release_sender(&self) {
+        self.holds_sender.store(false, Ordering::Release);
+    }
+
+    /// Waits while a starting node checks whether its cluster is still the primary.
+    ///
+    /// # Errors
+    /// When that takes too long, or the store does not respond.
+    #[dyn_async]
+    pub async fn wait_for_role(&self) -> Result<(), StoreError> {
+        let is_in_doubt = |role: ClusterRole| role.sends() || role == ClusterRole::Demoted;
+        for _ in 0..HOLD_POLLS {
+            if !self.holds_clients() || !is_in_doubt(self.recent().await?.role) {
+                return Ok(());
+            }
+            tokio::time::sleep(HOLD_POLL_EVERY).await;
+        }
+        let message = "this node is still checking whether its site is the primary".to_owned();
+        Err(StoreError::Overloaded { message })
+    }
+
+    /// Admits a client's request. It costs no I/O once the node has started.
+    ///
+    /// # Errors
+    /// When the site serves only root (INV-SITE-8), or as [`Self::wait_for_role`].
+    pub async fn admit(&self, is_root: bool) -> Result<(), StoreError> {
+        if self.holds_clients() {
+            self.wait_for_role().await?;
+        }
+        if is_root || !self.document.last_read().is_some_and(|it| it.content.has_outdated_users()) {
+            return Ok(());
+        }
+        let message = "this site's users and policies may be outdated, so it serves only root \
+                       until `adminctl site rejoin` has finished; use the primary site";
+        Err(StoreError::AccessDenied { message: message.to_owned() })
     }
 
     /// The current state.
@@ -72,6 +156,12 @@ impl SiteDocument {
         let mut state = self.recent().await?;
         if state.peer_cluster != cluster {
             state = self.read().await?;
+        }
+        if state.peer_cluster != cluster
+            && let Some(last) = state.last_messages.get(cluster)
+        {
+            let message = format!("this site has left the pair; its last message is {last}");
+            return Err(StoreError::BodyRejected { code: "InvalidAccessKeyId", message });
         }
         Ok(state.secret(keys).filter(|_| state.peer_cluster == cluster).map(|(secret, _)| secret))
     }
@@ -105,6 +195,7 @@ impl SiteDocument {
 
     /// Fails unless clients may change buckets and users. Pass the result to [`Self::end_change`].
     pub(crate) async fn begin_change(&self) -> Result<Arc<SiteState>, StoreError> {
+        self.wait_for_role().await?;
         let state = self.read().await?;
         if state.role.accepts_changes() {
             return Ok(state);
@@ -145,6 +236,54 @@ impl SiteDocument {
         }
         self.store.create_bucket_with(name, location, settings).await?;
         self.end_change(&state).await
+    }
+
+    /// Deletes a bucket through `store`, which has the caller's permissions. The deletion is
+    /// recorded first, because a standby deletes no other bucket (INV-SITE-6).
+    ///
+    /// # Errors
+    /// As [`ObjectStore::delete_bucket`].
+    #[dyn_async]
+    pub async fn delete_bucket(
+        &self,
+        store: &dyn ObjectStore,
+        name: &str,
+    ) -> Result<(), StoreError> {
+        if self.read().await?.term == 0 {
+            return store.delete_bucket(name).await;
+        }
+        if let Some(identity) = store.settings(name).await?.texts.get(SITE_BUCKET) {
+            let list = ListObjects { bucket: name.to_owned(), limit: 1, ..ListObjects::default() };
+            let page = self.store.list_versions(ListVersions { list, after_version: None }).await?;
+            if !page.versions.is_empty() {
+                return Err(StoreError::BucketNotEmpty { bucket: name.to_owned() });
+            }
+            let now = self.clock.wall_micros();
+            let record = |deleted: &mut VecDeque<(String, u64)>| {
+                deleted.retain(|(other, _)| other != identity);
+                deleted.push_back((identity.clone(), now));
+                if deleted.len() > DELETIONS_MAX {
+                    deleted.pop_front();
+                }
+            };
+            self.deletions.change(&record).await?;
+        }
+        store.delete_bucket(name).await
+    }
+
+    /// When a client deleted the bucket with this [`SITE_BUCKET`], if one did.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn deletion_time(&self, identity: &str) -> Result<Option<u64>, StoreError> {
+        Ok(self
+            .deletions
+            .read()
+            .await?
+            .iter()
+            .find(|(id, _)| id == identity)
+            .map(|(_, micros)| *micros))
     }
 }
 

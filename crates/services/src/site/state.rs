@@ -8,8 +8,12 @@
 //!  `----------------------- the other hands over, or promote with term + 1 ---------'
 //! ```
 //!
-//! A cluster raises the term only by one: to give the primary role away, or to take it. The two
-//! clusters therefore own alternate terms, and no term has two primaries (INV-SITE-1).
+//! A cluster raises the term by one to give the primary role away or to take it, and by two to keep
+//! it after a loss of data. The two clusters therefore own alternate terms, and no term has two
+//! primaries (INV-SITE-1). A standby that has missed a term rejoins, because it may have versions
+//! that the primary lacks.
+
+use std::collections::BTreeMap;
 
 use holdfast_engine::replication::{SiteRole, SiteSetting};
 use holdfast_iam::directory::{SealingKeys, sealing::FillRandom};
@@ -41,6 +45,15 @@ pub struct SiteState {
     pub needs_resync: bool,
     /// The recovery point at the promotion that began this term.
     pub promoted_from_micros: Option<u64>,
+    /// At the primary, the ID of the job that compares the sites for a switch.
+    pub switch_job: Option<String>,
+    /// Whether this standby accepts no changes, because the primary has lost data.
+    pub refuses_primary: bool,
+    /// Whether this standby still has its users from before a rejoin.
+    pub awaits_users: bool,
+    /// For each cluster that this one left as its primary, the last role and term as a link message
+    /// in hexadecimal. A former primary that returns learns from it that it was replaced.
+    pub last_messages: BTreeMap<String, String>,
 }
 
 /// How one site sends to the other.
@@ -74,8 +87,17 @@ impl SiteState {
         !matches!(self.role, ClusterRole::None | ClusterRole::Leaving)
     }
 
+    /// Whether the other site may have revoked access that this one still grants.
+    #[must_use]
+    pub(crate) const fn has_outdated_users(&self) -> bool {
+        self.awaits_users || matches!(self.role, ClusterRole::Demoted | ClusterRole::Rejoining)
+    }
+
     /// Takes a role in a term.
-    pub const fn enter(&mut self, role: ClusterRole, term: u64) {
+    pub fn enter(&mut self, role: ClusterRole, term: u64) {
+        self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
+        self.refuses_primary &= role == ClusterRole::Standby;
+        self.switch_job = None;
         if term != self.term {
             self.needs_resync = false;
             self.promoted_from_micros = None;
@@ -87,16 +109,18 @@ impl SiteState {
 
     /// Forgets the other site.
     pub fn leave(&mut self) {
-        *self = Self { term: self.term, revision: self.revision, ..Self::default() };
+        let last_messages = std::mem::take(&mut self.last_messages);
+        *self = Self { term: self.term, revision: self.revision, last_messages, ..Self::default() };
         self.enter(ClusterRole::Leaving, self.term);
     }
 
     /// Follows a role and term that the other site has, or once had.
-    pub const fn observe(&mut self, peer: ClusterRole, term: u64) {
+    pub fn observe(&mut self, peer: ClusterRole, term: u64) {
         use ClusterRole::{Demoted, Draining, HandingOver, Primary, Rejoining, Standby};
         let role = match (self.role, peer) {
             (Primary | Draining, Primary | Draining) if term > self.term => Demoted,
-            (Standby | Demoted | Rejoining, Primary | Draining) if term > self.term => self.role,
+            (Standby, Primary | Draining) if term > self.term => Rejoining,
+            (Demoted | Rejoining, Primary | Draining) if term > self.term => self.role,
             (HandingOver, Primary | Draining) if term >= self.term => Standby,
             (Standby, HandingOver) if term > self.term => Primary,
             _ => return,

@@ -76,6 +76,12 @@ pub struct SiteView {
     pub notes: Vec<String>,
     /// The bucket with the writes that a rejoin has saved; empty if there were none.
     pub rescue_bucket: String,
+    /// Whether a switch is still comparing the sites. The role is then shown as draining, although
+    /// clients can write.
+    pub is_comparing: bool,
+    /// The mirrors and bucket destinations that get no changes, because only the read-only site has
+    /// them. During a switch, those that are about to stop.
+    pub stopped_destinations: Vec<String>,
 }
 
 /// The body of `adminctl site add`.

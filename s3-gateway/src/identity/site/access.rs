@@ -10,10 +10,10 @@ use holdfast_engine::{
     shared_settings::{SITE_SOURCE, check_writable},
 };
 use holdfast_iam::Effect;
-use http::HeaderMap;
+use http::{HeaderMap, Method};
 
 use crate::identity::{
-    Authority, Caller,
+    Authority, Caller, Users,
     asks::AskedAction,
     verdict::{AccessVerdict, Why},
 };
@@ -39,6 +39,25 @@ pub(crate) fn authorize(asked: &AskedAction) -> AccessVerdict {
     let is_allowed = LINK_ACTIONS.iter().any(|start| asked.action.starts_with(start));
     let why = Why::Text("the link key of a site can read and replicate, and nothing else".into());
     AccessVerdict::new(if is_allowed { Effect::Allowed } else { Effect::Denied }, why)
+}
+
+/// Fails if the cluster's role forbids an S3 request. Root and the other site can always read.
+pub(crate) async fn admit(
+    users: &Users,
+    caller: &Caller,
+    method: &Method,
+) -> Result<(), StoreError> {
+    match caller {
+        Caller::Root | Caller::Site { .. } if method.is_safe() => Ok(()),
+        Caller::Site { .. } if users.site.recent().await?.refuses_primary => {
+            // A 503 makes the sender pause instead of trying every change.
+            let why =
+                "the standby refuses a primary that has lost data; see `adminctl site status`";
+            Err(crate::error::rejected("ServiceUnavailable", why))
+        }
+        Caller::Site { .. } => Ok(()),
+        _ => users.site.admit(caller.is_root()).await,
+    }
 }
 
 /// Fails if a bucket's role forbids a request. Writes of objects have their own gate.

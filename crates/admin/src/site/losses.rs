@@ -1,0 +1,97 @@
+//! What a site does when it, or the other one, has lost data (INV-SITE-6).
+//!
+//! | Loss at | Consequence | It ends when |
+//! |---|---|---|
+//! | The standby | There is no recovery point. | The primary has resynchronized it. |
+//! | The primary | The standby refuses changes. | An operator promotes one of the sites. |
+
+use std::sync::Arc;
+
+use holdfast_engine::StoreError;
+use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_types::view::ClusterRole;
+
+use super::refused;
+use crate::{
+    operations::Admin,
+    site_history::{SiteHistory, SiteLoss, SiteReport},
+};
+
+/// Changes the history, after adding this cluster's new losses to it.
+pub(super) async fn update(
+    admin: &Admin,
+    state: &SiteState,
+    edit: &(dyn Fn(&mut SiteHistory) + Send + Sync),
+) -> Result<Arc<SiteHistory>, StoreError> {
+    let drive_losses = admin.drive_losses();
+    let change = |history: &mut SiteHistory| {
+        if state.is_paired() {
+            history.refresh(&state.peer_cluster, drive_losses);
+        }
+        edit(history);
+    };
+    Box::pin(admin.site_history.change(&change)).await
+}
+
+pub(super) async fn current(
+    admin: &Admin,
+    state: &SiteState,
+) -> Result<Arc<SiteHistory>, StoreError> {
+    update(admin, state, &|_| {}).await
+}
+
+pub(super) async fn report(admin: &Admin, state: &SiteState) -> Result<SiteReport, StoreError> {
+    Ok(current(admin, state).await?.report(admin.bucket_destinations()))
+}
+
+/// Follows the report of a site with this role and term, and returns the new state.
+pub(super) async fn observe(
+    admin: &Admin,
+    before: &SiteState,
+    (role, term): (ClusterRole, u64),
+    report: &SiteReport,
+) -> Result<Arc<SiteState>, StoreError> {
+    // A former primary saves all that differs before it follows this site.
+    let will_rescue = before.role.sends() && role == ClusterRole::Demoted && term == before.term;
+    let record = |history: &mut SiteHistory| {
+        history.observe(report);
+        if will_rescue && report.position == history.peer.position {
+            history.clear_loss(u64::MAX);
+        }
+    };
+    let history = update(admin, before, &record).await?;
+    let follow = |state: &mut SiteState| {
+        if state.revision != before.revision || !state.is_paired() {
+            return Ok(());
+        }
+        let was_primary = term > state.term || (term == state.term && state.role.sends());
+        if history.went_back() && role == ClusterRole::Standby && was_primary {
+            state.enter(ClusterRole::Demoted, term);
+        }
+        state.refuses_primary = state.role == ClusterRole::Standby && history.peer.loss.is_some();
+        Ok(())
+    };
+    admin.site().change(&follow).await
+}
+
+/// Fails with the operator's choices if the primary has this loss.
+pub(super) fn check_primary(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
+    let Some(loss) = loss else { return Ok(()) };
+    Err(refused(format!(
+        "the primary {}, so the standby refuses its changes. To recover from the standby, run \
+         `adminctl site promote --force` at the standby, and then `adminctl site rejoin` at the \
+         primary. To keep the primary's data and users instead, promote the primary. Either way, \
+         the versions that only the other site has are moved to a rescue bucket",
+        loss.cause.description()
+    )))
+}
+
+/// Fails while the standby has this loss.
+pub(super) fn check_standby(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
+    let Some(loss) = loss else { return Ok(()) };
+    Err(refused(format!(
+        "the standby {}; wait until the primary has sent the missing data again, which `adminctl \
+         replicate status` shows there",
+        loss.cause.description()
+    )))
+}

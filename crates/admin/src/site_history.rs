@@ -1,0 +1,125 @@
+//! How two sites notice that one of them has lost data (INV-SITE-6). Pure.
+//!
+//! Each site stores a counter, its *position*, and the highest position that the other site has
+//! reported. A site whose position is below the one that the other has seen went back in time. The
+//! position rises only once the other site has seen it, so a restored site cannot catch up alone.
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) const DOCUMENT: &str = "site-history";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum LossCause {
+    Restore,
+    Drives,
+    /// The standby has this bucket, which the primary neither has nor deleted.
+    Bucket(String),
+}
+
+impl LossCause {
+    /// The words that follow the name of the site.
+    pub(crate) fn description(&self) -> String {
+        match self {
+            Self::Restore => "went back in time, as after a restore from a snapshot".to_owned(),
+            Self::Drives => "has lost objects with its drives".to_owned(),
+            Self::Bucket(name) => format!("lacks bucket {name} and has no record of its deletion"),
+        }
+    }
+}
+
+/// A site lacks data that the other one may have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SiteLoss {
+    /// The site's position when it noticed the loss.
+    pub(crate) position: u64,
+    pub(crate) cause: LossCause,
+}
+
+/// What a site tells the other one about itself.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SiteReport {
+    pub(crate) position: u64,
+    /// The receiver's highest position that the sender knows.
+    pub(crate) seen: u64,
+    /// See [`SiteHistory::resynced`].
+    pub(crate) resynced: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) loss: Option<SiteLoss>,
+    /// The sender's mirrors and bucket destinations, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) destinations: Vec<String>,
+}
+
+/// Outlasts terms and `site remove`, because a restore can cross both.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SiteHistory {
+    position: u64,
+    peer_cluster: String,
+    /// How often this cluster had lost drives' data when that was last checked.
+    drive_losses: usize,
+    pub(crate) loss: Option<SiteLoss>,
+    /// The other site's newest report.
+    pub(crate) peer: SiteReport,
+    /// The position of the other site's last loss for which this one has started a resync.
+    pub(crate) resynced: u64,
+}
+
+impl SiteHistory {
+    /// Follows this cluster's own state. Losses from before a pairing do not concern the peer.
+    pub(crate) fn refresh(&mut self, peer_cluster: &str, drive_losses: usize) {
+        if self.peer_cluster != peer_cluster {
+            let peer_cluster = peer_cluster.to_owned();
+            *self = Self { position: self.position, peer_cluster, drive_losses, ..Self::default() };
+        } else if drive_losses > self.drive_losses {
+            self.drive_losses = drive_losses;
+            self.add_loss(if self.went_back() { LossCause::Restore } else { LossCause::Drives });
+        }
+    }
+
+    /// Makes the next peer count as a new one.
+    pub(crate) fn forget_peer(&mut self) {
+        self.peer_cluster.clear();
+    }
+
+    /// Follows a report, which may be late or repeated.
+    pub(crate) fn observe(&mut self, report: &SiteReport) {
+        if report.seen > self.position {
+            self.position = report.seen;
+            self.add_loss(LossCause::Restore);
+        } else if report.seen == self.position {
+            self.advance();
+        }
+        if report.position >= self.peer.position {
+            self.peer = SiteReport { seen: 0, ..report.clone() };
+        }
+    }
+
+    pub(crate) fn report(&self, destinations: Vec<String>) -> SiteReport {
+        let Self { position, resynced, .. } = *self;
+        let loss = self.loss.clone();
+        SiteReport { position, seen: self.peer.position, resynced, loss, destinations }
+    }
+
+    pub(crate) fn add_loss(&mut self, cause: LossCause) {
+        self.advance();
+        self.loss = Some(SiteLoss { position: self.position, cause });
+    }
+
+    /// Ends a loss, unless it was noticed after `position`.
+    pub(crate) fn clear_loss(&mut self, position: u64) {
+        if self.loss.take_if(|loss| loss.position <= position).is_some() {
+            self.advance();
+        }
+    }
+
+    pub(crate) fn went_back(&self) -> bool {
+        self.loss.as_ref().is_some_and(|loss| loss.cause == LossCause::Restore)
+    }
+
+    const fn advance(&mut self) {
+        self.position = self.position.saturating_add(1);
+    }
+}
