@@ -59,6 +59,7 @@ mod preflight;
 mod prepare;
 mod quarantine;
 mod quorum_warning;
+mod redundancy;
 mod replicate;
 mod scrub;
 mod settings;
@@ -309,16 +310,18 @@ enum SetCommand {
 
 #[derive(Subcommand)]
 enum HealCommand {
-    /// Start healing now. Drive rebuilds start automatically.
+    /// Run pending repairs, and compare all drives to find and restore missing shards. The
+    /// comparison also runs every seven days. Drive rebuilds start automatically.
     Start,
-    /// Show the progress, throughput and remaining time of rebuilds and healing, and the objects
-    /// that wait to be re-encoded after an outage.
+    /// Show the progress, throughput and remaining time of rebuilds and healing, the measured
+    /// redundancy, and the objects that wait to be re-encoded after an outage.
     Status,
-    /// Pause rebuilds and re-encoding. A node resumes them when it restarts.
+    /// Pause rebuilds, comparisons and re-encoding. A node resumes them when it restarts.
     Pause,
-    /// Resume paused rebuilds and re-encoding.
+    /// Resume paused rebuilds, comparisons and re-encoding.
     Resume,
-    /// Limit rebuild and re-encoding throughput on each node, until that node restarts.
+    /// Limit the throughput of rebuilds, comparisons and re-encoding on each node, until that node
+    /// restarts.
     Rate {
         /// Bytes per second, such as 50000000, 50M or 48MiB. Use 0 for no limit.
         #[arg(value_parser = parse_bytes)]
@@ -358,7 +361,7 @@ enum QuarantineCommand {
         key: String,
     },
     /// Try to restore an object now and report the result, for example after offline drives have
-    /// come back.
+    /// come back. This also keeps a version that only some drives have.
     Restore {
         /// Bucket name.
         bucket: String,

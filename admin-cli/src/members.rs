@@ -9,6 +9,7 @@ use crate::{
     DriveCommand, HealCommand, SetCommand,
     client::{Client, ClientError},
     quorum_warning::confirm_removal,
+    redundancy,
     tables::{self, print},
 };
 
@@ -86,7 +87,8 @@ pub(crate) async fn heal(
             for node in nodes {
                 all.push(status(client, node).await);
             }
-            return print(json, &all, || tables::heal(&all));
+            let text = || format!("{}\n{}", redundancy::details(&view.sets), tables::heal(&all));
+            return print(json, &all, text);
         }
         HealCommand::Start => ("/_admin/v1/heal/start", Vec::new()),
         HealCommand::Pause => ("/_admin/v1/heal/pause", Vec::new()),

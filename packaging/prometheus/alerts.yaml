@@ -219,6 +219,25 @@ groups:
           summary: 'The {{ $labels.worker }} on {{ $labels.instance }} keeps failing'
           description: Run `adminctl heal status` to see the last error.
 
+      - alert: HoldfastRedundancyReduced
+        expr: max by (job, pool, set) (holdfast_set_redundancy_reduced) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Objects in set {{ $labels.set }} lack shards on drives that are online'
+          description: >-
+            The set tolerates fewer failures than usual. `adminctl status problems` shows the cause.
+
+      - alert: HoldfastRedundancyNotMeasured
+        expr: time() - max by (job, pool, set) (holdfast_set_comparison_timestamp_seconds) > 21 * 86400
+        for: 2d
+        labels: { severity: warning }
+        annotations:
+          summary: 'The drives of set {{ $labels.set }} have not been compared for three weeks, or ever'
+          description: >-
+            They are normally compared every week. `adminctl heal status` shows whether healing is
+            paused or limited.
+
       - alert: HoldfastScrubLate
         expr: time() - holdfast_scrub_complete_timestamp_seconds > 21 * 86400
         for: 1h

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError, documents},
-    level, replicate, site,
+    level, redundancy, replicate, site,
     tables::print,
 };
 
@@ -72,6 +72,8 @@ struct StopCheck {
     /// The sets that would take no writes.
     stopped_sets: Vec<u32>,
     pending_repairs: Vec<DriveBacklog>,
+    /// The sets with versions that lack shards and would become unreadable.
+    reduced_sets: Vec<u32>,
 }
 
 /// The pending repairs of another node's drive.
@@ -123,9 +125,11 @@ pub(crate) async fn run(
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
                 "destinations": destinations, "site": site,
+                "redundancy": redundancy::to_json(&cluster.sets),
                 "versions": versions::to_json(&conditions),
             });
             let mut text = overview(&capacity, &problems, &stop, &cluster);
+            text += &format!("\nshards    {}", redundancy::summary(&cluster.sets));
             text += &format!("\nversion   {}", versions::summary(&conditions));
             if let Some(summary) = replicate::tables::summary(&destinations) {
                 text += &format!("\nreplicas  {summary}");
@@ -234,7 +238,7 @@ async fn stop(
         Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
         reply => serde_json::from_slice(&reply?)?,
     };
-    Ok(StopCheck::new(node, stopped_sets, pending_repairs))
+    Ok(StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster))
 }
 
 /// The URL of a node that is named by it, or by its host, with a port where several nodes have one.
@@ -253,7 +257,12 @@ fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
 impl StopCheck {
     fn new(node: String, stopped_sets: Vec<u32>, pending_repairs: Vec<DriveBacklog>) -> Self {
         let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
-        Self { node, may_stop, stopped_sets, pending_repairs }
+        Self { node, may_stop, stopped_sets, pending_repairs, reduced_sets: Vec::new() }
+    }
+
+    fn with_redundancy(self, cluster: &ClusterView) -> Self {
+        let reduced_sets = cluster.sets_that_need(&self.node);
+        Self { may_stop: self.may_stop && reduced_sets.is_empty(), reduced_sets, ..self }
     }
 
     fn text(&self) -> String {
@@ -268,6 +277,12 @@ impl StopCheck {
             return format!(
                 "{node} may stop now, but the number of pending repairs is not falling \
                  ({backlogs}); see `adminctl heal status`"
+            );
+        }
+        if let ([], [set, ..]) = (&self.stopped_sets[..], &self.reduced_sets[..]) {
+            return format!(
+                "{node} must not stop now: objects in set {set} lack shards and would become \
+                 unreadable; see `adminctl status problems`"
             );
         }
         if self.stopped_sets.is_empty() {
@@ -310,6 +325,19 @@ mod tests {
             assert_eq!(stop.may_stop, stalled);
             assert!(stop.text().starts_with(start) && stop.text().contains("(7 on n1/d)"));
         }
+    }
+
+    #[test]
+    fn reduced_redundancy_is_a_problem_and_keeps_the_needed_nodes_running() {
+        let mut cluster = cluster();
+        cluster.sets[0].redundancy.state = view::RedundancyState::Reduced;
+        cluster.sets[0].redundancy.needed_nodes = vec!["n2".to_owned()];
+        let check = |node: &str| {
+            StopCheck::new(node.to_owned(), Vec::new(), Vec::new()).with_redundancy(&cluster)
+        };
+        assert!(check("n1").may_stop && !check("n2").may_stop);
+        assert!(check("n2").text().contains("objects in set 0 lack shards"));
+        assert!(problems::find(&cluster, &[])[0].what.starts_with("set 0 has reduced redundancy"));
     }
 
     /// Goal: each answer fits a line and is right. Method: a cluster with known figures, and one that can lose nothing.

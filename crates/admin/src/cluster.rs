@@ -10,7 +10,7 @@ use holdfast_types::{
 /// A change that an operator asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminAction {
-    /// Heal what can be healed, now.
+    /// Work off the repair records now, and have the drives of every set compared.
     HealStart,
     /// Hold rebuilding, or let it go on.
     HealPause(bool),
@@ -54,6 +54,17 @@ pub trait AdminView: Send + Sync + 'static {
         HealView::default()
     }
 
+    /// Heals one version now. Returns the reason if online drives still lack shards of it.
+    async fn heal_version(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: VersionId,
+    ) -> Result<Option<String>, StoreError> {
+        let _ = (bucket, key, version);
+        Ok(Some("this node cannot heal".to_owned()))
+    }
+
     /// The repairs that should finish before the node with this URL stops.
     async fn repairs_before_stop(&self, _node: &str) -> Vec<PendingRepairs> {
         Vec::new()
@@ -95,6 +106,15 @@ impl AdminView for Engine {
         self.overview.heal()
     }
 
+    async fn heal_version(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: VersionId,
+    ) -> Result<Option<String>, StoreError> {
+        self.comparisons.heal_version(bucket, key, version).await
+    }
+
     async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
         self.overview.repairs_before_stop(node).await
     }
@@ -117,8 +137,15 @@ impl AdminView for Engine {
             }
             AdminAction::Scrub(order) => summary(&self.scrubs.order(order).await)?,
             AdminAction::HealStart => {
+                let requested = self.comparisons.request_all().await;
                 self.workers.heal_now().await;
-                "healed everything that can be healed now".to_owned()
+                requested?;
+                let (is_paused, _) = self.rebuilds.bounds();
+                let when = if is_paused { "after `adminctl heal resume`" } else { "now" };
+                format!(
+                    "ran the pending repairs; the comparison of all drives starts {when}, and \
+                     `adminctl heal status` shows its result"
+                )
             }
             AdminAction::HealPause(paused) => {
                 self.rebuilds.pause(paused);

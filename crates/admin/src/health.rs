@@ -105,7 +105,8 @@ impl ClusterHealth {
 /// Whether every set takes reads or writes, also without the drives of `node` when it stops.
 fn judge(view: &ClusterView, node: &str, question: HealthQuestion) -> Response<()> {
     let HealthQuestion { is_read, stops } = question;
-    let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty();
+    let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty()
+        && (!stops || view.sets_that_need(node).is_empty());
     let mut answer = Response::new(());
     *answer.status_mut() = match (goes_on, stops) {
         (true, _) => StatusCode::OK,

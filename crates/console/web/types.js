@@ -101,7 +101,10 @@
  * @typedef {{node: string, answers: boolean, drives: number, detail: string}} NodeView
  * @typedef {{set: number, pool: number, drives: number, drives_serving: number,
  *   drives_rebuilding: number, write_failures_left: number | null,
- *   read_failures_left: number | null, uneven: string, cure: string}} SetView
+ *   read_failures_left: number | null, uneven: string, cure: string,
+ *   redundancy: RedundancyView}} SetView
+ * @typedef {{state: "reduced" | "unknown" | "partial" | "full", running: boolean, error: string,
+ *   last: {finished_at: number, spare_shards: number} | null}} RedundancyView
  * @typedef {{node: string, drive: string, path: string, state: string, set: number,
  *   capacity_bytes: number, used_bytes: number, free_bytes: number, detail: string,
  *   share?: Space,

@@ -3,6 +3,7 @@
 //! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
 mod outage;
+mod redundancy;
 mod replication;
 mod workers;
 
@@ -84,6 +85,7 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     let has_outage = !found.is_empty();
     found.extend(outage::nodes(cluster));
     found.extend(nodes.iter().filter_map(beyond_repair));
+    found.extend(cluster.sets.iter().filter_map(redundancy::find));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
     found.extend(weak(cluster));

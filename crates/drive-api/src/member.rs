@@ -168,6 +168,8 @@ pub struct IndexPage {
     pub gaps: Vec<Gap>,
     /// Where the next page starts; `None` when the index is exhausted.
     pub next: Option<Bytes>,
+    /// The drive's purge floor; `None` from older releases.
+    pub purge_floor: Option<Ballot>,
 }
 
 /// Brings a drive its shard of a part whose own register is gone: the object's entry, which the drive

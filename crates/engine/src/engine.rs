@@ -22,8 +22,8 @@ use crate::{
     object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
     repair::{
-        quarantine::Quarantine, rebuild::Rebuilds, reencode::Reencoder, scrub::Scrubs,
-        throttle::Throttle, workers::Workers,
+        quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder,
+        scrub::Scrubs, throttle::Throttle, workers::Workers,
     },
     seams::{Connect, NodeTable, Seams},
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
@@ -61,6 +61,8 @@ pub struct Engine {
     pub workers: Arc<Workers>,
     /// Drives that get all they should hold.
     pub rebuilds: Arc<Rebuilds>,
+    /// The regular comparison of each set's drives.
+    pub comparisons: Arc<Comparisons>,
     /// Versions that nobody can restore.
     pub quarantine: Arc<Quarantine>,
     /// The scrub of every drive.
@@ -116,10 +118,12 @@ impl Engine {
         ));
         let moves = Arc::new(Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone())));
         let reencoder = Arc::new(Reencoder::new(uploads.clone(), throttle.clone()));
+        let comparisons = Comparisons::new(&sets, &buckets, &quarantine, &throttle);
         let workers =
             Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
         if knobs.background {
             moves.start();
+            comparisons.start();
             buckets.start_heartbeat();
         }
         if let Some(node) = local.filter(|_| knobs.background) {
@@ -130,8 +134,7 @@ impl Engine {
             uploads.start(node);
         }
         let scrubs = Scrubs::new(sets.clone());
-        let overview =
-            Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone(), reencoder);
+        let overview = Overview::new(sets, &buckets, &workers, &rebuilds, &comparisons, reencoder);
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         keys.attach(store.clone());
         Arc::new(Self {
@@ -140,6 +143,7 @@ impl Engine {
             membership,
             workers,
             rebuilds,
+            comparisons,
             quarantine,
             scrubs,
             moves,

@@ -18,6 +18,7 @@ mod outage;
 mod pools;
 mod process;
 mod question;
+mod redundancy;
 mod reencoding;
 mod requests;
 mod site;
@@ -46,6 +47,7 @@ pub use self::{
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
+    redundancy::{ComparisonView, RedundancyState, RedundancyView},
     reencoding::ReencodingView,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
     site::{ClusterRole, NewStandby, SiteView},
@@ -151,6 +153,8 @@ pub struct SetView {
     pub uneven: String,
     /// What an operator can do when writes have stopped; empty when they go on.
     pub cure: String,
+    /// What the comparison of its drives has found.
+    pub redundancy: RedundancyView,
 }
 
 /// A drive.

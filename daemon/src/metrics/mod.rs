@@ -20,6 +20,7 @@ mod minio;
 mod pools;
 mod process;
 mod read_cache;
+mod redundancy;
 mod reencoding;
 mod replication;
 mod requests;
@@ -239,6 +240,7 @@ impl Metrics {
         );
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
+        all.extend(redundancy::families(view.as_deref()));
         all.extend(uploads);
         all.extend(keys);
         all.extend(pools);

@@ -148,6 +148,15 @@ impl AdminView for NodeAdmin {
         self.engine.overview.heal()
     }
 
+    async fn heal_version(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: VersionId,
+    ) -> Result<Option<String>, StoreError> {
+        self.engine.comparisons.heal_version(bucket, key, version).await
+    }
+
     async fn repairs_before_stop(&self, node: &str) -> Vec<holdfast_engine::PendingRepairs> {
         self.engine.overview.repairs_before_stop(node).await
     }

@@ -16,13 +16,14 @@ import {
   input,
   meter,
   mono,
+  muted,
   refill,
   section,
   table,
   textButton,
   warning,
 } from "../dom.js";
-import { bytes, plural } from "../format.js";
+import { bytes, date, plural } from "../format.js";
 import { poll } from "../router.js";
 
 const CLUSTER = "/_admin/v1/cluster";
@@ -65,6 +66,18 @@ export default async function render(page) {
   });
 }
 
+/** @param {RedundancyView} view */
+function redundancy({ state, running, error, last }) {
+  const badges = {
+    full: badge("good", "full"),
+    partial: badge("warn", "drives left out"),
+    reduced: badge("bad", "reduced"),
+    unknown: muted(error ? "unknown" : "not measured"),
+  };
+  const result = last && `${plural(last.spare_shards, "spare shard")} at ${date(last.finished_at)}`;
+  return [badges[state], running && " (comparing)", result && h("div", {}, muted(result))];
+}
+
 /** @param {ClusterView} cluster @param {boolean} mayManage */
 function setTable(cluster, mayManage) {
   const spare = (/** @type {number | null} */ left) =>
@@ -86,6 +99,7 @@ function setTable(cluster, mayManage) {
       ],
       spare(set.write_failures_left),
       spare(set.read_failures_left),
+      redundancy(set.redundancy),
       h("div", { class: "joined" }, meter(`Space used in set ${set.set}`, percent), `${percent}%`),
     ];
   });
@@ -96,6 +110,7 @@ function setTable(cluster, mayManage) {
       ["Drives online"],
       ["Writes tolerate"],
       ["Reads tolerate", "wide"],
+      ["Measured redundancy", "wide"],
       ["Fullest drive", "wide"],
     ],
     rows,

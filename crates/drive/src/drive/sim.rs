@@ -64,6 +64,15 @@ impl SimDrive {
         self.drive = opened.expect("a killed drive recovers");
     }
 
+    /// A copy of the running drive, as a volume snapshot would have it.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        let disk = self.disk.fork();
+        let Core { options, clock, .. } = self.core();
+        let opened = Drive::open(Arc::new(disk.clone()), options.clone(), clock.clone());
+        Self { drive: opened.expect("a snapshot recovers"), disk, next_tick_micros: 0 }
+    }
+
     /// Does the maintenance that has become due.
     pub fn catch_up(&mut self) {
         let now = self.core().micros();

@@ -74,7 +74,8 @@ impl Decide for ListIndex {
             }
             lines.push(IndexLine { key, version, entries });
         }
-        Ok(DriveReply::Member(MemberReply::Index(IndexPage { lines, gaps, next })))
+        let purge_floor = Some(core.table.facts.purge_floor);
+        Ok(DriveReply::Member(MemberReply::Index(IndexPage { lines, gaps, next, purge_floor })))
     }
 }
 

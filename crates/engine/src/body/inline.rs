@@ -140,6 +140,9 @@ impl<'a> InlineBody<'a> {
                         if held.is_some_and(Held::is_whole) {
                             // It says that it holds the shard, and did not bring it.
                             self.suspect(shard);
+                        } else if held.is_none() && view.counts {
+                            let key = &self.question.route.key;
+                            self.drives.missed_entries.note(key, self.candidate.version);
                         }
                         self.failures.push((slot, "does not hold the shard".to_owned()));
                     }

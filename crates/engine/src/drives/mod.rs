@@ -10,6 +10,7 @@
 //! | `messages`, `cork` | one message a node; many operations in one message |
 //! | `question` | what is asked of a key, and what all drives say of it |
 //! | `preference`, `size_hint` | which drives are asked first, and how many |
+//! | `missed_entries` | the registers that wait for read repair |
 //! | `reasons`, `rot_reports` | why drives did not take part; telling a drive of a shard that could not be read |
 
 pub(crate) mod cork;
@@ -19,6 +20,7 @@ mod latency;
 pub(crate) mod liveness;
 pub(crate) mod members;
 pub(crate) mod messages;
+mod missed_entries;
 pub(crate) mod placement;
 pub(crate) mod preference;
 pub(crate) mod question;
@@ -59,6 +61,7 @@ use crate::{
 use self::{
     health::{SetHealth, Wait},
     members::{Members, Roll, Slot},
+    missed_entries::MissedEntries,
     placement::{Placement, Route},
     report::{Reporter, SetReport},
     rot_reports::RotReports,
@@ -77,6 +80,7 @@ pub(crate) struct SetDrives {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
     pub(crate) rot_reports: RotReports,
+    pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
@@ -110,6 +114,7 @@ impl SetDrives {
             random,
             knobs,
             rot_reports: RotReports::default(),
+            missed_entries: MissedEntries::default(),
             size_hint: SizeHint::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),

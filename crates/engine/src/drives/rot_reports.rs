@@ -52,12 +52,17 @@ impl Suspected {
             shard: ShardIndex(shard),
         };
         let drives = drives.clone();
+        let key = route.key.clone();
         task::detach(async move {
             // Past the drive's own queue: a look at a shard takes its time, and is no sign of illness.
             let request = vec![(drives.slot(slot).drive, DriveRequest::Verify(verify))];
             let call = drives.node_of(slot).call(drives.deadline(Wait::Call), request);
             let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;
             let found = answers.unwrap_or_default().into_iter().next();
+            if matches!(found, Some(Ok(DriveReply::Done))) {
+                // A drive without the entry cannot record that it lacks the shard.
+                drives.missed_entries.note(&key, version);
+            }
             let (set, drive) = (drives.index, drives.place(slot));
             if let Some(Ok(DriveReply::Accepted(ShardStatus::Missing))) = &found {
                 tracing::warn!(%set, drive, %operation, shard, "its shard is missing");

@@ -178,6 +178,7 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         read_failures_left,
         uneven: uneven(&members, &set.drives.nodes),
         cure: if write_failures_left.is_none() { cure(set, pool, drives) } else { String::new() },
+        redundancy: Default::default(),
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{
     object::check_key,
     repair::{
         rebuild::Rebuilds,
+        redundancy::Comparisons,
         reencode::Reencoder,
         workers::{WorkerStatus, Workers},
     },
@@ -35,6 +36,7 @@ pub struct Overview {
     buckets: Arc<Buckets>,
     workers: Arc<Workers>,
     rebuilds: Arc<Rebuilds>,
+    comparisons: Arc<Comparisons>,
     pub(crate) reencoder: Arc<Reencoder>,
     shares: Mutex<shares::DriveShares>,
     repairs: tokio::sync::Mutex<repairs::RepairWatch>,
@@ -43,13 +45,23 @@ pub struct Overview {
 impl Overview {
     pub(crate) fn new(
         sets: Arc<Sets>,
-        buckets: Arc<Buckets>,
-        workers: Arc<Workers>,
-        rebuilds: Arc<Rebuilds>,
+        buckets: &Arc<Buckets>,
+        workers: &Arc<Workers>,
+        rebuilds: &Arc<Rebuilds>,
+        comparisons: &Arc<Comparisons>,
         reencoder: Arc<Reencoder>,
     ) -> Self {
         let repairs = tokio::sync::Mutex::default();
-        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default(), repairs }
+        Self {
+            sets,
+            buckets: buckets.clone(),
+            workers: workers.clone(),
+            rebuilds: rebuilds.clone(),
+            comparisons: comparisons.clone(),
+            reencoder,
+            shares: Mutex::default(),
+            repairs,
+        }
     }
 
     /// The cluster as it stands now.
@@ -57,8 +69,12 @@ impl Overview {
     pub async fn cluster(&self) -> ClusterView {
         // A node without traffic meets no refusals: it asks who is in the sets now.
         self.sets.hear_memberships().await;
-        let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
-        cluster::view(&self.sets, answers, &mut self.shares.lock())
+        let request = DriveRequest::Facts;
+        let facts = self.sets.ask_every_drive(&request);
+        let (answers, unread) = futures::future::join(facts, self.comparisons.refresh()).await;
+        let mut view = cluster::view(&self.sets, answers, &mut self.shares.lock());
+        self.comparisons.describe(&mut view, &unread);
+        view
     }
 
     /// The repairs that should finish before the node with the URL `node` stops.

@@ -111,6 +111,21 @@ impl Comparison {
         Self { set: set.clone(), sources, over }
     }
 
+    /// Does not query the drive of `slot`.
+    pub(crate) fn leave_out(&mut self, slot: usize, why: &str) {
+        self.sources[slot].fail(why.to_owned());
+    }
+
+    /// The slots whose indexes ended early, with the reasons.
+    pub(crate) fn failures(&self) -> Vec<(usize, String)> {
+        self.sources.iter().filter_map(|it| Some((it.slot, it.failed.clone()?))).collect()
+    }
+
+    /// The number of indexes that ended early or have gaps.
+    pub(crate) fn incomplete_count(&self) -> u8 {
+        self.sources.iter().filter(|it| it.failed.is_some() || !it.gaps.is_empty()).count() as u8
+    }
+
     /// Why a slot did not show what it holds of a register, if it did not.
     pub(crate) fn silence(&self, slot: usize, compared: &Compared) -> Option<&str> {
         let register = compared.key.encode_register(compared.version);

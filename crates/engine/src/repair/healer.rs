@@ -18,10 +18,17 @@ use crate::{
         question::{Question, check_scope},
     },
     error::StoreError,
-    set::{Set, owed::ensure_event},
+    set::{
+        Set,
+        owed::ensure_event,
+        settler::{Chosen, settle},
+    },
 };
 
-use super::part_repair::PartRepair;
+use super::{
+    copies::{Copies, Fate},
+    part_repair::PartRepair,
+};
 
 /// A settled entry that drives lack.
 pub(super) struct EntryRepair<'a> {
@@ -46,6 +53,15 @@ pub(super) async fn still_there(
     Ok(same.map(|candidate| (register, candidate)))
 }
 
+/// How the caller knows that the entry is the register's value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// A read quorum returned it.
+    QuorumRead,
+    /// All online drives were compared, or an operator has decided to keep it.
+    Verified,
+}
+
 /// What came of Installs.
 #[derive(Default)]
 struct Installed {
@@ -67,6 +83,55 @@ impl EntryRepair<'_> {
         holders: HolderMask,
         lacking: &[u8],
     ) -> Result<Option<HolderMask>, StoreError> {
+        self.bring_with(Evidence::QuorumRead, holders, lacking).await
+    }
+
+    /// Restores an entry that is known not to be a purged delete, with all its parts, and settles
+    /// it. `whole` are the drives that lack nothing.
+    pub(super) async fn restore_verified(
+        &self,
+        whole: HolderMask,
+        lacking: HolderMask,
+    ) -> Result<(), StoreError> {
+        let shards: Vec<u8> = lacking.iter().collect();
+        let holders = self.bring_with(Evidence::Verified, whole, &shards).await;
+        let parts =
+            PartRepair { bodies: &self.set.bodies, register: self.register, shards: &shards };
+        let parts = parts.run(self.candidate).await;
+        let holders = holders?;
+        parts?;
+        if let Some(holders) = holders.filter(|holders| !holders.is_empty()) {
+            self.settle(holders).await;
+        }
+        Ok(())
+    }
+
+    /// Installs a tombstone that all drives except `shards` have purged. Returns whether any drive
+    /// accepted it. The recheck needs no read, because a tombstone brings nothing back.
+    pub(super) async fn reinstall_tombstone(&self, shards: HolderMask) -> Result<bool, StoreError> {
+        let all = HolderMask::full(self.set.drives.n());
+        let id = OperationId::draw(self.set.drives.random.as_ref());
+        let purged = HolderMask(all.0 & !shards.0);
+        let shards: Vec<u8> = shards.iter().collect();
+        let first = self.install(purged, &shards, None, Some(Recheck::Begin(id))).await?;
+        let again = self.install(purged, &first.below_floor, None, Some(Recheck::Done(id))).await?;
+        let installed = first.whole.union(again.whole);
+        self.settle(purged.union(installed)).await;
+        Ok(!installed.is_empty())
+    }
+
+    async fn settle(&self, holders: HolderMask) {
+        let RegisterAt { drives, route, scope, version } = self.register.clone();
+        let operation = self.candidate.entry.operation;
+        settle(&drives, vec![Chosen { route, scope, version, operation, holders }]).await;
+    }
+
+    async fn bring_with(
+        &self,
+        evidence: Evidence,
+        holders: HolderMask,
+        lacking: &[u8],
+    ) -> Result<Option<HolderMask>, StoreError> {
         assert!(!lacking.is_empty(), "an entry is brought to drives that lack it");
         if !self.candidate.is_firm(Quorum::of(self.set.drives.n())) {
             // Chosen, and not acknowledged: while an Install is on its way somebody may find the entry lost.
@@ -76,7 +141,7 @@ impl EntryRepair<'_> {
         ensure_event(self.set, self.register.scope, &self.register.route.key, self.candidate)
             .await?;
         // Most drives that come back have the shard, or need none: ask before anything is restored.
-        let first = self.install_entry(holders, lacking).await?;
+        let first = self.install_entry(evidence, holders, lacking).await?;
         let mut holders = holders.union(first.whole);
         let mut refused = first.is_refused();
         if !first.short.is_empty() {
@@ -94,6 +159,7 @@ impl EntryRepair<'_> {
     /// Installs the entry without restoring anything, below the purge floor too (INV-PURGE-2).
     async fn install_entry(
         &self,
+        evidence: Evidence,
         holders: HolderMask,
         lacking: &[u8],
     ) -> Result<Installed, StoreError> {
@@ -102,9 +168,7 @@ impl EntryRepair<'_> {
         if first.below_floor.is_empty() {
             return Ok(first);
         }
-        let RegisterAt { route, scope, version, .. } = self.register;
-        let operation = self.candidate.entry.operation;
-        if still_there(self.set, *scope, (&route.key, *version), operation).await?.is_none() {
+        if !self.is_still_value(evidence, &first.below_floor).await? {
             return Ok(first);
         }
         let again =
@@ -116,6 +180,30 @@ impl EntryRepair<'_> {
             below_floor: again.below_floor,
             refused: first.refused || again.refused,
         })
+    }
+
+    /// The read of a recheck. It fails if the drives that `refused` the entry may have purged its
+    /// tombstone, which a stale repair record does not show (INV-PURGE-3).
+    async fn is_still_value(&self, evidence: Evidence, refused: &[u8]) -> Result<bool, StoreError> {
+        let RegisterAt { route, scope, version, .. } = self.register;
+        let operation = self.candidate.entry.operation;
+        if evidence == Evidence::Verified {
+            let copies = Copies::read(self.register).await?;
+            return Ok(copies.is_some_and(|copies| copies.head.entry.operation == operation));
+        }
+        let found = still_there(self.set, *scope, (&route.key, *version), operation).await?;
+        let Some((_, found)) = found else { return Ok(false) };
+        if found.holders.count() < self.set.quorum().read()
+            && let Some((copies, fate)) =
+                Box::pin(Copies::evaluate(self.set, self.register)).await?
+            && fate != Fate::Live
+            && refused.iter().any(|shard| copies.seen.has(*shard))
+        {
+            let message = "a version that only some drives have may have been deleted; run \
+                           `adminctl heal start` to compare the drives";
+            return Err(StoreError::InvalidRequest { message: message.to_owned() });
+        }
+        Ok(true)
     }
 
     /// Makes the shards of drives anew that took the entry without them.

@@ -6,6 +6,8 @@
 //! | `backlog` | how much of its repair records the healer reads in one pass |
 //! | `healer`, `part_repair` | a settled entry, and the parts of an object, brought to drives that lack them |
 //! | `rebuild`, `compare` | a drive that took a slot over, or whose records rotted, gets all that it should hold |
+//! | `redundancy`, `comparison_record` | the regular comparison of a set's drives; read repair |
+//! | `copies` | whether an entry that few drives hold is live, or was deleted and purged |
 //! | `reencode` | versions that were stored with fewer data shards get the usual number |
 //! | `throttle` | how fast all of that goes: clients come first |
 //! | `quarantine`, `census` | versions that too few good shards are left of, by the word of all drives |
@@ -15,10 +17,13 @@
 mod backlog;
 pub(crate) mod census;
 mod compare;
+mod comparison_record;
+mod copies;
 mod healer;
 mod part_repair;
 pub mod quarantine;
 pub mod rebuild;
+pub mod redundancy;
 pub(crate) mod reencode;
 pub mod scrub;
 mod stamps;

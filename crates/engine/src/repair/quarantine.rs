@@ -34,6 +34,7 @@ use crate::{
 
 use super::{
     census::Census,
+    copies::{Copies, DISPUTED, Fate},
     healer::{EntryRepair, still_there},
     part_repair::PartRepair,
     stamps::Stamps,
@@ -100,6 +101,13 @@ pub(crate) enum Retried {
     Short(String),
 }
 
+/// Who retries a version. Only an operator may keep one that may have been deleted (INV-PURGE-3).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetriedBy {
+    Healer,
+    Operator,
+}
+
 impl QuarantineRecords {
     /// Enters a version, or what is known of it now: since when it is short stays.
     fn enter(&mut self, key: RegisterKey, version: VersionId, mut entry: QuarantinedVersion) {
@@ -146,6 +154,10 @@ impl Quarantine {
     /// Enters a version, or what is known of it now.
     pub(super) fn enter(&self, key: RegisterKey, version: VersionId, entry: QuarantinedVersion) {
         self.records.lock().enter(key, version, entry);
+    }
+
+    pub(super) fn contains(&self, key: &RegisterKey, version: VersionId) -> bool {
+        self.records.lock().entries.contains_key(&(key.clone(), version))
     }
 
     /// Raised by every change of what is on record.
@@ -254,7 +266,7 @@ impl Quarantine {
     pub(crate) async fn retry_all(&self) {
         let all = self.records.lock().all();
         for ((key, version), entry) in all {
-            self.retry(&key, version, entry).await;
+            self.retry(&key, version, entry, RetriedBy::Healer).await;
         }
     }
 
@@ -271,7 +283,7 @@ impl Quarantine {
             let message = "this version is not quarantined on this node".to_owned();
             return Err(StoreError::InvalidArgument { message });
         };
-        Ok(match self.retry(&key, version, entry).await {
+        Ok(match self.retry(&key, version, entry, RetriedBy::Operator).await {
             Retried::Whole => "restored: every drive has its shard".to_owned(),
             Retried::Gone => "gone: it has been overwritten or deleted".to_owned(),
             Retried::Short(why) => format!("still incomplete: {why}"),
@@ -283,6 +295,7 @@ impl Quarantine {
         key: &RegisterKey,
         version: VersionId,
         entry: QuarantinedVersion,
+        by: RetriedBy,
     ) -> Retried {
         let Some(set) = self.sets.all().iter().find(|set| set.index() == entry.set) else {
             self.records.lock().leave(key, version, &Retried::Gone);
@@ -297,7 +310,7 @@ impl Quarantine {
                 retried = Ok(Retried::Gone);
                 break;
             }
-            retried = self.retry_under(set, stamp, (key, version), &entry).await;
+            retried = self.retry_under(set, stamp, (key, version), &entry, by).await;
             match &retried {
                 Err(StoreError::BucketChanged { current }) => stamps.learn(*current),
                 Err(StoreError::SetChanged { .. }) => {}
@@ -317,6 +330,7 @@ impl Quarantine {
         scope: BucketStamp,
         (key, version): (&RegisterKey, VersionId),
         entry: &QuarantinedVersion,
+        by: RetriedBy,
     ) -> Result<Retried, StoreError> {
         let census = Census::take(set, scope, (key, version), entry.operation).await?;
         let full = HolderMask::full(set.drives.n());
@@ -326,11 +340,25 @@ impl Quarantine {
         if census.held == 0 && census.silent == 0 {
             return Ok(Retried::Gone);
         }
-        let found = still_there(set, scope, (key, version), entry.operation).await?;
-        let Some((register, candidate)) = found else { return Ok(Retried::Gone) };
-        let up = set.drives.up(&register.route).into_iter();
-        let lacking: Vec<u8> = up.filter(|shard| !census.whole.has(*shard)).collect();
-        let tried = bring(set, &register, &candidate, (census.whole, &lacking)).await;
+        let route = set.drives.route(key)?;
+        let lacking = HolderMask(set.drives.seen(&route).up.0 & !census.whole.0);
+        let register = &RegisterAt { drives: set.drives.clone(), route, scope, version };
+        // A read quorum can miss a version that few drives hold.
+        let copies = Copies::evaluate(set, register).await?;
+        let tried = match copies.filter(|(it, _)| it.head.entry.operation == entry.operation) {
+            Some(_) if lacking.is_empty() => Ok(()),
+            Some((copies, fate)) if fate == Fate::Live || by == RetriedBy::Operator => {
+                let repair = EntryRepair { set, register, candidate: &copies.head };
+                repair.restore_verified(census.whole, lacking).await
+            }
+            Some(_) => return Ok(Retried::Short(DISPUTED.to_owned())),
+            None => {
+                let found = still_there(set, scope, (key, version), entry.operation).await?;
+                let Some((_, candidate)) = found else { return Ok(Retried::Gone) };
+                let lacking: Vec<u8> = lacking.iter().collect();
+                bring(set, register, &candidate, (census.whole, &lacking)).await
+            }
+        };
         let after = Census::take(set, scope, (key, version), entry.operation).await?;
         if after.whole == full {
             return Ok(Retried::Whole);

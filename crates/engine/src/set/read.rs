@@ -157,6 +157,9 @@ impl KeyLookup<'_> {
                 coordinator.collect_inline(entry, timeout).await;
             }
         }
+        if let Ok(Seen::Found(Some(found))) = &outcome {
+            drives.missed_entries.check_replies(&route.key, found, coordinator.machine.answers());
+        }
         match outcome {
             Ok(seen) => Ok((seen, std::mem::take(&mut coordinator.inline))),
             Err(failure) => Err(coordinator.explain(failure)),

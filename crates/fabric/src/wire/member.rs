@@ -140,6 +140,7 @@ pub(crate) fn reply(answer: &MemberReply) -> v1::MemberReply {
             lines: page.lines.iter().map(line).collect(),
             gaps: page.gaps.iter().map(gap).collect(),
             next: page.next.clone(),
+            purge_floor: page.purge_floor.as_ref().map(value::ballot),
         }),
     };
     v1::MemberReply { reply: Some(kind) }
@@ -161,6 +162,7 @@ pub(crate) fn read_reply(message: v1::MemberReply) -> Result<MemberReply, WireEr
             lines: page.lines.iter().map(read_line).collect::<Result<_, _>>()?,
             gaps: page.gaps.into_iter().map(read_gap).collect(),
             next: page.next,
+            purge_floor: page.purge_floor.as_deref().map(value::read_ballot).transpose()?,
         }),
     })
 }

@@ -224,7 +224,12 @@ fn member_replies() -> Vec<MemberReply> {
     vec![
         MemberReply::Issued(issued()),
         MemberReply::Ranges(ranges()),
-        MemberReply::Index(IndexPage { lines: vec![line], gaps: gaps(), next: Some(Bytes::new()) }),
+        MemberReply::Index(IndexPage {
+            lines: vec![line],
+            gaps: gaps(),
+            next: Some(Bytes::new()),
+            purge_floor: Some(Ballot::ZERO),
+        }),
         MemberReply::Index(IndexPage::default()),
         known(Standing::Counting),
         known(Standing::Joining),

@@ -2,12 +2,12 @@
 //! asks again and again for what was found since.
 //!
 //! ```text
-//! POST heal/B/P ---> a run begins: list, locate each object --> shards lack? --> all nodes heal --> locate again
-//!                                                                                                        |
-//! POST heal/B/P?clientToken=T ---> items found since, `running` ... `finished`  <------------------------+
+//! POST heal/B/P ---> a run begins: list, locate and heal each object --> locate again
+//!                                                                                    |
+//! POST heal/B/P?clientToken=T ---> items found since, `running` ... `finished`  <----+
 //! ```
 //!
-//! Nodes heal by themselves at all times; a run shows that it is done, and does not wait for their next pass.
+//! A run queries every drive, so it also heals shards that have no repair record.
 
 mod status;
 mod work;
@@ -153,12 +153,8 @@ impl HealRuns {
     pub(super) fn new(admin: &Admin) -> Self {
         let runs = Self(Arc::default());
         if let Ok(view) = admin.view() {
-            let work = HealWork {
-                store: admin.store.clone(),
-                view: view.clone(),
-                nodes: admin.reports.clone(),
-                runs: runs.clone(),
-            };
+            let work =
+                HealWork { store: admin.store.clone(), view: view.clone(), runs: runs.clone() };
             admin.jobs.register(HEAL, Arc::new(work));
         }
         runs

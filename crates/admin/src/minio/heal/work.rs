@@ -10,16 +10,13 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{
     VersionId,
     limits::PAGE_KEYS_MAX,
-    view::{NodeQuestion, ObjectView, ShardState},
+    view::{ObjectView, ShardState},
 };
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::{DRY_RUN, HealFindings, HealRuns, IDLE_MICROS_MAX, PREFIX, RECURSIVE};
-use crate::{
-    cluster::AdminView,
-    reports::{self, NodeReports},
-};
+use crate::cluster::AdminView;
 
 /// Versions that are located at a time.
 const LOCATED_AT_ONCE: usize = 8;
@@ -29,7 +26,6 @@ type VersionName = (Bytes, VersionId);
 pub(super) struct HealWork {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) view: Arc<dyn AdminView>,
-    pub(super) nodes: Option<Arc<dyn NodeReports>>,
     pub(super) runs: HealRuns,
 }
 
@@ -49,7 +45,7 @@ impl JobWork for HealWork {
         let mut pages = VersionPages::new(&*self.store, run, list);
         while let Some(mut page) = pages.next(run).await? {
             let is_last = page.versions.iter().any(|it| !is_meant(&it.object.key));
-            page.versions.retain(|it| !it.is_delete_marker && is_meant(&it.object.key));
+            page.versions.retain(|it| is_meant(&it.object.key));
             let names = page.versions.into_iter().map(|it| (it.object.key, it.object.version));
             let items = self.heal(run, bucket, names.collect()).await?;
             self.send_to_client(&run.job.id, items).await;
@@ -76,34 +72,59 @@ impl HealWork {
         }
     }
 
-    /// Returns the state of each version before and after all nodes have healed.
+    /// Returns the state of each version before and after it was healed.
     async fn heal(
         &self,
         run: &mut JobRun,
         bucket: &str,
         names: Vec<VersionName>,
     ) -> Result<Vec<Value>, StoreError> {
-        let before = self.locate_all(bucket, names).await?;
+        let before = self.locate_all(bucket, names.clone()).await?;
+        let is_dry = run.job.argument(DRY_RUN) == "true";
+        // All of them, because `locate` shows neither delete markers nor all parts.
+        let mut failures = self.heal_all(bucket, if is_dry { Vec::new() } else { names }).await?;
         let short = before.iter().filter(|(_, object)| !is_whole(object));
         let short: Vec<VersionName> = short.map(|(name, _)| name.clone()).collect();
-        let heals = !short.is_empty() && run.job.argument(DRY_RUN) != "true";
-        let mut after = BTreeMap::new();
-        if let Some(nodes) = self.nodes.as_ref().filter(|_| heals) {
-            reports::first_documents(nodes.as_ref(), &NodeQuestion::HealNow).await;
-            after.extend(self.locate_all(bucket, short).await?);
-        }
+        let after: BTreeMap<_, _> = self.locate_all(bucket, short).await?.into_iter().collect();
         let mut items = Vec::new();
         for (name, old) in &before {
-            let new = after.get(name).unwrap_or(old);
+            // A version that is not found again has been deleted.
+            let Some(new) = after.get(name).or(is_whole(old).then_some(old)) else { continue };
             run.add("examined", 1);
-            if is_whole(new) {
+            let mut item = item(name.1, old, new);
+            if let Some(why) = failures.get(name) {
+                item["detail"] = why.as_str().into();
+            } else if is_whole(new) {
                 run.add("healed", u64::from(!is_whole(old)));
             } else {
-                run.report("degraded", format!("{bucket}/{} ({}) lacks shards", new.key, name.1));
+                let why = if is_dry { "this is a dry run" } else { "see `adminctl drive list`" };
+                failures.insert(name.clone(), why.to_owned());
             }
-            items.push(item(name.1, old, new));
+            items.push(item);
+        }
+        for ((key, version), why) in failures {
+            let key = String::from_utf8_lossy(&key);
+            run.report("degraded", format!("{bucket}/{key} ({version}) lacks shards: {why}"));
         }
         Ok(items)
+    }
+
+    /// Returns the versions that could not be healed, with the reasons.
+    async fn heal_all(
+        &self,
+        bucket: &str,
+        names: Vec<VersionName>,
+    ) -> Result<BTreeMap<VersionName, String>, StoreError> {
+        let heal = |name: VersionName| async move {
+            match self.view.heal_version(bucket, &name.0, name.1).await {
+                Ok(failure) => Ok(failure.map(|why| (name, why))),
+                Err(StoreError::NoSuchKey { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let healed = futures::stream::iter(names.into_iter().map(heal));
+        let healed: Vec<_> = healed.buffer_unordered(LOCATED_AT_ONCE).collect().await;
+        healed.into_iter().filter_map(Result::transpose).collect()
     }
 
     /// Where the shards of versions are. One that was deleted meanwhile is left out.

@@ -502,7 +502,7 @@ impl Rebuild {
 }
 
 /// A register as an operator knows it.
-fn display_name(key: &RegisterKey) -> String {
+pub(super) fn display_name(key: &RegisterKey) -> String {
     match key.upload_parts() {
         Ok((name, _, Some(part))) => {
             format!("{}, part {part} of an upload", String::from_utf8_lossy(&name))

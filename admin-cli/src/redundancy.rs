@@ -1,0 +1,92 @@
+//! The measured redundancy of the sets, for `adminctl status` and `adminctl heal status`.
+
+use comfy_table::Cell;
+use holdfast_types::view::{RedundancyState, SetView};
+use serde_json::{Value, json};
+
+use crate::tables::{moment, number, table};
+
+/// The set with the least redundancy; among equals, the one that was compared longest ago.
+fn worst(sets: &[SetView]) -> Option<&SetView> {
+    sets.iter().min_by_key(|set| {
+        let last = set.redundancy.last.as_ref();
+        (set.redundancy.state, last.map(|last| (last.spare_shards, last.finished_at)))
+    })
+}
+
+/// The redundancy of the worst set, with its index.
+pub(crate) fn to_json(sets: &[SetView]) -> Value {
+    worst(sets).map_or(Value::Null, |set| {
+        let mut value = json!(set.redundancy);
+        value["set"] = set.set.into();
+        value
+    })
+}
+
+/// One line about the worst set.
+pub(crate) fn summary(sets: &[SetView]) -> String {
+    let Some(SetView { set, redundancy, .. }) = worst(sets) else { return "unknown".to_owned() };
+    let mut line = match redundancy.state {
+        RedundancyState::Full => "full redundancy".to_owned(),
+        RedundancyState::Reduced => format!("reduced redundancy in set {set}"),
+        RedundancyState::Partial => format!("set {set} was compared without some of its drives"),
+        RedundancyState::Unknown if redundancy.error.is_empty() => {
+            format!("the redundancy of set {set} has not been measured yet")
+        }
+        RedundancyState::Unknown => {
+            format!("the redundancy of set {set} is unknown: {}", redundancy.error)
+        }
+    };
+    if let Some(last) = &redundancy.last {
+        let when = moment(last.finished_at);
+        line += &format!("; fewest spare shards at {when}: {}", last.spare_shards);
+        if last.spare_shards_found < last.spare_shards {
+            line += &format!(" ({} before healing)", last.spare_shards_found);
+        }
+    }
+    if sets.iter().any(|set| set.redundancy.running) {
+        line += "; a comparison is in progress";
+    } else if redundancy.state != RedundancyState::Full && redundancy.error.is_empty() {
+        line += "; `adminctl heal start` measures it now";
+    }
+    line
+}
+
+/// The summary, and the last and the current comparison of each set.
+pub(crate) fn details(sets: &[SetView]) -> String {
+    let mut rows = table(&[
+        "SET",
+        "COMPARED",
+        "ENTRIES",
+        "SPARE SHARDS",
+        "HEALED",
+        "REMOVED",
+        "NOT HEALED",
+        "UNRECOVERABLE",
+        "DRIVES LEFT OUT",
+    ]);
+    for SetView { set, redundancy, .. } in sets {
+        if redundancy.last.is_none() && redundancy.current.is_none() {
+            let when = if redundancy.error.is_empty() { "never" } else { "unknown" };
+            rows.add_row([number(set), Cell::new(when)]);
+        }
+        for pass in redundancy.last.iter().chain(&redundancy.current) {
+            let when = match pass.finished_at {
+                0 => format!("now, by {}", pass.node),
+                seconds => moment(seconds),
+            };
+            rows.add_row([
+                number(set),
+                Cell::new(when),
+                number(pass.entries),
+                number(pass.spare_shards),
+                number(pass.healed),
+                number(pass.removed),
+                number(pass.degraded),
+                number(pass.unrecoverable),
+                number(pass.drives_unseen),
+            ]);
+        }
+    }
+    format!("{}\n{rows}", summary(sets))
+}

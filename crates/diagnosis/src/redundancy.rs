@@ -1,0 +1,34 @@
+//! Sets whose drives lack shards.
+
+use holdfast_types::view::{ComparisonView, RedundancyState, SetView};
+
+use crate::{Area, Problem, critical, problem};
+
+pub(crate) fn find(set: &SetView) -> Option<Problem> {
+    let SetView { set, redundancy, .. } = set;
+    if redundancy.state != RedundancyState::Reduced {
+        return None;
+    }
+    let passes = || redundancy.last.iter().chain(&redundancy.current);
+    if let Some(pass) = passes().find(|pass| pass.unrecoverable > 0) {
+        let what = format!("set {set} has {} versions with too few shards", pass.unrecoverable);
+        let fix = "`adminctl quarantine list` lists them; upload them again or delete them, and \
+                   then run `adminctl heal start`";
+        return Some(critical(Area::Repair, what, fix));
+    }
+    let what = format!("set {set} has reduced redundancy");
+    Some(match passes().find(|pass| pass.degraded > 0) {
+        Some(ComparisonView { degraded, spare_shards, error, .. }) => problem(
+            Area::Repair,
+            format!(
+                "{what} (versions not healed: {degraded}, fewest spare shards: {spare_shards})"
+            ),
+            format!("fix the cause and run `adminctl heal start`; the last failure was {error}"),
+        ),
+        None => problem(
+            Area::Repair,
+            format!("{what} because drives have lost shards"),
+            "they are being restored, and `adminctl heal status` shows the progress",
+        ),
+    })
+}

@@ -1,0 +1,48 @@
+//! The registers whose entry a read has missed on some drive. Read repair checks them.
+
+use std::collections::BTreeSet;
+
+use holdfast_register::{Answer, Candidate};
+use holdfast_types::{EntryKind, RegisterKey, VersionId};
+use parking_lot::Mutex;
+
+/// Further registers are dropped. One confirmed loss starts a comparison, which finds all others.
+const WAITING_MAX: usize = 64;
+
+#[derive(Default)]
+pub(crate) struct MissedEntries(Mutex<BTreeSet<(RegisterKey, VersionId)>>);
+
+impl MissedEntries {
+    pub(crate) fn note(&self, key: &RegisterKey, version: VersionId) {
+        let mut waiting = self.0.lock();
+        if waiting.len() < WAITING_MAX {
+            waiting.insert((key.clone(), version));
+        }
+    }
+
+    /// Notes the register if a reply lacks the settled entry although its drive is recorded as a
+    /// holder, so that no repair record exists.
+    pub(crate) fn check_replies(&self, key: &RegisterKey, found: &Candidate, replies: &[Answer]) {
+        if !found.flagged || found.entry.kind == EntryKind::Tombstone {
+            return;
+        }
+        let mut lacking = 0_u16;
+        let mut named = 0;
+        for (shard, reply) in replies.iter().enumerate() {
+            let Answer::View(view) = reply else { continue };
+            let register = view.registers.get(&found.version);
+            match register.and_then(|it| it.of_operation(found.entry.operation)) {
+                Some(held) => named |= held.holders.0,
+                None if view.counts => lacking |= 1 << shard,
+                None => {}
+            }
+        }
+        if lacking & named != 0 {
+            self.note(key, found.version);
+        }
+    }
+
+    pub(crate) fn take(&self) -> BTreeSet<(RegisterKey, VersionId)> {
+        std::mem::take(&mut self.0.lock())
+    }
+}

@@ -1,0 +1,150 @@
+//! The stored state of a set's comparisons: a JSON document in the set itself.
+
+use holdfast_register::{Candidate, HolderMask};
+use holdfast_types::{
+    BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, view::ComparisonView,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::StoreError,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+    },
+};
+
+/// Every release leaves documents below `set/` where they are, so this one needs no cluster level.
+const DOCUMENT: &str = "set/comparison";
+
+/// Further shortfalls are merged into the last one.
+const SHORTFALLS_MAX: usize = 32;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ComparisonRecord {
+    /// Whether a pass should start as soon as none is running.
+    pub(super) requested: bool,
+    /// What reads have found since the last pass finished.
+    pub(super) reported: Shortfalls,
+    /// After a restore, the hybrid time of the set's highest purge floor. Later purges raise the
+    /// floors, but do not explain why the older copies lack an entry. A complete pass clears it.
+    pub(super) restored_floor: Option<u64>,
+    pub(super) current: Option<PassRecord>,
+    pub(super) last: Option<PassRecord>,
+}
+
+/// One pass over all registers.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PassRecord {
+    /// Raised by every save. It shows other nodes that the owner is alive.
+    pub(super) revision: u64,
+    /// The first register that has not been compared.
+    pub(super) position: Vec<u8>,
+    pub(super) totals: ComparisonView,
+    /// Losses that no drive had recorded. The registers after `position` probably have them too.
+    pub(super) expected: Shortfalls,
+    /// The entries that could not be healed.
+    pub(super) remaining: Shortfalls,
+}
+
+/// Some entry has shards only in these slots, and needs this many of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Shortfall {
+    pub(super) slots: u16,
+    pub(super) need: u8,
+}
+
+/// A bounded summary of shortfalls, which never overstates the spare shards.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Shortfalls(Vec<Shortfall>);
+
+impl Shortfall {
+    const fn covers(self, other: Self) -> bool {
+        self.slots & !other.slots == 0 && self.need >= other.need
+    }
+}
+
+impl Shortfalls {
+    pub(super) fn add(&mut self, mut new: Shortfall) {
+        if self.0.iter().any(|known| known.covers(new)) {
+            return;
+        }
+        self.0.retain(|known| !new.covers(*known));
+        if self.0.len() >= SHORTFALLS_MAX
+            && let Some(last) = self.0.pop()
+        {
+            new = Shortfall { slots: last.slots & new.slots, need: last.need.max(new.need) };
+        }
+        self.0.push(new);
+    }
+}
+
+impl ComparisonRecord {
+    pub(super) async fn read(set: &Set) -> Result<Self, StoreError> {
+        let key = RegisterKey::document(DOCUMENT);
+        let found = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await?;
+        Ok(Self::decode(found.as_ref()))
+    }
+
+    /// Applies `change` with a conditional write, and returns what is stored afterwards.
+    pub(super) async fn update(
+        set: &Set,
+        change: &(dyn Fn(&mut Self) + Sync),
+    ) -> Result<Self, StoreError> {
+        let decide = |found: Option<&Candidate>| {
+            let stored = Self::decode(found);
+            let mut next = stored.clone();
+            change(&mut next);
+            if next == stored {
+                return Ok(DraftDecision::Keep(next));
+            }
+            let bytes = serde_json::to_vec(&next).expect("the record has only plain values");
+            let operation = OperationId::draw(set.drives.random.as_ref());
+            Ok(DraftDecision::Write(Draft::record(operation, bytes.into()), next))
+        };
+        let key = RegisterKey::document(DOCUMENT);
+        set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
+    }
+
+    /// A document that cannot be parsed counts as a request, so that a new pass replaces it.
+    fn decode(found: Option<&Candidate>) -> Self {
+        let Some(found) = found.filter(|found| found.entry.kind == EntryKind::Put) else {
+            return Self::default();
+        };
+        serde_json::from_slice(&found.entry.metadata).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot parse the result of the last comparison; repeating it");
+            Self { requested: true, ..Self::default() }
+        })
+    }
+
+    /// The fewest spare shards in the `online` slots, of the entries that are known or expected to
+    /// lack shards. `None` if there are no such entries.
+    pub(super) fn spare_shards_in(&self, online: HolderMask) -> Option<i32> {
+        let current = self.current.iter().flat_map(|pass| [&pass.expected, &pass.remaining]);
+        let last = self.last.iter().map(|pass| &pass.remaining);
+        let all = current.chain(last).chain([&self.reported]).flat_map(|list| &list.0);
+        all.map(|it| i32::from(HolderMask(it.slots & online.0).count()) - i32::from(it.need)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_shortfalls_are_merged_without_overstating_the_spare_shards() {
+        let all: Vec<u16> = (0..=u16::MAX).filter(|slots| slots.count_zeros() == 2).collect();
+        let mut record = ComparisonRecord::default();
+        assert_eq!(record.spare_shards_in(HolderMask(u16::MAX)), None);
+        for slots in &all {
+            record.reported.add(Shortfall { slots: *slots, need: 12 });
+        }
+        assert!(record.reported.0.len() <= SHORTFALLS_MAX);
+        for slots in all {
+            let added = Shortfall { slots, need: 12 };
+            assert!(record.reported.0.iter().any(|known| known.covers(added)));
+        }
+    }
+}

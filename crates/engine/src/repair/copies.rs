@@ -1,0 +1,222 @@
+//! Which drives hold a register's settled entry, and whether that entry is still its value.
+//!
+//! A drive that went back in time can show an entry whose tombstone the other drives have purged.
+//! A *witness* of such a delete holds nothing of the register, and has a purge floor at or above
+//! the entry. A settled entry had W holders, so a live one has fewer than R witnesses unless drives
+//! have lost it (INV-PURGE-3).
+
+use bytes::Bytes;
+use holdfast_drive_api::{DriveReply, DriveRequest, ListIndex, MemberReply, MemberRequest};
+use holdfast_register::{Candidate, HolderMask, KeyView, Verdict};
+use holdfast_types::{Ballot, BucketStamp, EntryKind, Quorum, VersionId};
+
+use crate::{
+    body::stored::RegisterAt,
+    drives::{
+        messages::Calls,
+        question::{Question, check_scope},
+    },
+    error::StoreError,
+    set::Set,
+};
+
+use super::comparison_record::ComparisonRecord;
+
+/// What an operator reads about a [`Fate::Disputed`] version.
+pub(super) const DISPUTED: &str = "only some drives have this version, and the others may have \
+    deleted it; keep it with `adminctl quarantine restore`, or delete it with an S3 client";
+
+/// What became of a settled entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fate {
+    /// It is the register's value, and belongs on every drive.
+    Live,
+    /// A write quorum has deleted it and purged the tombstone.
+    Purged,
+    /// Either its holders went back in time, or the other drives have lost it.
+    Disputed,
+    /// Drives that did not reply may be further witnesses.
+    Undecided,
+}
+
+/// The highest settled entry of a register. All masks are by shard.
+pub(super) struct Copies {
+    pub(super) head: Candidate,
+    /// The drives that replied and count.
+    pub(super) seen: HolderMask,
+    /// The drives that hold the entry according to its holders. The others have repair records.
+    pub(super) named: HolderMask,
+    /// The drives that hold an older entry instead.
+    pub(super) outdated: HolderMask,
+}
+
+impl Copies {
+    /// Queries all online drives. `None` if the register has no settled entry.
+    pub(super) async fn read(register: &RegisterAt) -> Result<Option<Self>, StoreError> {
+        let RegisterAt { drives, route, scope, version } = register;
+        let question = Question {
+            scope: *scope,
+            route: route.clone(),
+            version: Some(*version),
+            inline: false,
+        };
+        let requests = drives.up(route).into_iter().map(|shard| (shard, question.request(drives)));
+        let mut calls = Calls::default();
+        drives.send(route, 0, requests.collect(), &mut calls);
+        let mut views = Vec::new();
+        for (shard, result) in calls.all().await {
+            match result {
+                Ok(DriveReply::View { view, .. }) if view.counts => views.push((shard, view)),
+                Ok(_) => {}
+                Err(error) => check_scope(&error)?,
+            }
+        }
+        if views.len() < usize::from(drives.quorum.read()) {
+            return Err(drives.below_quorum(drives.quorum.read(), views.len() as u8, &[]));
+        }
+        Ok(Self::of(&views, *version))
+    }
+
+    fn of(views: &[(u8, KeyView)], version: VersionId) -> Option<Self> {
+        let settled = views.iter().filter_map(|(_, view)| view.registers.get(&version)?.settled());
+        let entry = &settled.max_by_key(|held| held.entry.ballot)?.entry;
+        let head = Candidate::new(version, entry.clone());
+        let head = Candidate { flagged: true, verdict: Verdict::Settled, ..head };
+        let none = HolderMask::default();
+        let mut copies = Self { head, seen: none, named: none, outdated: none };
+        for (shard, view) in views {
+            copies.seen = copies.seen.with(*shard);
+            let Some(register) = view.registers.get(&version) else { continue };
+            if let Some(held) = register.of_operation(entry.operation) {
+                copies.named = copies.named.union(held.holders);
+                copies.head.holders = copies.head.holders.with(*shard);
+                if held.is_whole() {
+                    copies.head.shards = copies.head.shards.with(*shard);
+                }
+            } else if register.entries.iter().any(|held| held.entry.ballot < entry.ballot) {
+                copies.outdated = copies.outdated.with(*shard);
+            }
+        }
+        Some(copies)
+    }
+
+    /// As [`Self::read`], with the entry's fate.
+    pub(super) async fn evaluate(
+        set: &Set,
+        register: &RegisterAt,
+    ) -> Result<Option<(Self, Fate)>, StoreError> {
+        let Some(copies) = Self::read(register).await? else { return Ok(None) };
+        if copies.fate(set.quorum(), |_| None) == Fate::Live {
+            return Ok(Some((copies, Fate::Live)));
+        }
+        let restored_floor = ComparisonRecord::read(set).await?.restored_floor;
+        let floors = purge_floors(set).await;
+        // Read after the floors: a witness can then no longer be about to accept the entry.
+        let Some(copies) = Self::read(register).await? else { return Ok(None) };
+        if restored_floor.is_some_and(|floor| copies.head.entry.ballot.time.0 > floor) {
+            return Ok(Some((copies, Fate::Live)));
+        }
+        let fate = copies.fate(set.quorum(), |shard| floors[register.route.slot_of(shard)]);
+        Ok(Some((copies, fate)))
+    }
+
+    /// The drives that hold neither the entry nor an older one.
+    pub(super) const fn blank(&self) -> HolderMask {
+        HolderMask(self.seen.0 & !self.head.holders.0 & !self.outdated.0)
+    }
+
+    /// A drive whose floor is unknown may be a witness, but proves nothing.
+    fn fate(&self, quorum: Quorum, floor_of: impl Fn(u8) -> Option<Ballot>) -> Fate {
+        let Candidate { entry, holders, .. } = &self.head;
+        let may_be_witness = |shard: &u8| floor_of(*shard).is_none_or(|it| it >= entry.ballot);
+        let witnesses = self.blank().iter().filter(may_be_witness);
+        let witnesses = witnesses.fold(HolderMask::default(), HolderMask::with);
+        let unseen = quorum.n() - self.seen.count();
+        let hidden = if holders.count() < quorum.read() { unseen } else { 0 };
+        if entry.kind == EntryKind::Tombstone
+            || witnesses.is_empty()
+            || witnesses.count() + hidden < quorum.read()
+        {
+            return Fate::Live;
+        }
+        if unseen > 0 || witnesses.iter().any(|shard| floor_of(shard).is_none()) {
+            return Fate::Undecided;
+        }
+        let is_readable = (1..=holders.count()).contains(&entry.body_shards());
+        let is_proven = witnesses.count() >= quorum.write()
+            && witnesses.intersection(self.named).count() >= quorum.read();
+        if is_proven && !is_readable { Fate::Purged } else { Fate::Disputed }
+    }
+}
+
+/// The purge floors by slot. Offline drives and those of older releases report none.
+pub(super) async fn purge_floors(set: &Set) -> Vec<Option<Ballot>> {
+    let drives = &set.drives;
+    let scope = drives.scope(BucketStamp::UNFENCED);
+    // No keyspace begins below 1, so the page is empty.
+    let end = Some(Bytes::from_static(&[1]));
+    let list = ListIndex { scope, start: Bytes::new(), end, limit: 1 };
+    let request = DriveRequest::Member(MemberRequest::ListIndex(list));
+    let mut floors = vec![None; usize::from(drives.n())];
+    let online = (0..floors.len()).filter(|slot| !drives.health.is_down(*slot));
+    let requests = online.map(|slot| (slot, request.clone())).collect();
+    for (slot, reply) in drives.ask_slots(requests).await {
+        if let Ok(DriveReply::Member(MemberReply::Index(page))) = reply {
+            floors[slot] = page.purge_floor;
+        }
+    }
+    floors
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{Entry, Geometry, HybridTime, OperationId, PartList};
+
+    use super::*;
+
+    /// The fate of an entry without a body. Each letter is a drive: `h` holds the entry, `w` is a
+    /// witness, `m` is a witness that never had it, `b` has a lower floor, `u` an unknown floor,
+    /// `o` an older entry, and `-` is offline.
+    fn fate(drives: &str) -> Fate {
+        let mask = |letters: &str| {
+            let found = (0..).zip(drives.chars()).filter(|(_, it)| letters.contains(*it));
+            found.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard))
+        };
+        let ballot = Ballot { time: HybridTime(5), ..Ballot::ZERO };
+        let entry = Entry {
+            ballot,
+            order: ballot,
+            operation: OperationId(1),
+            kind: EntryKind::Put,
+            geometry: Geometry::EMPTY,
+            metadata: Bytes::new(),
+            parts: PartList::EMPTY,
+        };
+        let head = Candidate { holders: mask("h"), ..Candidate::new(VersionId::NULL, entry) };
+        let copies =
+            Copies { head, seen: mask("hwmbuo"), named: mask("hwbuo-"), outdated: mask("o") };
+        copies.fate(Quorum::of(drives.len() as u8), |shard| {
+            match drives.as_bytes()[shard as usize] {
+                b'b' => Some(Ballot::ZERO),
+                b'u' => None,
+                _ => Some(ballot),
+            }
+        })
+    }
+
+    /// INV-PURGE-3.
+    #[test]
+    fn only_a_write_quorum_of_witnesses_proves_a_delete() {
+        let cases: [(Fate, &[&str]); 4] = [
+            (Fate::Live, &["h", "hb", "hhhw", "hbbb", "hooo", "hhw-", "hhbw"]),
+            (Fate::Purged, &["hww", "hwww", "hwwm", "hhwwwwww", "hhhhwwwwwwwwwwww"]),
+            (Fate::Disputed, &["hw", "hhww", "hwwb", "hhhwwmmm", "hhhhhwwwwwwwwwww"]),
+            (Fate::Undecided, &["hww-", "hw--", "hwwu"]),
+        ];
+        for (expected, all) in cases {
+            for drives in all {
+                assert_eq!(fate(drives), expected, "{drives}");
+            }
+        }
+    }
+}

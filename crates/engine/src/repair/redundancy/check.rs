@@ -1,0 +1,259 @@
+//! The check of one register: all drives are queried, and get what they lack.
+
+use bytes::Bytes;
+use holdfast_register::{Candidate, HolderMask};
+use holdfast_types::{
+    Ballot, BucketPhase, Entry, EntryKind, Geometry, OperationId, PartList, RegisterKey, VersionId,
+    WriterId,
+};
+
+use crate::{
+    body::stored::RegisterAt,
+    error::StoreError,
+    repair::{
+        census::Census,
+        comparison_record::Shortfall,
+        copies::{Copies, DISPUTED, Fate},
+        healer::EntryRepair,
+        quarantine::{Quarantine, QuarantinedVersion},
+        stamps::Stamps,
+        throttle::Throttle,
+    },
+    set::Set,
+};
+
+/// Attempts for one register. The first one often only learns the bucket's stamp.
+const ATTEMPTS_MAX: u32 = 4;
+
+/// Why a register is checked.
+#[derive(Clone, Copy)]
+pub(super) enum Trigger<'a> {
+    /// A pass, which obeys the heal rate and pause.
+    Pass(&'a Throttle),
+    /// An operator named the version.
+    Command,
+    /// A read missed a shard. Shards with repair records are left to the healer.
+    Read,
+}
+
+/// What a check did.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    /// No drive that replied lacks anything.
+    Intact,
+    /// Drives got what they lacked.
+    Healed,
+    /// The entry had been deleted, and is now deleted on its holders too.
+    Removed,
+    /// Drives still lack it, for this reason.
+    Degraded(String),
+    /// All drives together have too few shards.
+    Unrecoverable,
+}
+
+/// The shards of an entry at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ShardCount {
+    /// Intact shards beyond the needed ones, on the drives that replied.
+    pub(super) spare: i32,
+    /// The drives that did not reply count as holders here.
+    pub(super) shortfall: Shortfall,
+}
+
+/// The result of a check.
+pub(super) struct Checked {
+    pub(super) outcome: Outcome,
+    /// Before and after healing; `None` for deleted entries.
+    pub(super) shards: Option<[ShardCount; 2]>,
+    /// Whether a drive lacked the entry although it was recorded as a holder.
+    pub(super) was_unrecorded: bool,
+    /// The drives that did not reply, or do not count.
+    pub(super) unseen: u8,
+}
+
+pub(super) struct RegisterCheck<'a> {
+    pub(super) set: &'a Set,
+    pub(super) quarantine: &'a Quarantine,
+    pub(super) stamps: &'a Stamps,
+    pub(super) trigger: Trigger<'a>,
+}
+
+impl RegisterCheck<'_> {
+    /// Returns `None` if there is nothing to check, as after an overwrite or in a deleted bucket.
+    pub(super) async fn run(
+        &self,
+        key: &RegisterKey,
+        version: VersionId,
+    ) -> Result<Option<Checked>, StoreError> {
+        let drives = &self.set.drives;
+        let mut attempts = 0;
+        loop {
+            let scope = self.stamps.of(key);
+            if scope.phase != BucketPhase::Live {
+                return Ok(None);
+            }
+            let route = drives.route(key)?;
+            let register = RegisterAt { drives: drives.clone(), route, scope, version };
+            attempts += 1;
+            match Box::pin(self.attempt(&register)).await {
+                Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
+                Err(StoreError::BucketChanged { current }) => self.stamps.learn(current),
+                Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn attempt(&self, register: &RegisterAt) -> Result<Option<Checked>, StoreError> {
+        let Some((copies, mut fate)) = Copies::evaluate(self.set, register).await? else {
+            return Ok(None);
+        };
+        let entry = &copies.head.entry;
+        let is_tombstone = entry.kind == EntryKind::Tombstone;
+        let mut due = copies.seen;
+        if is_tombstone {
+            // These drives have purged it.
+            due.0 &= !(copies.blank().0 & copies.named.0);
+        }
+        let forgetful = due.0 & copies.named.0 & !copies.head.holders.0;
+        if matches!(self.trigger, Trigger::Read) && forgetful == 0 {
+            return Ok(None);
+        }
+        let before = self.count(register, entry).await?;
+        let mut checked = Checked {
+            outcome: Outcome::Intact,
+            shards: None,
+            was_unrecorded: forgetful & before.heard.0 & !before.whole.0 != 0,
+            unseen: register.drives.n() - copies.seen.intersection(before.heard).count(),
+        };
+        if fate == Fate::Purged {
+            if self.repeat_delete(register, &copies).await? {
+                return Ok(Some(Checked { outcome: Outcome::Removed, ..checked }));
+            }
+            fate = Fate::Disputed;
+        }
+        let lacking = HolderMask(due.0 & before.heard.0 & !before.whole.0);
+        let mut after = before.clone();
+        if !lacking.is_empty() {
+            let why = match fate {
+                Fate::Live => self.heal(register, &copies, before.whole, lacking).await?,
+                Fate::Undecided => {
+                    "it may have been deleted; all drives must be online and upgraded".to_owned()
+                }
+                Fate::Purged | Fate::Disputed => DISPUTED.to_owned(),
+            };
+            after = self.count(register, entry).await?;
+            let now = Copies::read(register).await?;
+            if now.is_none_or(|now| now.head.entry.operation != entry.operation) {
+                return Ok(None);
+            }
+            checked.outcome = match lacking.0 & !after.whole.0 {
+                0 => Outcome::Healed,
+                _ => self.report_failure(register, entry, fate, &after, why),
+            };
+        }
+        checked.shards = (!is_tombstone).then(|| [&before, &after].map(|it| shards(register, it)));
+        Ok(Some(checked))
+    }
+
+    /// Returns the reason to report if shards are still missing afterwards.
+    async fn heal(
+        &self,
+        register: &RegisterAt,
+        copies: &Copies,
+        whole: HolderMask,
+        lacking: HolderMask,
+    ) -> Result<String, StoreError> {
+        let entry = &copies.head.entry;
+        if let Trigger::Pass(throttle) = self.trigger {
+            let parts = entry.parts.iter().map(|part| part.geometry.shard_len());
+            let bytes = entry.geometry.shard_len() + parts.sum::<u64>();
+            throttle.wait_for(bytes * u64::from(lacking.count())).await;
+        }
+        let whole = if entry.kind == EntryKind::Tombstone {
+            // The purger needs to know of the drives that have purged it already.
+            whole.union(copies.blank().intersection(copies.named))
+        } else {
+            whole
+        };
+        let repair = EntryRepair { set: self.set, register, candidate: &copies.head };
+        match repair.restore_verified(whole, lacking).await {
+            Ok(()) => Ok("a drive did not accept it; see `adminctl drive list`".to_owned()),
+            Err(error @ (StoreError::BucketChanged { .. } | StoreError::SetChanged { .. })) => {
+                Err(error)
+            }
+            Err(error) => Ok(error.to_string()),
+        }
+    }
+
+    fn report_failure(
+        &self,
+        register: &RegisterAt,
+        entry: &Entry,
+        fate: Fate,
+        census: &Census,
+        why: String,
+    ) -> Outcome {
+        let is_lost = census.is_lost() && fate != Fate::Undecided;
+        if is_lost || fate == Fate::Disputed {
+            let now = register.drives.clock.wall_micros();
+            let version = QuarantinedVersion::new(entry.operation, now, census, why.clone());
+            self.quarantine.enter(register.route.key.clone(), register.version, version);
+        }
+        if is_lost { Outcome::Unrecoverable } else { Outcome::Degraded(why) }
+    }
+
+    /// Gives the holders of a purged entry a tombstone directly above it, which no later write can
+    /// be below (INV-PURGE-3). Returns false if an operator has to decide: the version is already
+    /// quarantined, or its drives refuse because it has an object lock.
+    async fn repeat_delete(
+        &self,
+        register: &RegisterAt,
+        copies: &Copies,
+    ) -> Result<bool, StoreError> {
+        let RegisterAt { drives, route, version, .. } = register;
+        let deleted = &copies.head.entry;
+        if self.quarantine.contains(&route.key, *version) {
+            return Ok(false);
+        }
+        let writer = WriterId(deleted.ballot.writer.0.saturating_add(1));
+        let ballot = Ballot { writer, ..deleted.ballot };
+        let tombstone = Entry {
+            ballot,
+            order: ballot,
+            // Two nodes that do this at once must write the same entry.
+            operation: OperationId(!deleted.operation.0),
+            kind: EntryKind::Tombstone,
+            geometry: Geometry::EMPTY,
+            metadata: Bytes::new(),
+            parts: PartList::EMPTY,
+        };
+        let candidate = &Candidate::new(*version, tombstone);
+        let repair = EntryRepair { set: self.set, register, candidate };
+        let is_done =
+            repair.reinstall_tombstone(copies.head.holders.union(copies.outdated)).await?;
+        if is_done {
+            tracing::warn!(
+                set = %drives.index, key = ?route.key, %version,
+                "removed a deleted version from drives that went back in time"
+            );
+        }
+        Ok(is_done)
+    }
+
+    async fn count(&self, register: &RegisterAt, entry: &Entry) -> Result<Census, StoreError> {
+        let place = (&register.route.key, register.version);
+        Census::take(self.set, register.scope, place, entry.operation).await
+    }
+}
+
+fn shards(register: &RegisterAt, census: &Census) -> ShardCount {
+    let need = census.need.max(1);
+    let all = HolderMask::full(register.drives.n());
+    let holders = all.iter().filter(|shard| census.whole.has(*shard) || !census.heard.has(*shard));
+    let slots = holders.fold(0, |mask, shard| mask | (1 << register.route.slot_of(shard)));
+    ShardCount {
+        spare: i32::from(census.good) - i32::from(need),
+        shortfall: Shortfall { slots, need },
+    }
+}

@@ -1,0 +1,192 @@
+//! Measures and restores redundancy by comparing the drives of each set, without relying on their
+//! repair records (`docs/internals/protocol.md`).
+//!
+//! | module | holds |
+//! |---|---|
+//! | `schedule` | when a set is compared, and by which node |
+//! | `pass` | one paced pass over all indexes |
+//! | `check` | the check and repair of one register |
+//! | `read_repair` | that check for registers of which a read has missed a shard |
+//! | `view` | the result for operators |
+
+mod check;
+mod pass;
+mod read_repair;
+mod schedule;
+mod view;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use holdfast_macros::dyn_async;
+use holdfast_types::{
+    RegisterKey, SetIndex, VersionId,
+    view::{ClusterView, RedundancyState},
+};
+use parking_lot::Mutex;
+
+use crate::{
+    bucket::{Buckets, LiveBucket},
+    error::StoreError,
+    replica::register_of,
+    set::{Set, sets::Sets},
+};
+
+use self::{
+    check::{Outcome, RegisterCheck, Trigger},
+    read_repair::ReadRepair,
+    schedule::ComparisonSchedule,
+};
+use super::{
+    comparison_record::ComparisonRecord, copies::purge_floors, quarantine::Quarantine,
+    stamps::Stamps, throttle::Throttle,
+};
+
+/// How long a view of the cluster waits for a record. Health checks wait a second for the view.
+const VIEW_WAIT: Duration = Duration::from_millis(750);
+
+/// The comparisons of all sets, as one node takes part in them.
+pub struct Comparisons {
+    sets: Arc<Sets>,
+    buckets: Arc<Buckets>,
+    quarantine: Arc<Quarantine>,
+    throttle: Arc<Throttle>,
+    /// The records as they were last read.
+    known: Mutex<BTreeMap<SetIndex, ComparisonRecord>>,
+}
+
+impl Comparisons {
+    pub(crate) fn new(
+        sets: &Arc<Sets>,
+        buckets: &Arc<Buckets>,
+        quarantine: &Arc<Quarantine>,
+        throttle: &Arc<Throttle>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            sets: sets.clone(),
+            buckets: buckets.clone(),
+            quarantine: quarantine.clone(),
+            throttle: throttle.clone(),
+            known: Mutex::default(),
+        })
+    }
+
+    /// Starts the background work, also in sets that are added later.
+    pub(crate) fn start(self: &Arc<Self>) {
+        let comparisons = Arc::downgrade(self);
+        self.sets.start_in_every_set(move |set| {
+            let comparisons = comparisons.clone();
+            set.schedule_repair(Box::new(ComparisonSchedule::new(comparisons.clone(), set)));
+            set.schedule_repair(Box::new(ReadRepair { comparisons, set: set.index() }));
+        });
+    }
+
+    /// Requests a pass in every set. A pass that is in progress finishes first.
+    ///
+    /// # Errors
+    /// When a set has no write quorum. The other sets are still compared.
+    #[dyn_async]
+    pub async fn request_all(&self) -> Result<(), StoreError> {
+        let request = |record: &mut ComparisonRecord| record.requested = true;
+        let mut updates = Vec::new();
+        for set in self.sets.all() {
+            updates.push(self.update(set, &request));
+        }
+        join_all(updates).await.into_iter().collect()
+    }
+
+    /// Requests a pass in a set whose drives were restored from copies of different ages.
+    ///
+    /// # Errors
+    /// When the set has no write quorum.
+    #[dyn_async]
+    pub async fn request_after_restore(&self, set: SetIndex) -> Result<(), StoreError> {
+        let set = self.sets.at(set)?;
+        let floors = purge_floors(set).await;
+        // A drive that reports no floor may have the highest one.
+        let floor = floors.iter().map(|floor| floor.map_or(u64::MAX, |it| it.time.0)).max();
+        let request = |record: &mut ComparisonRecord| {
+            record.requested = true;
+            record.current = None;
+            record.restored_floor = floor;
+        };
+        self.update(set, &request).await
+    }
+
+    /// Heals one version or delete marker now. Returns the reason if online drives still lack it.
+    ///
+    /// # Errors
+    /// [`StoreError::NoSuchBucket`], [`StoreError::BelowQuorum`].
+    #[dyn_async]
+    pub async fn heal_version(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: VersionId,
+    ) -> Result<Option<String>, StoreError> {
+        let work = |live: LiveBucket| async move {
+            let set = &self.buckets.set_of(&live, key).await?.for_repair();
+            let key = RegisterKey::object(live.stamp.id, key.to_vec());
+            let version = register_of(set, live.stamp, &key, version).await?;
+            let stamps = &Stamps::default();
+            stamps.learn(live.stamp);
+            let quarantine = &self.quarantine;
+            let check = RegisterCheck { set, quarantine, stamps, trigger: Trigger::Command };
+            check.run(&key, version).await
+        };
+        Ok(match self.buckets.with_live(bucket, work).await?.map(|checked| checked.outcome) {
+            Some(Outcome::Degraded(why)) => Some(why),
+            Some(Outcome::Unrecoverable) => {
+                Some("too few shards are left; see `adminctl quarantine list`".to_owned())
+            }
+            Some(Outcome::Intact | Outcome::Healed | Outcome::Removed) | None => None,
+        })
+    }
+
+    /// Reads the records of all sets for [`Self::describe`]. Returns the sets where that failed.
+    pub(crate) async fn refresh(&self) -> Vec<u32> {
+        let mut reads = Vec::new();
+        for set in self.sets.all() {
+            reads.push(async move {
+                let read = tokio::time::timeout(VIEW_WAIT, Box::pin(self.read(set))).await;
+                (!matches!(read, Ok(Ok(_)))).then_some(u32::from(set.index().0))
+            });
+        }
+        join_all(reads).await.into_iter().flatten().collect()
+    }
+
+    /// Adds the redundancy of each set to `cluster`.
+    pub(crate) fn describe(&self, cluster: &mut ClusterView, unread: &[u32]) {
+        let known = self.known.lock();
+        for set in &mut cluster.sets {
+            if let Some(record) = known.get(&SetIndex(set.set as u16)) {
+                let drives: Vec<_> = cluster.drives.iter().filter(|it| it.set == set.set).collect();
+                view::describe(set, &drives, record);
+            }
+            if unread.contains(&set.set) {
+                set.redundancy.state = set.redundancy.state.min(RedundancyState::Unknown);
+                set.redundancy.error = "too few drives replied in time".to_owned();
+            }
+        }
+    }
+
+    fn known(&self, set: &Set) -> Option<ComparisonRecord> {
+        self.known.lock().get(&set.index()).cloned()
+    }
+
+    async fn read(&self, set: &Set) -> Result<ComparisonRecord, StoreError> {
+        let record = ComparisonRecord::read(set).await?;
+        self.known.lock().insert(set.index(), record.clone());
+        Ok(record)
+    }
+
+    async fn update(
+        &self,
+        set: &Set,
+        change: &(dyn Fn(&mut ComparisonRecord) + Sync),
+    ) -> Result<(), StoreError> {
+        let record = ComparisonRecord::update(set, change).await?;
+        self.known.lock().insert(set.index(), record);
+        Ok(())
+    }
+}

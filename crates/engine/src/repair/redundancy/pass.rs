@@ -1,0 +1,223 @@
+//! One pass over the indexes of a set's drives, from its stored position.
+
+use std::{pin::pin, time::Duration};
+
+use futures::{
+    StreamExt,
+    future::{self, Either},
+    stream,
+};
+use holdfast_drive_api::Gap;
+use holdfast_register::ShardStatus;
+use parking_lot::Mutex;
+
+use crate::{
+    error::StoreError,
+    repair::{
+        compare::{Compared, Comparison},
+        comparison_record::{ComparisonRecord, PassRecord},
+        quarantine::Quarantine,
+        rebuild::display_name,
+        stamps::Stamps,
+        throttle::Throttle,
+    },
+    set::Set,
+};
+
+use super::check::{Checked, Outcome, RegisterCheck, Trigger};
+
+/// How often the position is stored. A restart repeats about this much work.
+const SAVE_EVERY: Duration = Duration::from_secs(5);
+
+/// After a page without damage, the pass rests this many times as long as the page took.
+const REST_FACTOR: u32 = 4;
+
+/// The longest rest, for a page that waited for a hung drive.
+const REST_MAX: Duration = Duration::from_secs(10);
+
+/// Keeps the stored record small.
+const ERROR_CHARS_MAX: usize = 500;
+
+pub(super) struct ComparisonPass<'a> {
+    pub(super) set: &'a Set,
+    pub(super) quarantine: &'a Quarantine,
+    pub(super) throttle: &'a Throttle,
+    pub(super) progress: Mutex<PassRecord>,
+}
+
+/// The slots whose drives are offline or being rebuilt.
+pub(super) fn unusable_slots(set: &Set) -> Vec<usize> {
+    let drives = &set.drives;
+    let slots = 0..usize::from(drives.n());
+    slots.filter(|slot| drives.health.is_down(*slot) || drives.slot(*slot).rebuilding).collect()
+}
+
+impl ComparisonPass<'_> {
+    /// Works until the pass is finished, or another node has taken it over.
+    pub(super) async fn run(&self) -> Result<(), StoreError> {
+        let mut scan = pin!(self.scan());
+        let scanned = loop {
+            if let Ok(scanned) = tokio::time::timeout(SAVE_EVERY, &mut scan).await {
+                break scanned;
+            }
+            match future::select(&mut scan, Box::pin(self.save(false))).await {
+                Either::Left((scanned, saving)) => break saving.await.and(scanned),
+                Either::Right((Ok(true), _)) => {}
+                Either::Right((saved, _)) => return saved.map(drop),
+            }
+        };
+        self.save(scanned.is_ok()).await?;
+        scanned
+    }
+
+    /// Returns whether the stored pass in progress is still this node's.
+    async fn save(&self, is_finished: bool) -> Result<bool, StoreError> {
+        let mut pass = {
+            let mut progress = self.progress.lock();
+            progress.revision += 1;
+            progress.clone()
+        };
+        if is_finished {
+            pass.totals.finished_at = self.set.drives.clock.wall_micros() / 1_000_000;
+            tracing::info!(set = %self.set.index(), result = ?pass.totals, "compared the drives");
+        }
+        let is_own = |record: &ComparisonRecord| {
+            record.current.as_ref().is_some_and(|it| it.totals.node == pass.totals.node)
+        };
+        let change = |record: &mut ComparisonRecord| match (is_own(record), is_finished) {
+            (false, _) => {}
+            (true, false) => record.current = Some(pass.clone()),
+            (true, true) => {
+                record.current = None;
+                record.last = Some(pass.clone());
+                if !record.requested {
+                    record.reported = Default::default();
+                    record.restored_floor.take_if(|_| pass.totals.drives_unseen == 0);
+                }
+            }
+        };
+        Ok(is_own(&ComparisonRecord::update(self.set, &change).await?))
+    }
+
+    async fn scan(&self) -> Result<(), StoreError> {
+        let clock = &self.set.drives.clock;
+        loop {
+            self.throttle.wait_for(0).await;
+            let begun = clock.monotonic_micros();
+            let (comparison, mut page) = self.list_page().await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            let mut next = last.key.encode_register(last.version);
+            next.push(0);
+            let entries = page.len() as u64;
+            page.retain(|compared| !self.count_if_intact(&comparison, compared));
+            let has_healed = self.check_all(page).await;
+            {
+                let mut progress = self.progress.lock();
+                progress.position = next;
+                progress.totals.entries += entries;
+            }
+            if !has_healed {
+                let took = Duration::from_micros(clock.monotonic_micros().saturating_sub(begun));
+                tokio::time::sleep((took * REST_FACTOR).min(REST_MAX)).await;
+            }
+        }
+    }
+
+    /// Each page starts a new merge, so that a drive that has returned is included again.
+    async fn list_page(&self) -> Result<(Comparison, Vec<Compared>), StoreError> {
+        let drives = &self.set.drives;
+        let first = self.progress.lock().position.clone().into();
+        let mut comparison = Comparison::new(self.set, Gap { first, end: None });
+        for slot in unusable_slots(self.set) {
+            comparison.leave_out(slot, "it is offline or being rebuilt");
+        }
+        let page = comparison.next().await;
+        let failures = comparison.failures();
+        let have = drives.n() - failures.len() as u8;
+        if have < drives.quorum.read() {
+            return Err(drives.below_quorum(drives.quorum.read(), have, &failures));
+        }
+        note_unseen(&mut self.progress.lock(), comparison.incomplete_count());
+        Ok((comparison, page))
+    }
+
+    /// Counts a register if the indexes alone show that no drive lacks anything of it.
+    fn count_if_intact(&self, comparison: &Comparison, compared: &Compared) -> bool {
+        // A write that is not settled yet is the resolver's work.
+        let Some(head) = compared.head().filter(|head| head.settled) else { return true };
+        // An index covers only the first parts of an object.
+        let has_parts = head.data_shards > 0 && head.shard != ShardStatus::Present;
+        let whole = compared.whole(head.operation);
+        let lacks = |slot| !whole.contains(&slot) && comparison.silence(slot, compared).is_none();
+        if has_parts || (0..usize::from(self.set.drives.n())).any(lacks) {
+            return false;
+        }
+        let spare = whole.len() as i32 - i32::from(head.data_shards.max(1));
+        note_spare(&mut self.progress.lock(), spare, spare);
+        true
+    }
+
+    /// Returns whether any register was healed.
+    async fn check_all(&self, registers: Vec<Compared>) -> bool {
+        let Self { set, quarantine, throttle, .. } = *self;
+        let stamps = &Stamps::default();
+        let check = &RegisterCheck { set, quarantine, stamps, trigger: Trigger::Pass(throttle) };
+        let checks = stream::iter(registers).map(|compared| async move {
+            let _turn = throttle.turn().await;
+            (check.run(&compared.key, compared.version).await, compared)
+        });
+        let mut checks = Box::pin(checks.buffer_unordered(throttle.width()));
+        let mut has_healed = false;
+        while let Some((result, compared)) = checks.next().await {
+            let pass = &mut self.progress.lock();
+            match result {
+                Ok(None) => {}
+                Ok(Some(checked)) => {
+                    has_healed |= matches!(checked.outcome, Outcome::Healed | Outcome::Removed);
+                    note_checked(pass, &compared, &checked);
+                }
+                Err(error) => {
+                    note_spare(pass, compared.margin(), compared.margin());
+                    note_degraded(pass, &compared, &error.to_string());
+                }
+            }
+        }
+        has_healed
+    }
+}
+
+fn note_checked(pass: &mut PassRecord, compared: &Compared, checked: &Checked) {
+    note_unseen(pass, checked.unseen);
+    match &checked.outcome {
+        Outcome::Intact => {}
+        Outcome::Healed => pass.totals.healed += 1,
+        Outcome::Removed => pass.totals.removed += 1,
+        Outcome::Degraded(why) => note_degraded(pass, compared, why),
+        Outcome::Unrecoverable => pass.totals.unrecoverable += 1,
+    }
+    let Some([before, after]) = checked.shards else { return };
+    note_spare(pass, before.spare, after.spare);
+    match checked.outcome {
+        Outcome::Healed if checked.was_unrecorded => pass.expected.add(before.shortfall),
+        // No node has to stay up for a version that is unreadable anyway.
+        Outcome::Degraded(_) if after.spare + i32::from(checked.unseen) >= 0 => {
+            pass.remaining.add(after.shortfall);
+        }
+        _ => {}
+    }
+}
+
+fn note_degraded(pass: &mut PassRecord, compared: &Compared, why: &str) {
+    pass.totals.degraded += 1;
+    let error = format!("{}: {why}", display_name(&compared.key));
+    pass.totals.error = error.chars().take(ERROR_CHARS_MAX).collect();
+}
+
+fn note_spare(pass: &mut PassRecord, before: i32, after: i32) {
+    pass.totals.spare_shards_found = pass.totals.spare_shards_found.min(before);
+    pass.totals.spare_shards = pass.totals.spare_shards.min(after);
+}
+
+fn note_unseen(pass: &mut PassRecord, drives: u8) {
+    pass.totals.drives_unseen = pass.totals.drives_unseen.max(drives.into());
+}

@@ -1,0 +1,68 @@
+//! Heals the versions of which a read has missed a shard that has no repair record.
+
+use std::sync::Weak;
+
+use holdfast_macros::dyn_async;
+use holdfast_types::{RegisterKey, SetIndex, VersionId};
+
+use crate::{
+    error::StoreError,
+    repair::{comparison_record::ComparisonRecord, stamps::Stamps},
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+    },
+};
+
+use super::{
+    Comparisons,
+    check::{Outcome, RegisterCheck, Trigger},
+};
+
+pub(super) struct ReadRepair {
+    pub(super) comparisons: Weak<Comparisons>,
+    pub(super) set: SetIndex,
+}
+
+#[dyn_async]
+impl RepairJob for ReadRepair {
+    async fn pass(&mut self, _: bool) -> NextPass {
+        let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
+        let set = &comparisons.sets.every()[self.set.get()].for_repair();
+        let stamps = &Stamps::default();
+        for (key, version) in set.drives.missed_entries.take() {
+            if let Err(error) = repair(&comparisons, set, stamps, &key, version).await {
+                tracing::debug!(?key, %error, "read repair failed; the next read retries it");
+            }
+        }
+        NextPass::Usual
+    }
+}
+
+/// A drive that has lost one entry has probably lost more, so the whole set is compared as well.
+async fn repair(
+    comparisons: &Comparisons,
+    set: &Set,
+    stamps: &Stamps,
+    key: &RegisterKey,
+    version: VersionId,
+) -> Result<(), StoreError> {
+    let quarantine = &comparisons.quarantine;
+    let check = RegisterCheck { set, quarantine, stamps, trigger: Trigger::Read };
+    let checked = check.run(key, version).await?;
+    let Some(checked) = checked.filter(|checked| checked.was_unrecorded) else { return Ok(()) };
+    let is_fixed = matches!(checked.outcome, Outcome::Healed | Outcome::Removed);
+    let register = key.encode_register(version);
+    let report = |record: &mut ComparisonRecord| {
+        // Reads of a version that cannot be healed must not cause one pass after another.
+        let mut passes = record.current.iter().chain(&record.last);
+        if !is_fixed && passes.any(|pass| pass.totals.degraded + pass.totals.unrecoverable > 0) {
+            return;
+        }
+        record.requested |= record.current.as_ref().is_none_or(|pass| register < pass.position);
+        if let Some([before, _]) = checked.shards.filter(|[before, _]| before.spare >= 0) {
+            record.reported.add(before.shortfall);
+        }
+    };
+    comparisons.update(set, &report).await
+}

@@ -1,0 +1,164 @@
+//! When a set is compared, and by which node.
+//!
+//! The online nodes of a set have an order. The first one starts a pass that is due, and the others
+//! step in one after another if the stored record stops changing. Ownership fences nothing, because
+//! every step of a pass is safe to repeat.
+
+use std::{sync::Weak, time::Duration};
+
+use holdfast_macros::dyn_async;
+use holdfast_types::view::ComparisonView;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    error::StoreError,
+    repair::comparison_record::{ComparisonRecord, PassRecord},
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+    },
+    task,
+};
+
+use super::{
+    Comparisons,
+    pass::{ComparisonPass, unusable_slots},
+};
+
+const WEEK_SECONDS: u64 = 7 * 86_400;
+
+/// A set that was never compared waits this long after the node's start, so that the first pass
+/// does not run into the restarts of an upgrade.
+const FIRST_AFTER_SECONDS: u64 = 3_600;
+
+/// A pass that left something to do is repeated after this many times its duration.
+const REPEAT_FACTOR: u64 = 10;
+
+const REPEAT_SECONDS_MIN: u64 = 60;
+
+/// How often a node reads the record.
+const POLL_EVERY: Duration = Duration::from_secs(10);
+
+/// How long a node waits for each node before it. An owner saves several times in this time.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(30);
+
+/// The schedule of one set on one node.
+pub(super) struct ComparisonSchedule {
+    comparisons: Weak<Comparisons>,
+    set: usize,
+    started_at: u64,
+    next_poll: Instant,
+    /// The record that waits for another node, and since when on the monotonic clock.
+    waiting: Option<(ComparisonRecord, u64)>,
+}
+
+#[dyn_async]
+impl RepairJob for ComparisonSchedule {
+    async fn pass(&mut self, _: bool) -> NextPass {
+        let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
+        let set = &comparisons.sets.every()[self.set].for_repair();
+        let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
+        let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
+        let (is_paused, _) = comparisons.throttle.bounds();
+        if is_poll_due && !is_paused && set.drives.is_active() && set.drives.is_writable() {
+            self.next_poll = task::after(POLL_EVERY);
+            if let Err(error) = self.poll(&comparisons, set).await {
+                tracing::debug!(set = %set.index(), %error, "the comparison will be retried");
+            }
+        }
+        NextPass::Usual
+    }
+}
+
+impl ComparisonSchedule {
+    pub(super) fn new(comparisons: Weak<Comparisons>, set: &Set) -> Self {
+        let started_at = now_seconds(set);
+        let next_poll = task::after(POLL_EVERY);
+        Self { comparisons, set: set.index().get(), started_at, next_poll, waiting: None }
+    }
+
+    async fn poll(&mut self, comparisons: &Comparisons, set: &Set) -> Result<(), StoreError> {
+        let node = comparisons.sets.local_name();
+        let nodes = online_nodes(set);
+        let Some(rank) = nodes.iter().position(|it| *it == node) else { return Ok(()) };
+        let seen = comparisons.read(set).await?;
+        if !self.is_due(set, &seen) {
+            self.waiting = None;
+            return Ok(());
+        }
+        let nodes_before = match seen.current.as_ref().map(|pass| &pass.totals.node) {
+            Some(owner) if *owner == node => 0,
+            Some(owner) if nodes.contains(owner) => rank + 1,
+            _ => rank,
+        };
+        if self.unchanged_for(set, &seen) < TAKEOVER_AFTER * nodes_before as u32 {
+            return Ok(());
+        }
+        let claim = |record: &mut ComparisonRecord| {
+            if *record == seen {
+                let mut pass = record.current.take().unwrap_or_else(|| start_pass(set, record));
+                pass.totals.node.clone_from(&node);
+                record.current = Some(pass);
+            }
+        };
+        let claimed = ComparisonRecord::update(set, &claim).await?.current;
+        let Some(pass) = claimed.filter(|pass| pass.totals.node == node) else { return Ok(()) };
+        let Comparisons { quarantine, throttle, .. } = comparisons;
+        ComparisonPass { set, quarantine, throttle, progress: Mutex::new(pass) }.run().await
+    }
+
+    fn is_due(&self, set: &Set, record: &ComparisonRecord) -> bool {
+        if record.requested || record.current.is_some() {
+            return true;
+        }
+        // A time far in the future comes from a wrong clock, and must not postpone the pass.
+        let since = |time: u64| now_seconds(set).abs_diff(time);
+        let Some(PassRecord { totals: last, .. }) = &record.last else {
+            return since(self.started_at) >= FIRST_AFTER_SECONDS;
+        };
+        let may_improve = last.degraded + last.unrecoverable > 0
+            || unusable_slots(set).len() < last.drives_unseen as usize;
+        let took = last.finished_at.saturating_sub(last.started_at);
+        let repeat_after = took.saturating_mul(REPEAT_FACTOR).max(REPEAT_SECONDS_MIN);
+        since(last.started_at) >= WEEK_SECONDS
+            || (may_improve && since(last.finished_at) >= repeat_after)
+    }
+
+    fn unchanged_for(&mut self, set: &Set, record: &ComparisonRecord) -> Duration {
+        let now = set.drives.clock.monotonic_micros();
+        self.waiting.take_if(|(known, _)| known != record);
+        let (_, since) = self.waiting.get_or_insert_with(|| (record.clone(), now));
+        Duration::from_micros(now.saturating_sub(*since))
+    }
+}
+
+fn start_pass(set: &Set, record: &mut ComparisonRecord) -> PassRecord {
+    record.requested = false;
+    let parity = set.quorum().parity().into();
+    let totals = ComparisonView {
+        started_at: now_seconds(set),
+        spare_shards: parity,
+        spare_shards_found: parity,
+        ..ComparisonView::default()
+    };
+    PassRecord { totals, ..PassRecord::default() }
+}
+
+/// The nodes with online drives in the set. Each set starts at another slot, to spread the work.
+fn online_nodes(set: &Set) -> Vec<String> {
+    let drives = &set.drives;
+    let n = usize::from(drives.n());
+    let mut nodes = Vec::new();
+    for slot in (0..n).map(|offset| (offset + set.index().get()) % n) {
+        let node = drives.node_of(slot).name().to_owned();
+        if !drives.health.is_down(slot) && !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+    nodes
+}
+
+fn now_seconds(set: &Set) -> u64 {
+    set.drives.clock.wall_micros() / 1_000_000
+}

@@ -1,0 +1,79 @@
+//! The redundancy of an erasure set, as the comparison of its drives has measured it.
+
+use serde::{Deserialize, Serialize};
+
+use super::ClusterView;
+
+/// What is known about the shards of a set. The worst state is the smallest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RedundancyState {
+    /// Online drives lack shards.
+    Reduced,
+    /// No comparison has finished, or its result cannot be read.
+    #[default]
+    Unknown,
+    /// The last comparison had to leave out drives.
+    Partial,
+    /// After the last comparison, every drive had all its shards.
+    Full,
+}
+
+/// The comparisons of one set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RedundancyView {
+    /// The conclusion.
+    pub state: RedundancyState,
+    /// Whether a comparison is in progress or has been requested.
+    pub running: bool,
+    /// The comparison in progress.
+    pub current: Option<ComparisonView>,
+    /// The last comparison that finished.
+    pub last: Option<ComparisonView>,
+    /// The URLs of the nodes without which versions that lack shards would be unreadable.
+    pub needed_nodes: Vec<String>,
+    /// Why the stored result cannot be read now. The other fields are then the last known ones.
+    pub error: String,
+}
+
+/// One comparison. It counts entries: versions, uploads, parts and the cluster's own records.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ComparisonView {
+    /// The URL of the node that worked on it last.
+    pub node: String,
+    /// When it began, in seconds since 1970.
+    pub started_at: u64,
+    /// When it finished; 0 while it runs.
+    pub finished_at: u64,
+    /// Entries compared.
+    pub entries: u64,
+    /// The fewest spare shards of any entry after healing, at most the set's parity. It is negative
+    /// if an entry cannot be read. Shards on unseen drives do not count.
+    pub spare_shards: i32,
+    /// The same before healing.
+    pub spare_shards_found: i32,
+    /// Entries whose missing shards were restored.
+    pub healed: u64,
+    /// Deleted entries that were removed from drives that still had them.
+    pub removed: u64,
+    /// Entries that online drives still lack.
+    pub degraded: u64,
+    /// Entries with too few shards on all drives together.
+    pub unrecoverable: u64,
+    /// The most drives that were left out at any point.
+    pub drives_unseen: u32,
+    /// Why the last entry that could not be healed failed.
+    pub error: String,
+}
+
+impl ClusterView {
+    /// The sets with versions that lack shards, and would be unreadable if `node` stopped.
+    #[must_use]
+    pub fn sets_that_need(&self, node: &str) -> Vec<u32> {
+        let sets = self.sets.iter();
+        let sets = sets.filter(|set| set.redundancy.needed_nodes.iter().any(|it| it == node));
+        sets.map(|set| set.set).collect()
+    }
+}

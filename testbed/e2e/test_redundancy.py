@@ -1,0 +1,97 @@
+"""The comparison of a set's drives, in clusters whose healer ignores its repair records."""
+
+import json
+import os
+
+import pytest
+from console import console_url, root_keys
+from harness import run, shared, until
+from test_metrics import samples, scrape
+from test_minio_admin import find_mc
+
+SIZES = {"empty": 0, "inline": 5_000, "streamed": 1_500_000}
+BODIES = {key: os.urandom(size) for key, size in SIZES.items()}
+SET = '{pool="0",set="0"}'
+
+
+@pytest.fixture
+def broken():
+    """Node 4 has missed some objects, and the planted bug keeps them from being healed."""
+    with shared(4, 1, scale="1/64", env={"HOLDFAST_SABOTAGE": "repairs-dropped"}) as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="data")
+        cluster.fault("stop-node", 4)
+        for key, body in BODIES.items():
+            s3.put_object(Bucket="data", Key=key, Body=body)
+        until("the writes should be settled", lambda: total(cluster, "holdfast_drive_repairs") >= len(BODIES))
+        cluster.start(4)
+        cluster.wait_healthy()
+        assert short(cluster) == list(BODIES)
+        yield cluster
+
+
+def short(cluster):
+    def is_short(key):
+        return any(shard["state"] != "present" for shard in cluster.ask("object", "locate", "data", key)["shards"])
+
+    return [key for key in BODIES if is_short(key)]
+
+
+def total(cluster, name):
+    return sum(value for sample, value in metrics(cluster).items() if sample.split("{")[0] == name)
+
+
+def metrics(cluster):
+    return samples(scrape(cluster)[1])
+
+
+def compare(cluster, state):
+    def result():
+        return cluster.ask("status")["redundancy"]
+
+    def is_done():
+        seen = result()
+        return not seen["running"] and seen["state"] == state and seen["last"]
+
+    cluster.adminctl("heal", "start", check=state != "partial")
+    return until(f"the redundancy should be {state}", is_done, details=result)
+
+
+def test_the_comparison_heals_what_the_healer_has_dropped(broken):
+    until("it should be unmeasured", lambda: "has not been measured yet" in broken.adminctl("status").stdout)
+    assert f"holdfast_set_spare_shards{SET}" not in metrics(broken)
+
+    last = compare(broken, "full")
+    assert last["spare_shards"] == 2 and short(broken) == []
+    for command in (["status"], ["heal", "status"]):
+        until("all nodes should show it", lambda c=command: "full redundancy" in broken.adminctl(*c, node=3).stdout)
+    until("the metric should follow", lambda: metrics(broken).get(f"holdfast_set_spare_shards{SET}") == 2)
+
+    broken.fault("stop-node", 2)
+    assert compare(broken, "partial")["spare_shards"] == 1
+    assert "full redundancy" not in broken.adminctl("status").stdout
+    broken.fault("stop-node", 3)
+    for key, body in BODIES.items():
+        assert broken.s3().get_object(Bucket="data", Key=key)["Body"].read() == body
+
+
+def test_mc_admin_heal_reports_and_restores_the_missing_shards(broken, tmp_path):
+    def missing(*options):
+        alias = broken.endpoints[0].replace("://", "://{access_key}:{secret_key}@".format(**broken.facts))
+        command = [find_mc(), "--config-dir", tmp_path, "--json", "admin", "heal", "-r", *options, "store/data"]
+        lines = run(*command, env=os.environ | {"MC_HOST_store": alias}).stdout.splitlines()
+        items = [item for item in map(json.loads, lines) if item.get("type") == "object"]
+        return [(item["before"]["missing"], item["after"]["missing"]) for item in items]
+
+    assert missing("--dry-run") == [(1, 1)] * len(BODIES)
+    assert missing() == [(1, 0)] * len(BODIES)
+    assert short(broken) == []
+
+
+def test_the_console_shows_the_result(tabs):
+    with shared(1, 4, scale="1/64") as cluster:
+        tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
+        tab.open("drives")
+        tab.sees("not measured")
+        compare(cluster, "full")
+        tab.sees("2 spare shards at 2")
