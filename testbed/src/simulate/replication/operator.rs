@@ -56,6 +56,7 @@ pub(super) async fn connect(pair: &Pair) -> Result<()> {
         require_success(client.ask(None, Method::POST, &path, &[], &[], body).await)
             .context(path)?;
     }
+    pair.is_connected.set(true);
     Ok(())
 }
 

@@ -44,6 +44,8 @@ pub(super) struct Pair {
     pub history: RefCell<History>,
     /// The side to which clients write. `None` makes them try both.
     pub source: Cell<Option<usize>>,
+    /// Whether all sources have their destinations.
+    pub is_connected: Cell<bool>,
     /// Clients hold this for reading during each operation, so a write lock pauses them.
     pub activity: RwLock<()>,
     /// How often a recovery point was checked.
@@ -65,6 +67,7 @@ impl Pair {
             wan: Wan::new(plan.seed),
             history: RefCell::new(history),
             source: Cell::new((!is_two_way).then_some(0)),
+            is_connected: Cell::default(),
             activity: RwLock::default(),
             recovery_checks: Cell::default(),
             start_micros: simulator.client_host().clock.wall_micros(),

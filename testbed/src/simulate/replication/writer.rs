@@ -95,6 +95,8 @@ impl Writer<'_> {
             return self.change_plain_key().await;
         }
         let known = self.catalog.versions.borrow().choose(&mut self.random).cloned();
+        // A replica's deletion stays local until its side has a rule that sends it back.
+        let known = known.filter(|it| it.1 == self.side || self.pair.is_connected.get());
         match known.filter(|_| !self.is_stocking() && self.random.random()) {
             // Deleting a version that has not arrived succeeds, and does nothing.
             Some((name, origin)) if origin == self.side || self.has(&name).await => {
