@@ -93,7 +93,7 @@ def test_a_wrong_url_key_or_bucket_is_refused_with_its_cause(pair, command):
             ("does not respond like S3", f"http://127.0.0.1:{web.server_port}/{bucket}", keys),
             ("TLS", url.replace("http:", "https:"), keys),
             ("not of the form", destination.endpoints[0], keys),
-            ("not of the form", url + "/prefix", keys),
+            ("only a mirror" if command == "add" else "each directory", url + "/../prefix", keys),
             ("not of the form", url.replace("http:", "ftp:"), keys),
             ("must not contain credentials", url.replace("://", f"://{keys[0]}:{keys[1]}@"), keys),
             ("bandwidth must be at least", url, keys, "--bandwidth", "100"),

@@ -219,11 +219,12 @@ def test_writes_under_a_disabled_rule_arrive_before_there_is_a_recovery_point(pa
     assert listed(pair.destination.s3(), bucket) == ["in-between"]
 
     set_rule(Status="Disabled", ExistingObjectReplication={"Status": "Disabled"})
-    put(s3, bucket, "left-out")
+    put(s3, bucket, "paused")
     refused = pair.source.adminctl("replicate", "verify", bucket, check=False)
     assert refused.returncode == 1 and "no enabled rule" in refused.stdout
     set_rule(Status="Enabled")
-    assert verify(pair.source, bucket, "--repair")["counts"]["skipped"] == 1
+    wait_replicated(pair.source, bucket)
+    assert listed(pair.destination.s3(), bucket) == ["in-between", "paused"]
 
 
 def test_what_the_settings_leave_out_is_neither_reported_nor_repaired(pair):

@@ -32,7 +32,7 @@ pub(crate) struct MirrorArgs {
 struct DestinationArgs {
     /// The source bucket.
     bucket: String,
-    /// The destination, as http(s)://HOST[:PORT]/BUCKET.
+    /// The destination, as http(s)://HOST[:PORT]/BUCKET. For a mirror, /PREFIX may follow.
     url: String,
     /// More endpoints of the same cluster, as http(s)://HOST[:PORT].
     #[arg(value_name = "ENDPOINT")]
@@ -82,16 +82,17 @@ pub(super) async fn mirror(
 
 impl DestinationArgs {
     fn request(&self) -> Result<Value, ClientError> {
-        let (endpoint, remote_bucket) = split_url(&self.url).ok_or_else(|| {
+        let (endpoint, path) = split_url(&self.url).ok_or_else(|| {
             ClientError::Wrong("the URL is not of the form http(s)://HOST[:PORT]/BUCKET".to_owned())
         })?;
         let mut endpoints = vec![endpoint];
         for url in &self.more_endpoints {
-            let repeats_bucket = split_url(url).filter(|(_, bucket)| *bucket == remote_bucket);
+            let repeats_bucket = split_url(url).filter(|(_, other)| *other == path);
             endpoints.push(repeats_bucket.map_or(url.as_str(), |(endpoint, _)| endpoint));
         }
         let (access_key, secret_key) = destination_keys()?;
-        Ok(json!({
+        let (remote_bucket, remote_prefix) = path.split_once('/').unwrap_or((path, ""));
+        let mut request = json!({
             "bucket": self.bucket,
             "endpoints": endpoints,
             "remote_bucket": remote_bucket,
@@ -103,15 +104,20 @@ impl DestinationArgs {
             "region": self.destination_region,
             "virtual_hosted": self.virtual_hosted,
             "id": self.id,
-        }))
+        });
+        // The previous release refuses this field.
+        if !remote_prefix.is_empty() {
+            request["remote_prefix"] = json!(remote_prefix);
+        }
+        Ok(request)
     }
 }
 
-/// The endpoint and the bucket.
+/// The endpoint and the path.
 fn split_url(url: &str) -> Option<(&str, &str)> {
-    let (endpoint, bucket) = url.trim_end_matches('/').rsplit_once('/')?;
-    let (_, host) = endpoint.split_once("://")?;
-    (!host.contains('/')).then_some((endpoint, bucket))
+    let url = url.trim_end_matches('/');
+    let (_, path) = url.split_once("://")?.1.split_once('/')?;
+    Some((&url[..url.len() - path.len() - 1], path))
 }
 
 async fn send(client: &Client, request: &Value, json: bool) -> Result<String, ClientError> {

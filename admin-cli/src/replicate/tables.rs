@@ -67,7 +67,9 @@ fn details(view: &DestinationView) -> Vec<String> {
     let keys = view.failing_keys.iter();
     let keys =
         keys.map(|FailingKeyView { bucket, key, error, .. }| format!("{bucket}/{key}: {error}"));
-    present.map(|(label, text)| format!("{label}: {text}")).chain(keys).collect()
+    let is_held = view.waiting > 0 && !view.failing_keys.is_empty();
+    let effect = is_held.then(|| "deletes wait until all earlier writes have arrived".to_owned());
+    present.map(|(label, text)| format!("{label}: {text}")).chain(keys).chain(effect).collect()
 }
 
 fn source(view: &DestinationView) -> &str {

@@ -101,6 +101,8 @@ pub struct ObjectAttributes {
     pub owner: Option<String>,
     /// The retention and legal hold.
     pub lock: ObjectLock,
+    /// Whether the retention is the default that a destination gave this version as a replica.
+    pub has_replica_retention: bool,
 }
 
 impl ObjectAttributes {
@@ -114,14 +116,16 @@ impl ObjectAttributes {
         let tags = headers.remove(TAGS).map(|text| decode_tags(&text)).unwrap_or_default();
         let acl = headers.remove(ACL).and_then(|name| Acl::named(&name)).unwrap_or_default();
         let owner = headers.remove(OWNER);
-        Self { headers, user, tags, acl, owner, lock }
+        Self { headers, user, tags, acl, owner, lock, has_replica_retention: false }
     }
 
-    /// A hash by which two clusters compare the attributes of a version. It leaves out the owner,
-    /// because their users may differ.
+    /// A hash by which two clusters compare the attributes of a version. It leaves out the owner
+    /// and a replica's default retention, because their users and defaults may differ.
     #[must_use]
     pub fn digest(&self) -> String {
-        let mut hash = Sha256::new_with_prefix(self.lock.prepend_to(&[]));
+        let retention = self.lock.retention.filter(|_| !self.has_replica_retention);
+        let lock = ObjectLock { retention, ..self.lock };
+        let mut hash = Sha256::new_with_prefix(lock.prepend_to(&[]));
         for map in [&stored_headers(&self.headers, &self.tags, self.acl, None), &self.user] {
             hash.update(encode_tags(&map.clone().into_iter().collect()));
             hash.update("\n");

@@ -107,6 +107,7 @@ impl Engine {
             buckets: buckets.clone(),
             keys: keys.clone(),
             entries: Arc::new(EntryCache::new(&sets.seams.knobs)),
+            expiry: feed.changes().expiry.clone(),
         });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));

@@ -196,8 +196,13 @@ impl From<ObjectAttributes> for ObjectMeta {
 
 impl From<ObjectMeta> for ObjectAttributes {
     fn from(meta: ObjectMeta) -> Self {
+        // A replica's default has the first time after its creation, and lasts whole days.
+        let millis_of_day = |micros: u64| micros / 1000 % 86_400_000;
+        let until = meta.lock.retention.map(|it| millis_of_day(it.until_micros));
+        let has_replica_retention = meta.times.retention == meta.modified_micros + 1
+            && until == Some(millis_of_day(meta.modified_micros));
         let ObjectMeta { headers, user, tags, acl, owner, lock, .. } = meta;
-        Self { headers, user, tags, acl, owner, lock }
+        Self { headers, user, tags, acl, owner, lock, has_replica_retention }
     }
 }
 
@@ -318,7 +323,7 @@ impl ObjectMeta {
     /// The same object with other attributes.
     #[must_use]
     pub fn with_attributes(self, attributes: ObjectAttributes) -> Self {
-        let ObjectAttributes { headers, user, tags, acl, owner, lock } = attributes;
+        let ObjectAttributes { headers, user, tags, acl, owner, lock, .. } = attributes;
         Self { headers, user, tags, acl, owner, lock, ..self }
     }
 

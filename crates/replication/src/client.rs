@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_remote::{
     HttpClient,
-    s3::{PooledClient, S3Call, S3Endpoint, ServerRole},
+    s3::{CallError, PooledClient, S3Call, S3Endpoint, ServerRole, expect_root},
 };
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
-use holdfast_sigv4::sign::Credentials;
+use holdfast_sigv4::{sign::Credentials, text::decode_query};
 use holdfast_types::seam::Clock;
 use http::Method;
 
@@ -66,5 +67,30 @@ pub(crate) fn object_path(
         DestinationKind::Site => source_bucket,
         _ => &destination.remote_bucket,
     };
-    if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{key}") }
+    let prefix = &destination.remote_prefix;
+    if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{prefix}{key}") }
+}
+
+/// A request for the first copy under a prefix of the source, at a bucket's destination.
+pub(crate) fn first_key_call(destination: &RemoteDestination, prefix: &str) -> S3Call {
+    object_call(destination, Method::GET, &destination.bucket, "")
+        .query("list-type", "2")
+        .query("max-keys", "1")
+        .query("encoding-type", "url")
+        .optional("prefix", &destination.remote_key(prefix))
+}
+
+/// Whether a bucket's destination lists a key. A HEAD cannot always tell: AWS returns 403 for a
+/// missing object if the caller may list only a prefix.
+pub(crate) async fn is_listed(
+    client: &PooledClient,
+    destination: &RemoteDestination,
+    key: &str,
+) -> Result<bool, CallError> {
+    let call = first_key_call(destination, key);
+    let response = Box::pin(client.fetch_once(&call, Bytes::new())).await?;
+    let list = expect_root(&response, "ListBucketResult")?;
+    let first = list.child("Contents").map_or("", |object| object.text_of("Key"));
+    let wanted = destination.remote_key(key);
+    Ok(first == wanted || *decode_query(first) == *wanted.as_bytes())
 }

@@ -5,7 +5,7 @@ use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, XmlElement}
 use holdfast_s3_gateway::destinations::{DestinationKind, RemoteDestination};
 use http::{Method, header::ETAG};
 
-use crate::client::object_call;
+use crate::client::{is_listed, object_call};
 
 /// MinIO stores the key `a/` as `a` with this suffix.
 const MINIO_DIRECTORY_SUFFIX: &str = "__XLDIR__";
@@ -48,6 +48,8 @@ pub(crate) async fn misreads_key(
     destination: &RemoteDestination,
     key: &str,
 ) -> Result<bool, CallError> {
+    let directory = clean_directory(key);
+    let key = destination.remote_key(key);
     let is_unclean = key.starts_with('/')
         || key.contains("//")
         || key.split('/').any(|segment| matches!(segment, "." | ".."));
@@ -57,7 +59,7 @@ pub(crate) async fn misreads_key(
     if is_holdfast || !(is_misread_by_minio || is_misread_as_path) {
         return Ok(false);
     }
-    Ok(match Box::pin(probe_key_handling(client, destination)).await? {
+    Ok(match Box::pin(probe_key_handling(client, destination, directory)).await? {
         KeyHandling::Exact => false,
         KeyHandling::DropsLeadingSlashes => key.starts_with('/'),
         KeyHandling::Minio => is_misread_by_minio,
@@ -65,26 +67,43 @@ pub(crate) async fn misreads_key(
     })
 }
 
+/// The leading directories of a key that every server reads alike.
+fn clean_directory(key: &str) -> &str {
+    let is_clean =
+        |it: &&str| it.ends_with('/') && !matches!(*it, "/" | "./" | "../") && !it.contains('\\');
+    &key[..key.split_inclusive('/').take_while(is_clean).map(str::len).sum::<usize>()]
+}
+
+/// It stays within `directory`, because the access key may be limited to a prefix.
 async fn probe_key_handling(
     client: &PooledClient,
     destination: &RemoteDestination,
+    directory: &str,
 ) -> Result<KeyHandling, CallError> {
     let get = |key: &str| object_call(destination, Method::GET, &destination.bucket, key);
+    let is_at_root = destination.remote_key(directory).is_empty();
     // A server that drops the slash returns the bucket's listing, which has no ETag.
-    let lists_bucket = match client.send(&get("/"), CallBody::Whole(Bytes::new())).await {
-        Ok(response) => !response.headers().contains_key(ETAG),
-        Err(error) if error.has_code("NoSuchKey") => false,
-        Err(error) if is_key_refusal(&error) => return Ok(KeyHandling::Minio),
-        Err(error) => return Err(error),
-    };
-    let response = client.exchange(&get(PROBE_KEY), CallBody::Whole(Bytes::new())).await?;
+    let lists_bucket = is_at_root
+        && match client.send(&get("/"), CallBody::Whole(Bytes::new())).await {
+            Ok(response) => !response.headers().contains_key(ETAG),
+            Err(error) if error.has_code("NoSuchKey") => false,
+            Err(error) if is_key_refusal(&error) => return Ok(KeyHandling::Minio),
+            Err(error) => return Err(error),
+        };
+    let key = [directory, PROBE_KEY].concat();
+    let response = client.exchange(&get(&key), CallBody::Whole(Bytes::new())).await?;
     let status = response.status();
     let body = client.read_whole(response.into_body()).await?;
     let error = XmlElement::parse(&body).unwrap_or_default();
-    match (error.text_of("Code"), error.text_of("Key")) {
-        ("NoSuchKey", "" | PROBE_KEY) if lists_bucket => Ok(KeyHandling::DropsLeadingSlashes),
-        ("NoSuchKey", "" | PROBE_KEY) => Ok(KeyHandling::Exact),
-        ("NoSuchKey", _) => Ok(KeyHandling::CleansPaths),
-        _ => Err(client.refused(status, &body)),
+    let is_unchanged = ["", destination.remote_key(&key).as_str()].contains(&error.text_of("Key"));
+    let refusal = client.refused(status, &body);
+    match error.text_of("Code") {
+        "NoSuchKey" if !is_unchanged => Ok(KeyHandling::CleansPaths),
+        "NoSuchKey" if lists_bucket => Ok(KeyHandling::DropsLeadingSlashes),
+        "NoSuchKey" => Ok(KeyHandling::Exact),
+        // This is how AWS hides a missing object from a key that may list only a prefix.
+        "AccessDenied" if !is_listed(client, destination, &key).await? => Ok(KeyHandling::Exact),
+        _ if is_key_refusal(&refusal) => Ok(KeyHandling::Minio),
+        _ => Err(refusal),
     }
 }

@@ -18,7 +18,10 @@ use crate::{
     error::{invalid, s3_error},
     headers::{minio_extensions::is_replica_write, original_headers::OriginalHeaders, replica},
     identity::asks,
-    ops::{Gateway, acl, new_object::attributes, object_lock, tagging, write_gate},
+    ops::{
+        Gateway, acl, new_object::attributes, object_lock, replica_headers::LOSSES, tagging,
+        write_gate,
+    },
     query,
 };
 
@@ -106,6 +109,7 @@ pub(super) async fn trial(gateway: &Gateway, bucket: &str) -> S3Error {
     for (name, id) in [(CLUSTER_ID, &gateway.names.deployment_id), (BUCKET_ID, &id)] {
         headers.insert(name, id.try_into().expect("IDs are ASCII"));
     }
+    headers.insert(LOSSES, gateway.store.losses().into());
     response.set_headers(headers);
     response
 }

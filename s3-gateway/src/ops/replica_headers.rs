@@ -14,6 +14,9 @@ use crate::ops::{
     object_metadata::{ACL, TAGGING},
 };
 
+/// In the response to a trial write, how often the cluster has abandoned erasure sets.
+pub const LOSSES: &str = "x-amz-holdfast-losses";
+
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum
 /// and encryption. `read_micros` is a time before `meta` was read.
 #[must_use]

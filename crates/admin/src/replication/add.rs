@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_engine::{
     replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
-    settings::{OBJECT_LOCK, Versioning},
+    settings::{BucketSettings, OBJECT_LOCK, Versioning},
 };
 use holdfast_s3_gateway::{
     admin::error::AdminResult,
@@ -13,7 +13,7 @@ use holdfast_s3_gateway::{
 use holdfast_types::{ClusterLevel, view::NodeQuestion};
 use serde::Deserialize;
 
-use super::{bucket_id, probe::probe, unusable};
+use super::{bucket_id, overlap, probe::probe, unusable};
 use crate::operations::Admin;
 
 const ENDPOINTS_MAX: usize = 32;
@@ -28,6 +28,8 @@ pub(crate) struct DestinationRequest {
     pub(crate) bucket: String,
     pub(crate) endpoints: Vec<String>,
     pub(crate) remote_bucket: String,
+    /// For a mirror, the directory in the remote bucket.
+    pub(crate) remote_prefix: String,
     pub(crate) access_key: String,
     pub(crate) secret_key: String,
     pub(crate) mirror: bool,
@@ -54,6 +56,9 @@ pub(crate) async fn add(
 ) -> AdminResult<RemoteDestination> {
     admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
     request.validate().map_err(unusable)?;
+    if !request.remote_prefix.is_empty() {
+        admin.store.require_level(ClusterLevel::INTEGRITY, "a mirror with a prefix").await?;
+    }
     let bucket = &request.bucket;
     let settings = admin.store.settings(bucket).await?;
     if settings.is_importing() {
@@ -66,7 +71,7 @@ pub(crate) async fn add(
              use `adminctl replicate mirror`"
         )));
     }
-    let (old, new) = describe(admin, request, settings.get(OBJECT_LOCK).is_some()).await?;
+    let (old, new) = describe(admin, request, &settings).await?;
     // The recovery point says nothing about another bucket, even if this command is interrupted.
     let has_moved = old.as_ref().is_some_and(|old| {
         old.remote_bucket_id != new.remote_bucket_id || !old.has_same_buckets(&new)
@@ -97,7 +102,7 @@ pub(crate) async fn add(
 async fn describe(
     admin: &Admin,
     request: &DestinationRequest,
-    needs_lock: bool,
+    settings: &BucketSettings,
 ) -> AdminResult<(Option<RemoteDestination>, RemoteDestination)> {
     let fresh = request.applied_to(&RemoteDestination {
         id: admin.destinations.new_id(),
@@ -129,7 +134,15 @@ async fn describe(
         )));
     }
     let unprobed = old.map_or(fresh, |old| request.applied_to(old));
-    let mut new = Box::pin(probe(admin, unprobed, needs_lock)).await.map_err(unusable)?;
+    let config = ReplicationConfig::of(&settings.texts);
+    let prefixes = config.prefixes(&unprobed.id);
+    let prefix = request.prefix.as_deref().or(prefixes.first().copied()).unwrap_or_default();
+    // A stored overlap must not prevent a change of the access key.
+    if !(prefixes.contains(&prefix) && old.is_some_and(|old| old.has_same_buckets(&unprobed))) {
+        overlap::check(admin, &unprobed, prefix).await?;
+    }
+    let needs_lock = settings.get(OBJECT_LOCK).is_some();
+    let mut new = Box::pin(probe(admin, unprobed, prefix, needs_lock)).await.map_err(unusable)?;
     // Only the probe can tell that a new address leads to a known bucket.
     if old.is_none() {
         old = stored.iter().find(|it| it.has_same_buckets(&new));
@@ -159,6 +172,13 @@ impl DestinationRequest {
         if !is_word(&self.remote_bucket) {
             return Err(format!("{:?} is not a bucket name", self.remote_bucket));
         }
+        if !self.remote_prefix.is_empty() && !self.mirror {
+            return Err("only a mirror can have a prefix after its bucket".to_owned());
+        }
+        if !self.remote_prefix.split_terminator('/').all(is_word) {
+            let rule = "start with a letter or digit, and have only those, `-`, `_` and `.`";
+            return Err(format!("each directory of a mirror's prefix must {rule}"));
+        }
         if let Some(region) = self.region.as_ref().filter(|region| !is_word(region)) {
             return Err(format!("{region:?} is not a region"));
         }
@@ -179,6 +199,11 @@ impl DestinationRequest {
         }
         RemoteDestination {
             endpoints,
+            remote_prefix: self
+                .remote_prefix
+                .split_terminator('/')
+                .flat_map(|it| [it, "/"])
+                .collect(),
             access_key: self.access_key.clone(),
             secret_key: self.secret_key.clone(),
             region: self.region.as_ref().unwrap_or(&old.region).clone(),

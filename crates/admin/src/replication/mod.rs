@@ -7,11 +7,13 @@
 //! | module | holds |
 //! |---|---|
 //! | `add` | adding or changing a destination, with its rule |
+//! | `overlap` | checking that it does not write another destination's keys |
 //! | `probe` | checking that a destination works |
 //! | `status` | the backlog, recovery point and counters |
 //! | `writers` | the keys that may replicate into a bucket |
 
 pub(crate) mod add;
+mod overlap;
 mod probe;
 mod status;
 pub(crate) mod writers;
@@ -21,6 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
 use holdfast_macros::dyn_async;
+use holdfast_replication::verify::IDENTITY_CHECK_EVERY;
 use holdfast_s3_gateway::{
     admin::error::{AdminError, AdminResult, coded, invalid, not_implemented},
     destinations::{DestinationKind, RemoteDestination},
@@ -38,7 +41,7 @@ use crate::operations::Admin;
 /// When the store does not respond.
 #[dyn_async]
 pub async fn watch_destinations(admin: &Admin) -> AdminResult<Vec<DestinationView>> {
-    let views = status(admin, None).await?;
+    let views = status::status_within(admin, None, IDENTITY_CHECK_EVERY).await?;
     for view in views.iter().filter(|view| !view.is_used && view.waiting == 0) {
         if let Some(destination) = admin.destinations.get(&view.id)
             && let Ok(true) = is_bucket_deleted(admin, &destination).await

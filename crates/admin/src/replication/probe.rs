@@ -24,15 +24,17 @@ const NOT_S3: &str = "the server does not respond like S3; check the port, and h
 const NO_REPLICAS: &str = "the server does not accept replicas, as only MinIO and Holdfast from \
                            cluster level 4 do; `adminctl replicate mirror` works with any server";
 
-/// Returns the destination with its kind and remote IDs, or the cause and fix of its failure.
+/// Returns the destination with its kind and remote IDs, or the cause and fix of its failure. The
+/// requests stay under the source's `prefix`, to which the access key may be limited.
 pub(super) async fn probe(
     admin: &Admin,
     destination: RemoteDestination,
+    prefix: &str,
     needs_lock: bool,
 ) -> Result<RemoteDestination, String> {
     let checks = destination.endpoints.iter().map(|endpoint| {
         let single = RemoteDestination { endpoints: vec![endpoint.clone()], ..destination.clone() };
-        probe_endpoint(admin, single, needs_lock)
+        probe_endpoint(admin, single, prefix, needs_lock)
     });
     let mut found = try_join_all(checks.collect::<Vec<_>>()).await?;
     found.dedup();
@@ -56,6 +58,7 @@ struct RemoteIdentity {
 async fn probe_endpoint(
     admin: &Admin,
     destination: RemoteDestination,
+    prefix: &str,
     needs_lock: bool,
 ) -> Result<RemoteIdentity, String> {
     let url = destination.url();
@@ -63,7 +66,8 @@ async fn probe_endpoint(
         let client =
             holdfast_replication::connect(&admin.destinations, &destination, &admin.clock)?;
         let nonce = format!("{:032x}", admin.random.next_u128());
-        let probe = EndpointProbe { client, destination, nonce };
+        let probe =
+            EndpointProbe { client, prefix: destination.remote_key(prefix), destination, nonce };
         match probe.destination.kind {
             DestinationKind::Mirror => probe.check_mirror(admin).await,
             _ => probe.check_replica(needs_lock).await,
@@ -77,6 +81,7 @@ async fn probe_endpoint(
 struct EndpointProbe {
     client: PooledClient,
     destination: RemoteDestination,
+    prefix: String,
     /// Makes a key and a version that do not exist.
     nonce: String,
 }
@@ -90,7 +95,7 @@ impl EndpointProbe {
             return Err(format!("versioning is not enabled on that bucket; {fix}"));
         }
         let identity = self.try_replica_writes().await?;
-        let list = self.bucket_call().query("versions", "").query("max-keys", "1");
+        let list = self.list_call().query("versions", "");
         self.send(list).await?.document("ListVersionsResult", "s3:ListBucketVersions")?;
         if needs_lock {
             let reply = self.send(self.bucket_call().query("object-lock", "")).await?;
@@ -132,7 +137,7 @@ impl EndpointProbe {
     /// An empty multipart upload proves that the key may write, and shows whether the address leads
     /// back to the source bucket.
     async fn check_mirror(&self, admin: &Admin) -> Result<RemoteIdentity, String> {
-        let list = self.bucket_call().query("list-type", "2").query("max-keys", "1");
+        let list = self.list_call().query("list-type", "2");
         self.send(list).await?.document("ListBucketResult", "s3:ListBucket")?;
         let reply = self.send(self.object_call(Method::POST).query("uploads", "")).await?;
         let upload = reply.document("InitiateMultipartUploadResult", "s3:PutObject")?;
@@ -152,11 +157,15 @@ impl EndpointProbe {
     }
 
     fn key(&self) -> String {
-        format!("holdfast-probe-{}", self.nonce)
+        format!("{}holdfast-probe-{}", self.prefix, self.nonce)
     }
 
     fn bucket_call(&self) -> S3Call {
         S3Call::new(Method::GET, &format!("/{}", self.destination.remote_bucket))
+    }
+
+    fn list_call(&self) -> S3Call {
+        self.bucket_call().query("max-keys", "1").optional("prefix", &self.prefix)
     }
 
     fn object_call(&self, method: Method) -> S3Call {

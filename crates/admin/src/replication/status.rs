@@ -1,6 +1,6 @@
 //! The backlog, recovery point and counters of each destination.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
 use futures::future::join_all;
 use holdfast_engine::{
@@ -27,6 +27,15 @@ pub(crate) async fn status(
     admin: &Admin,
     bucket: Option<&str>,
 ) -> AdminResult<Vec<DestinationView>> {
+    status_within(admin, bucket, Duration::ZERO).await
+}
+
+/// As [`status`], but sends no request to a destination that was checked within `max_age`.
+pub(super) async fn status_within(
+    admin: &Admin,
+    bucket: Option<&str>,
+    max_age: Duration,
+) -> AdminResult<Vec<DestinationView>> {
     admin.destinations.refresh().await?;
     let mut destinations = admin.destinations.all();
     destinations.retain(|it| bucket.is_none_or(|name| it.bucket == name));
@@ -37,10 +46,22 @@ pub(crate) async fn status(
         return Ok(Vec::new());
     }
     destinations.sort_by_key(|it| (it.bucket.clone(), it.created_micros));
+    let verifier = admin.verifier()?;
+    let checks: Vec<_> =
+        destinations.iter().map(|it| verifier.check_identity(&it.id, max_age)).collect();
+    let checks = join_all(checks).await;
     let mut views = Vec::new();
     for batch in destinations.chunks(MEASURED_AT_ONCE) {
         let measured: Vec<_> = batch.iter().map(|it| Box::pin(view_of(admin, it))).collect();
         views.extend(join_all(measured).await);
+    }
+    for (view, check) in views.iter_mut().zip(checks) {
+        if let Err(error) = check
+            && view.recovery_point_micros.take().is_some()
+        {
+            view.lag_seconds = None;
+            view.unknown_reason = error.to_string();
+        }
     }
     for document in admin.said_by_all(&NodeQuestion::Destinations).await {
         for part in serde_json::from_slice::<Vec<DestinationView>>(&document).unwrap_or_default() {

@@ -9,7 +9,6 @@ use tokio::sync::OnceCell;
 
 use crate::{
     error::StoreError,
-    meta::ObjectMeta,
     replication::ReplicationPolicy,
     settings::{BucketSettings, Versioning},
 };
@@ -56,11 +55,6 @@ impl LiveBucket {
                 (Some(own), Some(others)) => own.has_ranges_of(others),
                 (own, others) => own.is_none() && others.is_none(),
             }
-    }
-
-    /// Whether lifecycle rules must leave a version, because it is not replicated yet.
-    pub(crate) fn is_pending(&self, key: &[u8], meta: &ObjectMeta) -> bool {
-        self.replication.as_ref().is_some_and(|policy| policy.awaits(key, meta))
     }
 
     /// Where a PUT, or a DELETE without a version ID, is written.

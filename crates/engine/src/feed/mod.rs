@@ -41,6 +41,7 @@ use holdfast_types::{BucketId, ClusterLevel};
 use crate::{
     error::StoreError,
     events::{EventSink, TargetBacklog},
+    replication::ExpiryGuard,
     set::{Set, sets::Sets},
 };
 
@@ -69,7 +70,8 @@ impl Feed {
     /// From now on, the events of writes to `sets` are stored.
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
         let courier = Arc::new(Courier::new(&sets));
-        let changes = Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default() });
+        let expiry = Arc::new(ExpiryGuard::new(sets.seams.clock.clone()));
+        let changes = Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default(), expiry });
         let outbox = Outbox::new(&sets, courier.clone(), changes.lanes.clone());
         assert!(sets.recorder.set(Arc::new(outbox)).is_ok(), "sets have one feed");
         Self { sets, courier, changes }

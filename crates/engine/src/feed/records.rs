@@ -31,6 +31,9 @@ pub(super) const RECORDS_AT_ONCE: usize = 64;
 /// Sets that are tried, one after the other, for a new record.
 const HOMES_TRIED: usize = 2;
 
+/// Names that are tried while the outcome is unknown. A duplicate is only delivered twice.
+const NAMES_TRIED: usize = 3;
+
 /// The events of one target that were stored together.
 #[derive(Clone, Debug)]
 pub(super) struct FeedRecord {
@@ -91,6 +94,15 @@ impl RecordRange {
         self.page(set, limit, OpenOnes::Resolve).await
     }
 
+    /// As [`Self::records`], but includes records that are being written, without resolving them.
+    pub(super) async fn peek(
+        self,
+        set: &Set,
+        limit: usize,
+    ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
+        self.page(set, limit, OpenOnes::Peek).await
+    }
+
     /// As [`Self::records`], without their events. Records that are being written are included.
     pub(super) async fn names(
         self,
@@ -142,7 +154,11 @@ pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord,
     let mut homes: Vec<&Set> = sets.all().iter().filter(stays).collect();
     homes.sort_by_key(|set| (!set.drives.is_writable(), set.index() != record.set));
     let mut failure = StoreError::Internal { message: "no pool takes new data".to_owned() };
-    for set in homes.into_iter().take(HOMES_TRIED) {
+    homes.truncate(HOMES_TRIED);
+    for (tried, set) in homes.iter().cycle().take(NAMES_TRIED).enumerate() {
+        if tried >= homes.len() && !matches!(failure, StoreError::Unknown { .. }) {
+            break;
+        }
         let name = RecordName { nonce: sets.seams.random.next_u64(), ..record.name.clone() };
         let draft = Draft::record(sets.draw_operation(), record.metadata.clone());
         match set.write(SCOPE, name.key(), VersionId::NULL, draft).await {

@@ -286,6 +286,7 @@ impl Uploads {
     ) -> Result<Option<Reservation>, StoreError> {
         if let Some(replica) = &complete.replica {
             *meta = replica.record(std::mem::take(meta));
+            replica.add_default_retention(live, meta);
             return Ok(None);
         }
         let now = self.sets.now_micros();

@@ -23,7 +23,7 @@ use crate::{
     events::ObjectChange,
     meta::ObjectMeta,
     replica::register_of,
-    replication::WriteCause,
+    replication::{ExpiryCheck, WriteCause},
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
@@ -68,9 +68,12 @@ impl Objects {
             let client = self.buckets.writer_of(bucket, &live);
             let draft = self.deletion(&live, &key.name, operation, client, WriteCause::Lifecycle);
             let name = key.name.clone();
-            let is_due = |meta: ObjectMeta| is_due(&meta) && !live.is_pending(&name, &meta);
+            let check = self.expiry_check(bucket, &live).await;
             let decide = |latest: Option<&Candidate>| {
-                Ok(match ObjectMeta::of(latest)?.is_some_and(is_due) {
+                let expires = latest.zip(ObjectMeta::of(latest)?).is_some_and(|(found, meta)| {
+                    is_due(&meta) && !check.spares(&name, &found.entry, &meta)
+                });
+                Ok(match expires {
                     true => DraftDecision::Write(draft.clone(), true),
                     false => DraftDecision::Keep(false),
                 })
@@ -93,12 +96,14 @@ impl Objects {
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
         let operation = self.sets.draw_operation();
-        let decide = |bucket: &LiveBucket, live: &[Candidate], draft: &Draft| {
+        let decide = |check: &ExpiryCheck<'_>, live: &[Candidate], draft: &Draft| {
             let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
             let Some(index) = versions.iter().position(|found| found.version == version) else {
                 return Ok(DraftDecision::Keep(None));
             };
-            if !is_due(&versions, index) || bucket.is_pending(key, &versions[index].meta) {
+            if !is_due(&versions, index)
+                || check.spares(key, &live[index].entry, &versions[index].meta)
+            {
                 return Ok(DraftDecision::Keep(None));
             }
             let draft = draft.clone().noting_removal(key, &live[index], WriteCause::Lifecycle);
@@ -119,10 +124,15 @@ impl Objects {
             }
             let draft =
                 Draft::tombstone(operation).of_client(self.buckets.writer_of(bucket, &live));
-            let decide = |versions: &[Candidate]| decide(&live, versions, &draft);
+            let check = self.expiry_check(bucket, &live).await;
+            let decide = |versions: &[Candidate]| decide(&check, versions, &draft);
             set.update_among_versions(stamp, key, register, anchor, decide).await
         };
         self.buckets.with_live(bucket, work).await
+    }
+
+    async fn expiry_check<'a>(&'a self, bucket: &'a str, live: &'a LiveBucket) -> ExpiryCheck<'a> {
+        self.expiry.check(bucket, live.settings.id, live.replication.as_deref()).await
     }
 
     /// S3: `DeleteObjects`. One result a key, in order; keys named twice are deleted once.

@@ -41,7 +41,7 @@ use holdfast_types::{EntryKind, limits};
 
 use crate::{
     api::KeyVersion, bucket::Buckets, error::StoreError, keys::KeyRing, meta::ObjectMeta,
-    set::sets::Sets,
+    replication::ExpiryGuard, set::sets::Sets,
 };
 
 use self::entry_cache::EntryCache;
@@ -53,6 +53,7 @@ pub(crate) struct Objects {
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) keys: Arc<KeyRing>,
     pub(crate) entries: Arc<EntryCache>,
+    pub(crate) expiry: Arc<ExpiryGuard>,
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".

@@ -36,7 +36,9 @@ impl Replicas<'_> {
         let record = &meta;
         let bucket = &put.bucket;
         let write = |live: LiveBucket| async move {
-            let (set, draft, _memory) = incoming.draft(&live, record).await?;
+            let mut record = record.clone();
+            replica.add_default_retention(&live, &mut record);
+            let (set, draft, _memory) = incoming.draft(&live, &record).await?;
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
             replica
                 .check_bucket(buckets, (bucket, &live), draft.kind, record.lock.protects())

@@ -86,6 +86,10 @@ impl ObjectStore for Store {
         self.objects.sets.level()
     }
 
+    fn losses(&self) -> usize {
+        self.objects.sets.layout().losses.len()
+    }
+
     async fn require_level(
         &self,
         level: ClusterLevel,

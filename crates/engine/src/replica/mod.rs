@@ -21,13 +21,13 @@ use holdfast_types::{
 };
 
 use crate::{
-    api::{Replica, ReplicaSender},
+    api::{Replica, ReplicaSender, ReplicaState},
     bucket::{Buckets, LiveBucket},
-    bucket_lock::BucketLock,
+    bucket_lock::{BucketLock, lock_of_new_version},
     error::{StoreError, damaged},
     events::ObjectChange,
     meta::{ListedMeta, ObjectMeta, ReplicaOrigin},
-    replication::WriteCause,
+    replication::{SiteSetting, WriteCause},
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -166,6 +166,21 @@ impl Replica {
         }
     }
 
+    /// Gives an object without a retention the bucket's default, as a change that directly follows
+    /// its creation. An import and a standby keep exact copies.
+    pub(crate) fn add_default_retention(&self, live: &LiveBucket, meta: &mut ObjectMeta) {
+        let texts = &live.settings.texts;
+        if self.sender != ReplicaSender::Importer
+            && let Ok(lock) = lock_of_new_version(texts, meta.lock, meta.modified_micros)
+            && lock.retention != meta.lock.retention
+            && SiteSetting::of(texts).is_none_or(|site| site.accepts_writes())
+        {
+            let mut default = ReplicaState { lock, ..(&*meta).into() };
+            default.times.retention = meta.modified_micros + 1;
+            merge::merge_lock(meta, &default, self.sender);
+        }
+    }
+
     /// Fails if the bucket lacks the versioning or the object lock that the new entry needs.
     pub(crate) async fn check_bucket(
         &self,
@@ -191,7 +206,7 @@ impl Replica {
     }
 
     /// Writes `draft` unless the version is there, and returns its register.
-    /// Neither the bucket's quota nor its default retention applies.
+    /// The bucket's quota does not apply.
     pub(crate) async fn write(
         &self,
         set: &Set,

@@ -10,6 +10,9 @@ use crate::meta::ObjectMeta;
 /// A larger body waits in [`ChangeQueue::Large`].
 pub const LARGE_BODY_BYTES: u64 = 8 << 20;
 
+/// The time of a waiting change whose true time is unknown, because the clock was set back.
+pub const UNDATED_MICROS: u64 = 0;
+
 /// What happened to a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum ChangeKind {
@@ -46,6 +49,8 @@ pub struct VersionChange {
     pub is_delete_marker: bool,
     /// The last lock, times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
+    /// When a sender found that the version was deleted before it had arrived, or 0.
+    pub gone_micros: u64,
 }
 
 /// A version or delete marker as a sender reads it.
@@ -81,7 +86,7 @@ pub enum SendOutcome {
     Unavailable,
     /// It needs a large body, and moves to that queue.
     TooLarge,
-    /// It may have overwritten a newer state. This correction takes its place in the feed.
+    /// The source has changed since. This correction takes its place in the feed.
     Replaced(Box<VersionChange>),
 }
 
@@ -114,6 +119,14 @@ pub struct ChangeBacklog {
 }
 
 impl VersionChange {
+    /// For a change that may remove or hide an object, the time before which all writes must have
+    /// arrived first.
+    #[must_use]
+    pub fn deleted_micros(&self) -> Option<u64> {
+        (self.kind == ChangeKind::Removed || self.is_delete_marker || self.gone_micros > 0)
+            .then_some(self.time_micros.max(self.gone_micros))
+    }
+
     /// The bytes that probably have to be sent.
     pub(crate) fn body_bytes(&self) -> u64 {
         if self.kind == ChangeKind::Revised { 0 } else { self.size }
@@ -162,6 +175,8 @@ pub(crate) struct StoredChange {
     is_delete_marker: bool,
     #[prost(bytes = "bytes", optional, tag = "10")]
     removed: Option<Bytes>,
+    #[prost(uint64, tag = "11")]
+    gone_micros: u64,
 }
 
 impl From<VersionChange> for StoredChange {
@@ -177,6 +192,7 @@ impl From<VersionChange> for StoredChange {
             time_micros: change.time_micros,
             is_delete_marker: change.is_delete_marker,
             removed: change.removed.map(|meta| meta.to_bytes()),
+            gone_micros: change.gone_micros,
         }
     }
 }
@@ -200,6 +216,7 @@ impl TryFrom<StoredChange> for VersionChange {
             time_micros: stored.time_micros,
             is_delete_marker: stored.is_delete_marker,
             removed: removed.map(Box::new),
+            gone_micros: stored.gone_micros,
         })
     }
 }

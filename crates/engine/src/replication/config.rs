@@ -36,6 +36,9 @@ pub struct BucketDestination {
     pub mirror: Option<MirrorScope>,
     /// Rises with every change of this destination or its rules.
     pub scope: u64,
+    /// The prefixes of its earlier enabled rules, and whether they included existing objects.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier_prefixes: BTreeMap<String, bool>,
 }
 
 /// What a mirror gets.
@@ -84,6 +87,36 @@ impl BucketDestination {
     pub fn arn(&self) -> String {
         format!("arn:minio:replication::{}:{}", self.id, self.bucket)
     }
+
+    /// Whether an earlier rule has asked for a version, which a later rule must therefore send even
+    /// without existing objects. `is_existing` means that it is older than the destination.
+    #[must_use]
+    pub fn is_owed(&self, key: &[u8], is_existing: bool) -> bool {
+        self.earlier_prefixes.iter().any(|(prefix, has_existing)| {
+            key.starts_with(prefix.as_bytes()) && (*has_existing || !is_existing)
+        })
+    }
+
+    fn keep_prefixes(&mut self, before: &ReplicationConfig, after: &ReplicationConfig) {
+        for rule in before.rules_of(&self.id).filter(|rule| rule.is_enabled) {
+            *self.earlier_prefixes.entry(rule.prefix.clone()).or_default() |= rule.existing_objects;
+        }
+        // Clients also pause replication by deleting all rules.
+        let kept: Vec<&String> = after.rules_of(&self.id).map(|rule| &rule.prefix).collect();
+        self.earlier_prefixes.retain(|old, _| {
+            kept.is_empty() || kept.iter().any(|new| new.starts_with(old) || old.starts_with(*new))
+        });
+    }
+}
+
+impl ReplicationRule {
+    pub(super) fn matches_key(&self, key: &[u8]) -> bool {
+        key.starts_with(self.prefix.as_bytes())
+    }
+
+    pub(super) fn matches_tags(&self, tags: &Tags) -> bool {
+        self.tags.iter().all(|(name, value)| tags.get(name) == Some(value))
+    }
 }
 
 impl ReplicationConfig {
@@ -106,6 +139,7 @@ impl ReplicationConfig {
             new.scope = old.scope;
             if *new != *old || self.rules_of(&old.id).ne(before.rules_of(&old.id)) {
                 new.scope += 1;
+                new.keep_prefixes(&before, self);
             }
         }
         let text = serde_json::to_string(&stored).expect("it has plain values");
@@ -118,6 +152,14 @@ impl ReplicationConfig {
         self.destinations.iter().find(|destination| destination.id == id)
     }
 
+    /// The prefixes of the keys that a destination gets, including those of disabled rules.
+    #[must_use]
+    pub fn prefixes(&self, id: &str) -> Vec<&str> {
+        let mirror = self.destination(id).and_then(|it| it.mirror.as_ref());
+        let of_rules = self.rules_of(id).map(|rule| rule.prefix.as_str());
+        of_rules.chain(mirror.map(|it| it.prefix.as_str())).collect()
+    }
+
     /// Removes a destination with its rules.
     pub fn remove_destination(&mut self, id: &str) {
         self.destinations.retain(|destination| destination.id != id);
@@ -128,7 +170,7 @@ impl ReplicationConfig {
     #[must_use]
     pub fn rule_for(&self, destination: &str, key: &[u8], tags: &Tags) -> Option<&ReplicationRule> {
         self.rules_by_prefix(destination, key)
-            .filter(|rule| rule.tags.iter().all(|(name, value)| tags.get(name) == Some(value)))
+            .filter(|rule| rule.matches_tags(tags))
             .max_by_key(|rule| rule.priority)
     }
 
@@ -138,11 +180,13 @@ impl ReplicationConfig {
         destination: &str,
         key: &[u8],
     ) -> impl Iterator<Item = &'a ReplicationRule> {
-        self.rules_of(destination)
-            .filter(move |rule| rule.is_enabled && key.starts_with(rule.prefix.as_bytes()))
+        self.rules_of(destination).filter(move |rule| rule.is_enabled && rule.matches_key(key))
     }
 
-    fn rules_of<'a>(&'a self, destination: &str) -> impl Iterator<Item = &'a ReplicationRule> {
+    pub(super) fn rules_of<'a>(
+        &'a self,
+        destination: &str,
+    ) -> impl Iterator<Item = &'a ReplicationRule> {
         self.rules.iter().filter(move |rule| rule.destination == destination)
     }
 

@@ -1,15 +1,17 @@
 //! The source's side of replication: which destinations get a write, and what they are told of it.
-//! Pure. The [`ChangeFeed`](crate::ChangeFeed) keeps the changes until they are sent.
+//! The [`ChangeFeed`](crate::ChangeFeed) keeps the changes until they are sent.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `config` | a bucket's destinations and rules |
 //! | `policy` | the destinations of one write |
 //! | `status` | the replication status of a version |
+//! | `expiry_guard` | the versions that lifecycle rules must spare |
 //! | `change` | the changes that wait for a destination, and the interface of their sender |
 
 mod change;
 mod config;
+mod expiry_guard;
 mod policy;
 mod status;
 
@@ -21,12 +23,14 @@ pub use crate::{
 pub use self::{
     change::{
         ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, LARGE_BODY_BYTES, LocalVersion,
-        SendOutcome, VersionChange,
+        SendOutcome, UNDATED_MICROS, VersionChange,
     },
     config::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
+    expiry_guard::ReplicaProgress,
     policy::check_sse_c,
 };
 pub(crate) use self::{
     change::{ReplicationNote, StoredChange, order_of},
+    expiry_guard::{ExpiryCheck, ExpiryGuard},
     policy::{ReplicatedWrite, ReplicationPolicy, WriteCause},
 };

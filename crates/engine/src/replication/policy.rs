@@ -8,7 +8,7 @@
 //! | A replica | only a delete that removed something, or met a lock | yes | yes |
 
 use holdfast_types::{
-    BucketId,
+    BucketId, Entry, EntryKind,
     sabotage::{Bug, planted},
 };
 
@@ -91,13 +91,36 @@ impl ReplicationPolicy {
         meta.retain_statuses(|id| self.config.destination(id).is_some());
     }
 
-    /// Whether the destination of an enabled rule still waits for a version.
-    pub(crate) fn awaits(&self, key: &[u8], meta: &ObjectMeta) -> bool {
-        self.config.destinations.iter().any(|destination| {
-            meta.status_at(&destination.id).is_some_and(|it| it != ReplicationStatus::Completed)
-                && self.covers(destination, key)
-                && !is_excluded(destination, meta)
-        })
+    pub(super) fn destinations(&self) -> &[BucketDestination] {
+        &self.config.destinations
+    }
+
+    /// Whether a version may still have to be sent to a destination, which is complete before
+    /// `complete_micros`. A disabled rule counts, because it sends the version once it is enabled.
+    pub(super) fn may_lack(
+        &self,
+        destination: &BucketDestination,
+        complete_micros: Option<u64>,
+        key: &[u8],
+        entry: &Entry,
+        meta: &ObjectMeta,
+    ) -> bool {
+        let id = &destination.id;
+        if is_excluded(destination, meta) {
+            return false;
+        }
+        if destination.mirror.is_some() {
+            // The Last-Modified of a replica can be long before its arrival.
+            let is_later = |complete| entry.ballot.time.micros() >= complete;
+            return self.covers(destination, key) && complete_micros.is_none_or(is_later);
+        }
+        let mut rules = self.config.rules_of(id).filter(|rule| rule.matches_key(key));
+        match meta.status_at(id) {
+            Some(status) if status != ReplicationStatus::Completed => rules.next().is_some(),
+            _ if self.config.rule_for(id, key, &meta.tags).is_some() => complete_micros.is_none(),
+            Some(_) => false,
+            None => entry.kind == EntryKind::Put && rules.any(|it| it.matches_tags(&meta.tags)),
+        }
     }
 
     /// Whether a destination gets a key, given the right tags.

@@ -147,7 +147,7 @@ impl<M: Machine> QuorumCoordinator<M> {
 /// epoch learns nothing about the write, so its error must not replace that cause.
 #[derive(Default)]
 pub(super) struct UnknownCause {
-    was_undetermined: bool,
+    pub(super) was_undetermined: bool,
 }
 
 impl UnknownCause {

@@ -45,6 +45,8 @@ pub(crate) enum OpenOnes {
     Frozen(FrozenUpload),
     /// They are returned as they are, open tombstones included.
     Leave,
+    /// As [`Self::Leave`], but records of the feed come with their metadata.
+    Peek,
 }
 
 /// A name, and a rank among its versions.
@@ -313,7 +315,11 @@ impl Scanning<'_> {
             {
                 Some(candidate)
             }
-            Judgement::Found(candidate) if matches!(range.open, OpenOnes::Leave) => Some(candidate),
+            Judgement::Found(candidate)
+                if matches!(range.open, OpenOnes::Leave | OpenOnes::Peek) =>
+            {
+                Some(candidate)
+            }
             Judgement::Absent => None,
             Judgement::Found(_) | Judgement::Unknown { .. } => self.read_key(key, version).await?,
         };
@@ -331,7 +337,7 @@ impl Scanning<'_> {
         let route = self.set.drives.route(key)?;
         let route = match &self.range.open {
             OpenOnes::Frozen(frozen) => route.of_completion(frozen),
-            OpenOnes::Resolve | OpenOnes::Leave => route,
+            OpenOnes::Resolve | OpenOnes::Leave | OpenOnes::Peek => route,
         };
         let question = Question { scope: self.range.scope, route, version, inline: false };
         Ok(self.set.look_for_client(&question, false, None).await?.map(|found| found.candidate))
@@ -366,7 +372,6 @@ impl ScanRange {
             start: self.start.clone(),
             end: self.end.clone(),
             limit: self.limit as u32,
-            // The feed leaves records open only where it needs nothing but their names.
             metadata: !matches!((self.space, &self.open), (Keyspace::Feed, OpenOnes::Leave)),
             skip_deleted,
             versions_from: self.versions_from,

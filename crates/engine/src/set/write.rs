@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_register::{
     Blind, Destination, Failure, Machine, Reach, Refusal, Target, WRITE_ATTEMPTS_MAX,
 };
-use holdfast_types::{Ballot, BucketStamp, OperationId, VersionId};
+use holdfast_types::{Ballot, BucketStamp, EntryKind, Keyspace, OperationId, VersionId};
 use tokio::time::Instant;
 
 use crate::{
@@ -207,7 +207,9 @@ impl<'a> Writing<'a> {
         // After a change, a request that has written nothing starts again as a whole.
         let has_written =
             self.was_overtaken || matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
-        let may_retry = !last && (has_written || !coordinator.is_outdated());
+        let may_retry = !last
+            && !self.yields_to_duplicate(&staged.draft)
+            && (has_written || !coordinator.is_outdated());
         let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
         self.scope = scope.unwrap_or(self.scope);
         let again = scope.is_some();
@@ -257,6 +259,13 @@ impl<'a> Writing<'a> {
                 error => Err(self.cause.note(error, coordinator.is_outdated())),
             },
         }
+    }
+
+    /// A record of the feed may be stored twice, which is faster than finding out whether it was.
+    fn yields_to_duplicate(&self, draft: &Draft) -> bool {
+        self.cause.was_undetermined
+            && self.route.key.space == Keyspace::Feed
+            && draft.kind == EntryKind::Put
     }
 
     /// Drives that missed the start of an upload refuse its parts, and the healer may take longer

@@ -30,12 +30,13 @@ pub(super) async fn deliver(mut transfer: ChangeTransfer<'_>) -> SendResult<Arri
     let outcome = attempt_repeatedly(&mut transfer).await;
     if is_large || transfer.progress.get_mut().upload.is_some() {
         let is_wanted = transfer.context.registry.get(&destination.id).is_some();
-        let will_retry = !matches!(outcome, Ok(_) | Err(SendError::LockConflict(_)));
+        let will_retry =
+            !matches!(outcome, Ok(_) | Err(SendError::Gone | SendError::LockConflict(_)));
         upload::close(&transfer, is_large && is_wanted && will_retry).boxed().await;
     }
     let status = match &outcome {
         Ok(_) => ReplicationStatus::Completed,
-        Err(SendError::TooLarge) => return outcome,
+        Err(SendError::TooLarge | SendError::Gone) => return outcome,
         Err(error) if error.is_race() || error.affects_all_keys(destination.kind) => {
             return outcome;
         }
@@ -58,7 +59,8 @@ async fn attempt_repeatedly(transfer: &mut ChangeTransfer<'_>) -> SendResult<Arr
     let change = transfer.change;
     let is_small = transfer.queue == ChangeQueue::Small;
     let has_body = matches!(change.kind, ChangeKind::Written | ChangeKind::Repair);
-    if is_small && has_body && change.size <= link.small_body_bytes_max() {
+    if is_small && has_body && change.gone_micros == 0 && change.size <= link.small_body_bytes_max()
+    {
         transfer.admitted_bytes = change.size;
     }
     // A pooled connection may be closed, and each other endpoint may work.
@@ -102,7 +104,7 @@ async fn unless_refused(
         }
     }
     let keeps_markers = destination.kind != DestinationKind::Mirror;
-    match transfer.read_state().await? {
+    match transfer.read_for_sending().await? {
         SourceState::Present(state) if keeps_markers || !state.is_delete_marker => {
             transfer.note_sending(&state.meta)?;
             Err(SendError::invalid(

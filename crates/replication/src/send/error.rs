@@ -18,6 +18,8 @@ pub(super) enum SendError {
     // The feed brings the change again.
     #[error("the body belongs in the queue of large ones")]
     TooLarge,
+    #[error("the object was deleted, and the writes before that must arrive first")]
+    Gone,
     #[error("another change of this key is being sent")]
     KeyBusy,
     #[error(

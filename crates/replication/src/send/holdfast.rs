@@ -31,7 +31,7 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     if let Some(read) = read_new_version(transfer).await {
         return Box::pin(put(transfer, read, change.order, read_micros)).await;
     }
-    match transfer.read_state().await? {
+    match transfer.read_for_sending().await? {
         SourceState::Present(state) if is_removal && state.order < change.order => {
             remove(transfer, read_micros).await
         }

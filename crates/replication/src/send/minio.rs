@@ -36,7 +36,7 @@ enum MinioCopy {
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     let change = transfer.change;
     let is_removal = change.kind == ChangeKind::Removed;
-    let sent = match transfer.read_state().await? {
+    let sent = match transfer.read_for_sending().await? {
         SourceState::Present(state) if !is_removal || state.order > change.order => state,
         _ if is_removal => return Box::pin(remove(transfer)).await.map(|()| Arrival::Current),
         _ => return Ok(Arrival::Current),

@@ -1,30 +1,50 @@
 //! Makes a key on any S3 server equal to its current state at the source.
 //!
 //! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror.
+//! A mirror without deletes follows the newest object instead, and never returns to an older one.
 
 use holdfast_engine::{
+    api::{ListObjects, ListVersions},
     attributes::ObjectAttributes,
     replication::{ChangeKind, LocalVersion},
 };
-use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
+use holdfast_types::{
+    ClusterLevel, HybridTime,
+    limits::{CLOCK_SKEW_MICROS_MAX, PAGE_KEYS_MAX},
+};
 use http::{HeaderMap, Method};
 
 use super::{
     body,
-    error::SendResult,
+    error::{SendError, SendResult},
     headers,
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
-use crate::mirror_state::{
-    SOURCE_HEADER, is_bare_directory, is_copy_of, recorded_order, source_value,
+use crate::{
+    client::first_key_call,
+    mirror_state::{
+        SOURCE_HEADER, is_bare_directory, is_copy_of, is_of_other_bucket, recorded_order,
+        source_value,
+    },
 };
+
+/// The first page of the search for the object behind a delete marker.
+const FIRST_PAGE_VERSIONS: usize = 4;
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     let found = transfer.head(transfer.key_call(Method::HEAD)).await?;
-    let state = transfer.read_state().await?;
+    let mut state = transfer.read_for_sending().await?;
+    if transfer.change.kind != ChangeKind::Removed {
+        state = Box::pin(behind_markers(transfer, state)).await?;
+    }
     let is_bucket_gone = matches!(state, SourceState::BucketGone);
     let sent = current_object(state);
+    if let Some(found) = &found
+        && !may_replace(transfer, found, sent.as_ref())?
+    {
+        return Ok(Arrival::Current);
+    }
     let has_written = match &sent {
         Some(state) => Box::pin(copy(transfer, state, found)).await?,
         None => Box::pin(delete(transfer, found, is_bucket_gone)).await?,
@@ -32,7 +52,8 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     if !has_written {
         return Ok(Arrival::Current);
     }
-    Ok(match (sent, current_object(transfer.read_state().await?)) {
+    let state = transfer.read_state().await?;
+    Ok(match (sent, current_object(Box::pin(behind_markers(transfer, state)).await?)) {
         (None, Some(now)) => transfer.overtaken(ChangeKind::Written, &now),
         (Some(sent), None) => transfer.overtaken(ChangeKind::Removed, &sent),
         (Some(sent), Some(now)) if now.order != sent.order => {
@@ -43,6 +64,74 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
         }
         _ => Arrival::Current,
     })
+}
+
+/// Whether the mirror's object may be overwritten with `state`, or else deleted.
+fn may_replace(
+    transfer: &ChangeTransfer<'_>,
+    found: &HeaderMap,
+    state: Option<&LocalVersion>,
+) -> SendResult<bool> {
+    let change = transfer.change;
+    if is_of_other_bucket(found, &change.bucket) {
+        let Some(LocalVersion { meta, .. }) = state else { return Ok(false) };
+        // An equal object changes its source, so that a bucket can move to a new name.
+        if is_copy_of(found, meta.size, &meta.etag, &meta.clone().into()) {
+            return Ok(true);
+        }
+        return Err(SendError::invalid(
+            "the mirror has another bucket's object under this key; give each mirror its own \
+             prefix, or delete that object there",
+        ));
+    }
+    // An order in the future comes from a wrong clock, and must not keep later writes out.
+    let is_deleted = |order: &HybridTime| {
+        state.is_none_or(|state| state.order < *order)
+            && order.micros() <= transfer.now_micros() + CLOCK_SKEW_MICROS_MAX
+    };
+    let Some(order) = recorded_order(found).filter(is_deleted) else { return Ok(true) };
+    if transfer.keeps_deleted() {
+        return Ok(false);
+    }
+    // A later delete than this change has not waited for its earlier writes yet (INV-FEED-5).
+    let is_covered = order <= change.order || order.micros() <= change.gone_micros;
+    if is_covered && change.deleted_micros().is_some() { Ok(true) } else { Err(SendError::Gone) }
+}
+
+/// For a mirror without deletes, replaces a delete marker with the key's newest object.
+async fn behind_markers(
+    transfer: &ChangeTransfer<'_>,
+    state: SourceState,
+) -> SendResult<SourceState> {
+    if !(transfer.keeps_deleted()
+        && matches!(&state, SourceState::Present(it) if it.is_delete_marker))
+    {
+        return Ok(state);
+    }
+    let key = &transfer.change.key;
+    let list = ListObjects {
+        bucket: transfer.change.bucket.clone(),
+        prefix: key.clone(),
+        limit: FIRST_PAGE_VERSIONS,
+        ..ListObjects::default()
+    };
+    let mut next = Some(ListVersions { list, after_version: None });
+    while let Some(request) = next {
+        let page = transfer.context.store.list_versions(request.clone()).await?;
+        for listed in &page.versions {
+            if listed.object.key == *key && !listed.is_delete_marker {
+                let found = transfer.read_version(Some(listed.object.version)).await?;
+                if let Some(object) = current_object(found) {
+                    return Ok(SourceState::Present(object));
+                }
+            }
+        }
+        next = page.next.filter(|(after, _)| after == key).map(|(after, after_version)| {
+            let list = ListObjects { after, limit: PAGE_KEYS_MAX, ..request.list };
+            ListVersions { list, after_version }
+        });
+    }
+    Ok(state)
 }
 
 fn current_object(state: SourceState) -> Option<LocalVersion> {
@@ -76,7 +165,9 @@ async fn copy(
         || recorded_order(&found) != Some(state.order)
         || !is_copy_of(&found, meta.size, &meta.etag, &attributes);
     if needs_body {
-        let source = source_value(state.order, meta.size, &meta.etag, &attributes);
+        let names_bucket = transfer.context.store.level() >= ClusterLevel::INTEGRITY;
+        let bucket = names_bucket.then_some(change.bucket.as_str());
+        let source = source_value(bucket, state.order, meta.size, &meta.etag, &attributes);
         Box::pin(put(transfer, state, source)).await?;
     }
     // Tags have a request of their own, because some servers refuse a PUT that has any.
@@ -129,8 +220,9 @@ async fn put(
 
 /// Whether the server miscalculates the signature of a header with repeated spaces, as Garage does.
 async fn refuses_spaces(transfer: &ChangeTransfer<'_>) -> bool {
-    let call = transfer.key_call(Method::HEAD).header("accept", "text/xml,  */*");
-    transfer.head(call).await.is_err_and(|error| error.status() == Some(403))
+    let call = first_key_call(transfer.destination, &String::from_utf8_lossy(&transfer.change.key));
+    let call = call.header("accept", "text/xml,  */*");
+    transfer.request(call).await.is_err_and(|error| error.status() == Some(403))
 }
 
 /// Returns whether it deleted anything.

@@ -155,6 +155,9 @@ impl Replicator {
         else {
             return Ok(SendOutcome::Done);
         };
+        if correction.deleted_micros().is_some() {
+            return Ok(SendOutcome::Replaced(correction.clone()));
+        }
         let outcome = attempts::deliver(transfer(&correction)).boxed().await;
         Ok(match outcome {
             Ok(Arrival::Current) => SendOutcome::Done,
@@ -174,6 +177,10 @@ impl Replicator {
         let is_recent = now < change.time_micros + RACE_MICROS_MAX;
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
+            SendError::Gone => {
+                let gone = VersionChange { gone_micros: now, ..change.clone() };
+                return SendOutcome::Replaced(Box::new(gone));
+            }
             SendError::KeyBusy => return SendOutcome::Failed,
             _ if error.is_race() && is_recent => return SendOutcome::Failed,
             SendError::LockConflict(_) => SendOutcome::Done,

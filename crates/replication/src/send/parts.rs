@@ -40,13 +40,21 @@ pub(super) fn upload_checksum(meta: &ObjectMeta, kind: DestinationKind) -> Optio
     (is_supported && meta.parts.iter().all(has_it)).then_some(whole)
 }
 
+/// Whether a multipart object is sent in other parts than its own. Some mirrors, such as Cloudflare
+/// R2, need parts of one size, except for a smaller last one.
+pub(super) fn is_split_again(meta: &ObjectMeta, kind: DestinationKind) -> bool {
+    let sizes: Vec<u64> = meta.parts.iter().map(|part| part.size).collect();
+    let [first, middle @ .., last] = &sizes[..] else { return false };
+    kind == DestinationKind::Mirror && (last > first || middle.iter().any(|size| size != first))
+}
+
 /// `is_cautious` keeps the parts small where there is a choice.
 pub(super) fn plan(
     meta: &ObjectMeta,
     kind: DestinationKind,
     is_cautious: bool,
 ) -> Vec<PlannedPart> {
-    if meta.parts.is_empty() {
+    if meta.parts.is_empty() || is_split_again(meta, kind) {
         return split(meta, is_cautious);
     }
     let has_checksums = matches!(kind, DestinationKind::Holdfast | DestinationKind::Site)

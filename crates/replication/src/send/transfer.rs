@@ -23,7 +23,7 @@ use super::{
     link::DestinationLink,
     saved_uploads::{DestinationUpload, SavedUploads},
 };
-use crate::client::{object_call, object_path};
+use crate::client::{is_listed, object_call, object_path};
 
 /// What all transfers of a node use.
 pub(super) struct SenderContext {
@@ -88,9 +88,28 @@ impl ChangeTransfer<'_> {
         self.context.clock.wall_micros()
     }
 
+    /// As [`Self::read_state`], but a write whose version is gone must wait like a delete, because
+    /// its content may have moved to a later write (INV-FEED-5).
+    pub(super) async fn read_for_sending(&self) -> SendResult<SourceState> {
+        let state = self.read_state().await?;
+        let is_there = matches!(&state, SourceState::Present(now) if !now.is_delete_marker
+            && (self.change.kind != ChangeKind::Written || now.order >= self.change.order));
+        let may_go = is_there || self.change.deleted_micros().is_some() || self.keeps_deleted();
+        if may_go { Ok(state) } else { Err(SendError::Gone) }
+    }
+
+    /// Whether the destination is a mirror without deletes.
+    pub(super) fn keeps_deleted(&self) -> bool {
+        self.destination.kind == DestinationKind::Mirror && !self.destination.deletes
+    }
+
     pub(super) async fn read_state(&self) -> SendResult<SourceState> {
+        self.read_version(self.version()).await
+    }
+
+    pub(super) async fn read_version(&self, version: Option<VersionId>) -> SendResult<SourceState> {
         let VersionChange { bucket, key, bucket_id, .. } = self.change;
-        match self.context.store.version_state(bucket, key, self.version()).await {
+        match self.context.store.version_state(bucket, key, version).await {
             Ok((id, state)) if id == *bucket_id => {
                 // The copy of the object that an excluded one has replaced must not stay.
                 let state = state
@@ -165,6 +184,7 @@ impl ChangeTransfer<'_> {
             is_delete_marker: state.is_delete_marker,
             removed: is_removed.then(|| Box::new(state.meta.clone())),
             time_micros: self.now_micros(),
+            gone_micros: if is_removed { self.now_micros() } else { 0 },
             ..self.change.clone()
         }))
     }
@@ -210,8 +230,8 @@ impl ChangeTransfer<'_> {
             Err(CallError::Refused { status, .. }) if status == 404 => Ok(None),
             Err(error @ CallError::Refused { status, .. }) if status == 403 => {
                 // The response to a HEAD has no body that could name the cause.
-                Box::pin(self.check_bucket()).await?;
-                Err(error.into())
+                let is_absent = !self.is_listed().await? && self.version().is_none();
+                if is_absent { Ok(None) } else { Err(error.into()) }
             }
             Err(error) => Err(error.into()),
         }
@@ -220,10 +240,12 @@ impl ChangeTransfer<'_> {
     /// Fails unless the destination's bucket responds. A 404 for an object does not prove that,
     /// because some proxies send it while their server is down.
     pub(super) async fn check_bucket(&self) -> SendResult<()> {
-        let call = object_call(self.destination, Method::GET, &self.change.bucket, "");
-        let prefix = String::from_utf8_lossy(&self.change.key);
-        let call = call.query("list-type", "2").query("max-keys", "1").query("prefix", prefix);
-        self.request(call).await.map(drop)
+        self.is_listed().await.map(drop)
+    }
+
+    async fn is_listed(&self) -> SendResult<bool> {
+        let key = String::from_utf8_lossy(&self.change.key);
+        Ok(is_listed(&self.client, self.destination, &key).await?)
     }
 }
 

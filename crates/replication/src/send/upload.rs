@@ -17,7 +17,7 @@ use super::{
     body,
     error::{SendError, SendResult},
     headers,
-    parts::{PlannedPart, plan, upload_checksum},
+    parts::{PlannedPart, is_split_again, plan, upload_checksum},
     saved_uploads::DestinationUpload,
     transfer::ChangeTransfer,
 };
@@ -149,10 +149,17 @@ async fn begin(
     transfer.progress.lock().upload = Some(DestinationUpload {
         destination: transfer.destination.id.clone(),
         id: id.clone(),
-        order: state.order.0,
+        order: saved_order(transfer, state),
         created_micros: transfer.now_micros(),
     });
     Ok(id)
+}
+
+/// Identifies the bytes in an upload's parts. The previous release sends every object in its own
+/// parts, so neither release may resume the other's upload of one that is split again.
+fn saved_order(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> u64 {
+    let order = state.order.0;
+    if is_split_again(&state.meta, transfer.destination.kind) { !order } else { order }
 }
 
 /// The open upload for this version, and its parts.
@@ -161,7 +168,7 @@ async fn resume(
     state: &LocalVersion,
 ) -> SendResult<Option<(String, ReceivedParts)>> {
     let open = transfer.progress.lock().upload.clone();
-    if let Some(upload) = open.filter(|upload| upload.order == state.order.0) {
+    if let Some(upload) = open.filter(|upload| upload.order == saved_order(transfer, state)) {
         match list_parts(transfer, &upload.id).await {
             Ok(parts) => {
                 tracing::debug!(rare_path = "resumed transfer", "an upload is resumed");

@@ -20,6 +20,7 @@ use super::{
     pair::{BucketPair, remote_error},
 };
 use crate::{
+    client::is_listed,
     mirror_state::{is_bare_directory, is_copy_of, recorded_order},
     refused_keys::{misreads_key, refuses_key},
     send::has_lock_at_minio,
@@ -137,7 +138,10 @@ async fn head_at_mirror(
     let found = pair.head(&pair.call(Method::HEAD, key).accepting_gzip(is_compressed)).await;
     let is_refused = found.is_err()
         && refuses_key(&pair.client, pair.call(Method::GET, key)).await.unwrap_or(false);
-    Ok((if is_refused { None } else { found? }, is_refused))
+    let is_absent = is_refused
+        || (found.is_err()
+            && matches!(is_listed(&pair.client, &pair.destination, key).await, Ok(false)));
+    Ok((if is_absent { None } else { found? }, is_refused))
 }
 
 /// The requests about one version of the source, and its copy.
@@ -269,7 +273,10 @@ impl VersionCheck<'_> {
             && meta.origin.is_none()
             && meta.modified_micros > destination.created_micros
             && scope.may_have_expired(self.key, self.below, context.clock.wall_micros());
-        scope.rule(self.listed).is_some_and(|rule| !rule.existing_objects || may_be_expiry)
+        let is_owed = scope.is_owed(self.listed, destination.created_micros);
+        scope
+            .rule(self.listed)
+            .is_some_and(|rule| !(rule.existing_objects || is_owed) || may_be_expiry)
     }
 
     fn content(&self) -> ContentCheck<'_> {

@@ -200,10 +200,12 @@ impl CopyLister<'_> {
         limit: usize,
     ) -> Result<RemotePage, CallError> {
         let pair = self.pair;
-        let call = pair.call(Method::GET, "").optional("prefix", prefix);
+        let destination = &pair.destination;
+        let call = pair.call(Method::GET, "").optional("prefix", &destination.remote_key(prefix));
         let call = call.query("encoding-type", "url").query("max-keys", limit.to_string());
         let (call, root) = if pair.is(DestinationKind::Mirror) {
-            let call = call.query("list-type", "2").optional("start-after", key);
+            let after = if key.is_empty() { String::new() } else { destination.remote_key(key) };
+            let call = call.query("list-type", "2").optional("start-after", &after);
             (call.optional("continuation-token", within), "ListBucketResult")
         } else {
             let digests = if pair.is(DestinationKind::Minio) { "" } else { "true" };
@@ -212,7 +214,7 @@ impl CopyLister<'_> {
             (call, "ListVersionsResult")
         };
         match pair.fetch_xml(&call, root).await {
-            Ok(list) => read_page(&list)
+            Ok(list) => read_page(&list, &destination.remote_prefix)
                 .ok_or_else(|| CallError::Invalid("the destination's listing is malformed".into())),
             // A new bucket reaches the standby a moment later.
             Err(error) if pair.is(DestinationKind::Site) && error.has_code("NoSuchBucket") => {
@@ -224,7 +226,7 @@ impl CopyLister<'_> {
     }
 }
 
-fn read_page(list: &XmlElement) -> Option<RemotePage> {
+fn read_page(list: &XmlElement, remote_prefix: &str) -> Option<RemotePage> {
     let is_encoded = list.text_of("EncodingType") == "url";
     let decoded = |key: &str| match is_encoded {
         true => String::from_utf8_lossy(&decode_query(key)).into_owned(),
@@ -238,7 +240,9 @@ fn read_page(list: &XmlElement) -> Option<RemotePage> {
             "DeleteMarker" => read_version(row, true)?,
             _ => continue,
         };
-        rows.push((decoded(&row.child("Key")?.text), version));
+        let key = decoded(&row.child("Key")?.text).strip_prefix(remote_prefix)?.to_owned();
+        // A directory marker for a mirror's prefix is not a copy.
+        rows.extend((!key.is_empty()).then_some((key, version)));
     }
     let within = ["NextVersionIdMarker", "NextContinuationToken"].map(|name| list.text_of(name));
     let next = (decoded(list.text_of("NextKeyMarker")), within.concat());
@@ -271,7 +275,7 @@ mod tests {
         <LastModified>1970-01-01T00:00:01.500Z</LastModified></Version></L>";
 
     fn read(xml: &[u8]) -> Option<RemotePage> {
-        read_page(&expect_root(xml, "L").ok()?)
+        read_page(&expect_root(xml, "L").ok()?, "")
     }
 
     #[test]

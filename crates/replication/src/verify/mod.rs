@@ -9,6 +9,7 @@
 //! | `losses` | the end of a recovery point when the destination has lost a version |
 //! | `confirm` | separating lasting differences from changes in flight |
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
+//! | `identity` | destinations that have lost their objects, and what lifecycle rules may delete |
 //! | `ledger` | each destination's last repair, and when the next one is due |
 //! | `inspect` | the comparison of keys, with the requests for what listings do not show |
 //! | `listing` | both listings, merged by key |
@@ -21,6 +22,7 @@ mod confirm;
 mod content;
 mod fetch;
 mod headers;
+mod identity;
 mod inspect;
 mod ledger;
 mod listing;
@@ -36,12 +38,15 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine::{ChangeFeed, StoreError};
+use holdfast_engine::{ChangeFeed, StoreError, replication::UNDATED_MICROS};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
 
+pub use self::{
+    identity::IDENTITY_CHECK_EVERY, pair::REPAIR, unmatched::Unmatched, verify_job::SiteCheck,
+};
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION},
@@ -50,7 +55,6 @@ use self::{
     unmatched::UNMATCHED,
     verify_job::VerifyWork,
 };
-pub use self::{pair::REPAIR, unmatched::Unmatched, verify_job::SiteCheck};
 use crate::send::Replicator;
 
 /// The kind of the jobs that report differences.
@@ -87,6 +91,7 @@ pub struct Verifier {
     context: Arc<ComparisonContext>,
     ledger: Arc<JsonDocument<RepairLedger>>,
     verify: Arc<VerifyWork>,
+    identities: identity::KnownIdentities,
 }
 
 impl Verifier {
@@ -111,7 +116,10 @@ impl Verifier {
         let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
         jobs.register(VERIFY, verify.clone());
         jobs.register(REPAIR, Arc::new(repair));
-        Arc::new(Self { jobs, context, ledger, verify })
+        let identities = identity::KnownIdentities::new(&jobs);
+        let verifier = Arc::new(Self { jobs, context, ledger, verify, identities });
+        verifier.context.feed.set_progress(Arc::<Self>::downgrade(&verifier));
+        verifier
     }
 
     /// Makes the verification of a site include its users and settings.
@@ -229,6 +237,9 @@ impl Verifier {
         // The repair must have ended before the scan, and its scope must still apply after it.
         let ledger = self.ledger.read().await?;
         let delivered = self.context.feed.delivered_before(id).await?;
+        if delivered == UNDATED_MICROS {
+            return unknown("changes from a time when the clock was ahead have not arrived yet");
+        }
         let scope = self.scope_of(&destination).await?;
         if let Some(why) = scope.as_ref().and_then(|it| it.idle_reason) {
             return unknown(why);

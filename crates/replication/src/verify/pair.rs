@@ -140,8 +140,20 @@ impl BucketPair {
         for rule in &mut rules.children {
             rule.children.retain(|part| !part.name.ends_with("Transition"));
         }
+        rules.children.retain_mut(|rule| strip_prefix(rule, &self.destination.remote_prefix));
         Ok(ExpiryForecast::read(&rules.to_xml(), self.context.day))
     }
+}
+
+/// Makes a mirror's lifecycle rule name the source's keys, and returns whether it can match any.
+fn strip_prefix(element: &mut XmlElement, remote_prefix: &str) -> bool {
+    if element.name != "Prefix" {
+        return element.children.iter_mut().all(|child| strip_prefix(child, remote_prefix));
+    }
+    let rest = element.text.strip_prefix(remote_prefix).map(str::to_owned);
+    let matches = rest.is_some() || remote_prefix.starts_with(&element.text);
+    element.text = rest.unwrap_or_default();
+    matches
 }
 
 pub(super) fn remote_error(error: CallError) -> JobError {

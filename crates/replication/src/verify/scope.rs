@@ -95,6 +95,13 @@ impl DestinationScope {
         }
     }
 
+    /// Whether an earlier rule has asked for a version, given when the destination was added.
+    pub(super) fn is_owed(&self, version: &ListedVersion, added_micros: u64) -> bool {
+        let is_existing = version.object.meta.modified_micros < added_micros;
+        let entry = self.config.destination(&self.id);
+        entry.is_some_and(|it| it.is_owed(&version.object.key, is_existing))
+    }
+
     /// `None` for a mirror and a site.
     pub(super) fn rule(&self, version: &ListedVersion) -> Option<&ReplicationRule> {
         let tags = version.object.attributes.as_ref().map(|attributes| &attributes.tags);

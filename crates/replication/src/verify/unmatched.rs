@@ -241,6 +241,7 @@ async fn remove_extra(
     // write by a node whose clock is behind, so the key's state is sent again afterwards.
     let removal = VersionChange {
         order: order.max(HybridTime::from_micros(change.time_micros)),
+        gone_micros: change.time_micros,
         ..change.clone()
     };
     match replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {

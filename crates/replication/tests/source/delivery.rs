@@ -16,7 +16,7 @@ impl SourceCluster {
         self.feed().enqueue("rule", changes.collect()).await.expect("the cluster is healthy");
     }
 
-    fn set_down(&self, is_down: bool) {
+    pub(super) fn set_down(&self, is_down: bool) {
         self.sinks.iter().for_each(|sink| sink.is_down.store(is_down, Ordering::SeqCst));
     }
 }

@@ -2,6 +2,7 @@
 
 mod delivery;
 mod notes;
+mod order;
 mod pools;
 
 use std::{
@@ -16,7 +17,9 @@ use std::{
 use holdfast_engine::{
     Engine, Knobs, ObjectStore,
     api::{ObjectInfo, PutObject},
-    replication::{ChangeKind, ChangeQueue, ChangeSink, SendOutcome, VersionChange},
+    replication::{
+        ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange,
+    },
     testing::{Cluster, body},
 };
 use holdfast_macros::dyn_async;
@@ -31,6 +34,7 @@ const ONE_RULE: &str = r#"{"destinations": [{"id": "rule"}], "rules": [
 #[derive(Default)]
 struct ScriptedSink {
     is_down: AtomicBool,
+    complete_micros: Mutex<Option<u64>>,
     calls: Mutex<Vec<(String, VersionChange, SendOutcome)>>,
 }
 
@@ -54,6 +58,16 @@ impl ChangeSink for ScriptedSink {
                 let correction = VersionChange { key: "bad".into(), ..change.clone() };
                 (SendOutcome::Replaced(Box::new(correction)), 5_000)
             }
+            _ if is("gone") && change.gone_micros == 0 => {
+                let gone_micros = change.time_micros + 61_000_000;
+                (
+                    SendOutcome::Replaced(Box::new(VersionChange {
+                        gone_micros,
+                        ..change.clone()
+                    })),
+                    1,
+                )
+            }
             ChangeQueue::Small if is("large") => (SendOutcome::TooLarge, 1),
             ChangeQueue::Small => (SendOutcome::Done, 100),
             ChangeQueue::Large => (SendOutcome::Done, 900_000),
@@ -61,6 +75,13 @@ impl ChangeSink for ScriptedSink {
         self.calls.lock().push((destination.to_owned(), change.clone(), outcome.clone()));
         tokio::time::sleep(Duration::from_millis(millis)).await;
         outcome
+    }
+}
+
+#[dyn_async]
+impl ReplicaProgress for ScriptedSink {
+    async fn complete_before(&self, _: &str) -> Option<u64> {
+        *self.complete_micros.lock()
     }
 }
 
@@ -79,6 +100,8 @@ impl SourceCluster {
             let engine = source.cluster.engine(Some(NodeIndex(node)), seed, Knobs::default());
             let sink = Arc::new(ScriptedSink::default());
             engine.feed.changes().start(sink.clone());
+            *sink.complete_micros.lock() = Some(u64::MAX);
+            engine.feed.changes().set_progress(Arc::<ScriptedSink>::downgrade(&sink));
             source.engines.push(engine);
             source.sinks.push(sink);
         }

@@ -73,6 +73,21 @@ async fn lifecycle_spares_a_version_or_marker_until_its_last_change_is_completed
     assert!(source.expire(version).await, "no rule waits for it");
 }
 
+/// INV-FEED-6.
+#[tokio::test(start_paused = true)]
+async fn lifecycle_spares_what_a_mirror_or_a_disabled_rule_has_not_sent() {
+    let source = SourceCluster::new(r#"{"destinations": [{"id": "m", "mirror": {}}]}"#).await;
+    let sent = source.put("k").await.version;
+    source.sent(1).await;
+    *source.sinks[0].complete_micros.lock() = Some(source.cluster.clock.wall_micros());
+    let unsent = source.put("k").await.version;
+    assert!(source.expire(sent).await);
+    assert!(!source.expire(unsent).await);
+    let disabled = r#"{"destinations": [{"id": "rule"}], "rules": [{"destination": "rule"}]}"#;
+    source.set("replication", disabled).await;
+    assert!(!source.expire(unsent).await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn mirrors_and_sites_get_expirations_and_a_standby_sends_nothing() {
     let mirrors = r#"{"destinations": [

@@ -51,6 +51,8 @@ pub struct RemoteDestination {
     pub endpoints: Vec<String>,
     /// The bucket that is written; empty for a site.
     pub remote_bucket: String,
+    /// What a mirror puts before each key: nothing, or a path that ends with a slash.
+    pub remote_prefix: String,
     /// The access key at the destination.
     pub access_key: String,
     /// Its secret key; empty if that cannot be decrypted.
@@ -80,21 +82,35 @@ impl RemoteDestination {
         format!("arn:minio:replication::{}:{}", self.id, self.remote_bucket)
     }
 
-    /// Whether both are known to lead from the same bucket to the same remote bucket.
+    /// The name of a source's key or prefix at the destination.
+    #[must_use]
+    pub fn remote_key(&self, key: &str) -> String {
+        [self.remote_prefix.as_str(), key].concat()
+    }
+
+    /// Whether both are known to lead from the same bucket to the same remote bucket and prefix.
     #[must_use]
     pub fn has_same_buckets(&self, other: &Self) -> bool {
+        self.bucket_id == other.bucket_id
+            && self.remote_prefix == other.remote_prefix
+            && self.has_same_remote_bucket(other)
+    }
+
+    /// Whether both are known to lead to the same remote bucket.
+    #[must_use]
+    pub fn has_same_remote_bucket(&self, other: &Self) -> bool {
         let id = &self.remote_bucket_id;
         let has_same_id = !id.is_empty() && *id == other.remote_bucket_id;
         self.kind != DestinationKind::Site
-            && self.bucket_id == other.bucket_id
             && self.remote_bucket == other.remote_bucket
             && (has_same_id || self.endpoints.iter().any(|url| other.endpoints.contains(url)))
     }
 
-    /// The first endpoint with the remote bucket, for messages.
+    /// The first endpoint with the remote bucket and prefix, for messages.
     #[must_use]
     pub fn url(&self) -> String {
         let endpoint = self.endpoints.first().map_or("", String::as_str);
-        format!("{endpoint}/{}", self.remote_bucket).trim_end_matches('/').to_owned()
+        let url = format!("{endpoint}/{}/{}", self.remote_bucket, self.remote_prefix);
+        url.trim_end_matches('/').to_owned()
     }
 }

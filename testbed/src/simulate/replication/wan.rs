@@ -189,7 +189,9 @@ impl WanState {
         };
         // Sites exchange their state for ever.
         let is_admin = ["/_", "/minio/"].iter().any(|it| request.uri().path().starts_with(it));
-        if !is_admin && arrival >= self.last_request.0 {
+        // Each status request checks that the destination's bucket is still the same.
+        let is_probe = request.uri().path() == "/" || line.contains("/holdfast-probe?");
+        if !is_admin && !is_probe && arrival >= self.last_request.0 {
             self.last_request = (arrival, line);
         }
         fate

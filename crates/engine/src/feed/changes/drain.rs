@@ -30,6 +30,7 @@ use crate::{
 use super::{
     held::RecordHold,
     lane::{ChangeLane, ChangeLanes, ChangeRecord},
+    undated::undate_future,
 };
 
 /// How long a record has one owner.
@@ -98,7 +99,11 @@ impl BacklogPass {
     /// During an outage, a pass sends one record as a probe. The next pass continues behind it,
     /// because the fault may be in that record.
     async fn run(&self, position: &mut Bytes) -> Result<(), StoreError> {
-        let Self { sets, lane, .. } = self;
+        let Self { sets, set, lane } = self;
+        // One node is enough, and more would store duplicates.
+        if live_nodes_of(set).first() == set.drives.local.as_ref() {
+            Box::pin(undate_future(sets, set, &lane.target())).await?;
+        }
         let now = sets.now_micros();
         lane.retries.lock().retain(|_, at| (now..now + TURN_MICROS).contains(at));
         let all = RecordRange::of(&lane.target(), now.saturating_sub(WRITTEN_MICROS));
@@ -108,6 +113,11 @@ impl BacklogPass {
             let (records, rest) = self.hold_page(range).await?;
             ranges.extend(rest);
             for (record, hold) in records {
+                if let Some(micros) = record.deleted_micros()
+                    && lane.fence.blocks(sets, micros).await
+                {
+                    continue;
+                }
                 let permits = record.permits(&lane.backlog_window).await;
                 let name = record.stored.name.key().name;
                 let delivery = lane.clone().deliver(sets.clone(), record, hold, permits);

@@ -1,7 +1,8 @@
 //! [`ChangeLane`]: this node's deliveries to one queue of one destination.
 //!
 //! New records and the backlog each have a window of changes in flight, so that neither delays
-//! the other. Each record has a task of its own, so that a slow or failing one blocks nothing.
+//! the other. Each record has a task of its own, so that a slow or failing one delays only
+//! the deletes after it.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +29,7 @@ use crate::{
 
 use super::{
     changes_in,
+    fence::DeleteFence,
     format::encode_changes,
     held::{HeldRecords, RecordHold},
 };
@@ -60,6 +62,9 @@ pub(super) struct ChangeLane {
     destination: String,
     pub(super) queue: ChangeQueue,
     waiting: Arc<Semaphore>,
+    pub(super) fence: DeleteFence,
+    /// Limits the deletes that wait at the fence.
+    fenced: Semaphore,
     new_window: Arc<Semaphore>,
     pub(super) backlog_window: Arc<Semaphore>,
     /// When the destination was last unavailable, unless it has responded since.
@@ -128,6 +133,11 @@ impl ChangeLanes {
 }
 
 impl ChangeRecord {
+    /// The time of its last delete, unless it has a write.
+    pub(super) fn deleted_micros(&self) -> Option<u64> {
+        self.changes.iter().try_fold(0, |last, change| Some(change.deleted_micros()?.max(last)))
+    }
+
     /// Waits until the window has a slot for each change.
     pub(super) async fn permits(&self, window: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         let permits = window.clone().acquire_many_owned(self.changes.len() as u32).await;
@@ -147,6 +157,8 @@ impl ChangeLane {
             destination: destination.to_owned(),
             queue,
             waiting: Arc::new(Semaphore::new(WAITING_WINDOWS * new)),
+            fence: DeleteFence::new(destination),
+            fenced: Semaphore::new(WAITING_WINDOWS * new),
             new_window: Arc::new(Semaphore::new(new)),
             backlog_window: Arc::new(Semaphore::new(backlog)),
             outage_micros: Mutex::default(),
@@ -185,55 +197,83 @@ impl ChangeLane {
         Some(ChangeRecord { stored, changes, id })
     }
 
-    /// Sends a record's changes, and removes those from it that are done.
+    /// Sends a record's writes, and then its deletes if all earlier writes arrive soon.
     pub(super) async fn deliver(
         self: Arc<Self>,
         sets: Arc<Sets>,
-        record: ChangeRecord,
-        hold: RecordHold,
-        mut permits: OwnedSemaphorePermit,
+        mut record: ChangeRecord,
+        _hold: RecordHold,
+        permits: OwnedSemaphorePermit,
     ) {
+        let window = permits.semaphore().clone();
+        if record.deleted_micros().is_none() {
+            let Some(rest) = self.send(&sets, record, permits).await else { return };
+            record = rest;
+        } else {
+            // The writes that it waits for may need the slots.
+            drop(permits);
+        }
+        if let Some(micros) = record.deleted_micros()
+            && let Ok(_fenced) = self.fenced.try_acquire_many(record.changes.len() as u32)
+            && self.fence.wait(&sets, micros).await
+        {
+            let permits = record.permits(&window).await;
+            self.send(&sets, record, permits).await;
+        }
+    }
+
+    /// Sends a record's writes, or its deletes if it has no writes. Returns the rest of it.
+    async fn send(
+        &self,
+        sets: &Sets,
+        record: ChangeRecord,
+        mut permits: OwnedSemaphorePermit,
+    ) -> Option<ChangeRecord> {
+        let sends_deletes = record.deleted_micros().is_some();
         let mut sends = Vec::with_capacity(record.changes.len());
         for change in &record.changes {
             // The last slot is kept until the record is deleted, which limits these tasks.
             let permit = if permits.num_permits() > 1 { permits.split(1) } else { None };
-            let sending = self.sink.send(&self.destination, change, self.queue);
+            let is_due = sends_deletes || change.deleted_micros().is_none();
+            let sending = is_due.then(|| self.sink.send(&self.destination, change, self.queue));
             sends.push(async move {
-                let outcome = sending.await;
-                drop(permit);
-                outcome
+                let _permit = permit;
+                Some(sending?.await)
             });
         }
         let outcomes = join_all(sends).await;
         let now = sets.now_micros();
-        let is_outage = outcomes.iter().all(|it| *it == SendOutcome::Unavailable);
+        let is_outage = outcomes.iter().flatten().all(|it| *it == SendOutcome::Unavailable);
         *self.outage_micros.lock() = is_outage.then_some(now);
-        if outcomes.contains(&SendOutcome::Failed) {
+        if outcomes.contains(&Some(SendOutcome::Failed)) {
             let age = now.saturating_sub(record.stored.name.stored_micros);
             let mut retries = self.retries.lock();
             if retries.len() < RETRIES_MAX {
-                retries.insert(hold.id, now + (age / 4).min(RETRY_MICROS_MAX));
+                retries.insert(record.id, now + (age / 4).min(RETRY_MICROS_MAX));
             }
         }
-        if let Err(error) = Box::pin(self.reduce(&sets, record, &outcomes)).await {
+        Box::pin(self.reduce(sets, record, &outcomes)).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "sent changes stay in the feed, and will be sent again");
-        }
+            None
+        })
     }
 
     /// Unsent changes keep their record's name, or at least its time (INV-FEED-4).
     async fn reduce(
         &self,
         sets: &Sets,
-        ChangeRecord { stored, changes, .. }: ChangeRecord,
-        outcomes: &[SendOutcome],
-    ) -> Result<(), StoreError> {
+        ChangeRecord { stored, changes, id }: ChangeRecord,
+        outcomes: &[Option<SendOutcome>],
+    ) -> Result<Option<ChangeRecord>, StoreError> {
         let mut large = Vec::new();
         let mut rest = Vec::new();
         for (change, outcome) in changes.iter().cloned().zip(outcomes) {
             match outcome {
-                SendOutcome::Done => {}
-                SendOutcome::TooLarge if self.queue == ChangeQueue::Small => large.push(change),
-                SendOutcome::Replaced(correction) => rest.push((**correction).clone()),
+                Some(SendOutcome::Done) => {}
+                Some(SendOutcome::TooLarge) if self.queue == ChangeQueue::Small => {
+                    large.push(change);
+                }
+                Some(SendOutcome::Replaced(correction)) => rest.push((**correction).clone()),
                 _ => rest.push(change),
             }
         }
@@ -247,7 +287,7 @@ impl ChangeLane {
         } else if rest != changes {
             Box::pin(replace(set, &stored.name, encode_changes(&rest).into())).await?;
         }
-        Ok(())
+        Ok((!rest.is_empty()).then_some(ChangeRecord { stored, changes: rest, id }))
     }
 }
 

@@ -7,17 +7,21 @@
 //! | this one | what senders, repairs and operators ask for |
 //! | `drain` | the search for this node's records in a backlog |
 //! | `lane` | this node's deliveries to one target |
+//! | `fence` | the wait of deletes for earlier writes |
+//! | `undated` | records from a clock that was ahead |
 //! | `held` | the records that this node is delivering, and its claim on them |
 //! | `format` | the names of targets and the stored form of records |
 
 mod drain;
+mod fence;
 pub(super) mod format;
 mod held;
 mod lane;
+mod undated;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use futures::future::try_join_all;
@@ -26,7 +30,10 @@ use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 
 use crate::{
     error::{StoreError, damaged},
-    replication::{ChangeBacklog, ChangeSink, VersionChange},
+    replication::{
+        ChangeBacklog, ChangeQueue, ChangeSink, ExpiryGuard, ReplicaProgress, UNDATED_MICROS,
+        VersionChange,
+    },
     set::{Set, sets::Sets},
 };
 
@@ -52,6 +59,7 @@ pub(super) type LanesSlot = Arc<OnceLock<Arc<ChangeLanes>>>;
 pub struct ChangeFeed {
     pub(super) sets: Arc<Sets>,
     pub(super) lanes: LanesSlot,
+    pub(crate) expiry: Arc<ExpiryGuard>,
 }
 
 impl ChangeFeed {
@@ -67,6 +75,11 @@ impl ChangeFeed {
                 set.schedule_repair(Box::new(ChangeSweeper::new(lanes.clone(), set.index())));
             });
         }
+    }
+
+    /// Lets lifecycle rules delete the versions that have reached their destinations.
+    pub fn set_progress(&self, progress: Weak<dyn ReplicaProgress>) {
+        self.expiry.progress.get_or_init(|| progress);
     }
 
     /// The number of nodes that share the sending; at least 1.
@@ -102,29 +115,37 @@ impl ChangeFeed {
     }
 
     /// A time before which every stored change has been sent: that of the oldest waiting record,
-    /// or the start of this call (INV-FEED-4).
+    /// or the start of this call (INV-FEED-4). It is [`UNDATED_MICROS`] while a record waits that
+    /// was dated in the future.
     ///
     /// # Errors
     /// When a set has no read quorum.
     #[dyn_async]
     pub async fn delivered_before(&self, destination: &str) -> Result<u64, StoreError> {
         let mut before = self.sets.now_micros();
-        // Other nodes may store records in a pool that this one has not heard of.
-        Box::pin(self.sets.read_layout()).await?;
-        // A record that moves is stored in its new place before it is deleted from the old one. So
-        // the large queue is scanned last, and a second scan finds what left a pool in the first.
-        let pool_of = |set: Option<&Set>| self.sets.layout().pool_of(set?.index());
-        let sets = self.sets.all();
-        let scans = if pool_of(sets.first()) == pool_of(sets.last()) { 1 } else { 2 };
-        for queue in QUEUES {
-            for _ in 0..scans {
-                let range = RecordRange::of(&queue.target(destination), before);
-                let firsts = self.sets.all().iter().map(|set| range.clone().first(set));
-                let firsts = try_join_all(firsts).await?.into_iter().flatten();
-                before = firsts.map(|name| name.stored_micros).fold(before, u64::min);
+        for queue in scan_order(&self.sets).await? {
+            let target = queue.target(destination);
+            // Records move from the future to the front, so the future is read first.
+            if self.oldest_in(undated::future_of(&self.sets, &target)).await?.is_some() {
+                return Ok(UNDATED_MICROS);
             }
+            before = self.oldest_in(RecordRange::of(&target, before)).await?.unwrap_or(before);
         }
         Ok(before)
+    }
+
+    /// As [`Self::delivered_before`], but without deletes and the writes to `ignored` buckets.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn written_before(
+        &self,
+        destination: &str,
+        ignored: &BTreeSet<String>,
+    ) -> Result<u64, StoreError> {
+        let start = self.sets.now_micros();
+        Ok(fence::unsent_span(&self.sets, destination, ignored).await?.0.min(start))
     }
 
     /// Counts the changes that wait for a destination.
@@ -181,6 +202,11 @@ impl ChangeFeed {
         Ok(dropped)
     }
 
+    async fn oldest_in(&self, range: RecordRange) -> Result<Option<u64>, StoreError> {
+        let firsts = self.sets.all().iter().map(|set| range.clone().first(set));
+        Ok(try_join_all(firsts).await?.into_iter().flatten().map(|it| it.stored_micros).min())
+    }
+
     /// The records of both queues in each set.
     fn ranges(&self, destination: &str) -> Vec<(&Set, RecordRange)> {
         let mut ranges = Vec::new();
@@ -190,6 +216,17 @@ impl ChangeFeed {
         }
         ranges
     }
+}
+
+/// The scans of all sets that together miss no record (INV-FEED-4).
+async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
+    // Other nodes may store records in a pool that this one has not heard of.
+    Box::pin(sets.read_layout()).await?;
+    // A record that moves is stored in its new place before it is deleted from the old one. So
+    // the large queue is scanned last, and a second scan finds what left a pool in the first.
+    let pool_of = |set: Option<&Set>| sets.layout().pool_of(set?.index());
+    let scans = if pool_of(sets.all().first()) == pool_of(sets.all().last()) { 1 } else { 2 };
+    Ok(QUEUES.into_iter().flat_map(|queue| std::iter::repeat_n(queue, scans)).collect())
 }
 
 async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, StoreError> {
@@ -202,7 +239,9 @@ async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, St
             let changes = changes_in(record)?;
             backlog.changes += changes.len() as u64;
             backlog.bytes += changes.iter().map(VersionChange::body_bytes).sum::<u64>();
-            backlog.oldest_micros.get_or_insert(record.name.stored_micros);
+            if record.name.stored_micros != UNDATED_MICROS {
+                backlog.oldest_micros.get_or_insert(record.name.stored_micros);
+            }
         }
     }
     Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })

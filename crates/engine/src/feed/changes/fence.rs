@@ -1,0 +1,220 @@
+//! [`DeleteFence`]: a delete is sent only after all earlier writes have arrived (INV-FEED-5).
+//!
+//! A rename is a write and then a delete, in any two sets. If the new name was deleted too before
+//! it was sent, its content may be in any write up to that moment. Such a write is a *gap*: it
+//! counts as unsent until all writes before the gap's end have arrived.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeSet,
+    ops::RangeInclusive,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
+
+use futures::future::try_join_all;
+use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
+use parking_lot::Mutex;
+
+use crate::{
+    error::StoreError,
+    feed::{
+        format::CLAIM_TIME_BASE,
+        records::{FeedRecord, RecordRange},
+    },
+    set::{Set, sets::Sets},
+};
+
+use super::{changes_in, scan_order};
+
+/// A delete that waits longer is left to the backlog.
+const WAIT_MICROS_MAX: u64 = 5_000_000;
+
+/// The pause after a scan is so many times as long as the scan, and at least the minimum.
+const PAUSE_FACTOR: u64 = 4;
+const PAUSE_MICROS_MIN: u64 = 100_000;
+
+/// A pass over the backlog uses a scan for this long after its pause.
+const REUSE_MICROS: u64 = 1_000_000;
+
+const PAGE_RECORDS: usize = 256;
+
+/// The scans for one destination's unsent writes, which all waiting deletes of a lane share.
+pub(super) struct DeleteFence {
+    destination: String,
+    scans_begun: AtomicU64,
+    scanning: tokio::sync::Mutex<()>,
+    last: Mutex<WriteScan>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct WriteScan {
+    number: u64,
+    began_micros: u64,
+    /// On the monotonic clock.
+    pause_ends_micros: u64,
+    /// The time of the oldest unsent write; `u64::MAX` if there is none.
+    oldest_micros: u64,
+    /// No unsent write is later.
+    newest_micros: u64,
+}
+
+/// The writes that a scan has found, by the times of their records.
+#[derive(Default)]
+struct UnsentWrites {
+    times: Vec<u64>,
+    gaps: Vec<RangeInclusive<u64>>,
+}
+
+impl DeleteFence {
+    pub(super) fn new(destination: &str) -> Self {
+        Self {
+            destination: destination.to_owned(),
+            scans_begun: AtomicU64::new(0),
+            scanning: tokio::sync::Mutex::default(),
+            last: Mutex::default(),
+        }
+    }
+
+    /// Waits a few seconds for the writes before a delete, and returns whether they have arrived.
+    pub(super) async fn wait(&self, sets: &Sets, deleted_micros: u64) -> bool {
+        // A node whose clock is ahead gives an earlier write a later time.
+        let mut horizon = deleted_micros.saturating_add(CLOCK_SKEW_MICROS_MAX);
+        let last = *self.last.lock();
+        if horizon < last.oldest_micros
+            && (horizon..=sets.now_micros()).contains(&last.began_micros)
+        {
+            return true;
+        }
+        let clock = &sets.seams.clock;
+        let end = clock.monotonic_micros() + WAIT_MICROS_MAX;
+        while clock.monotonic_micros() < end {
+            let scan = self.next_scan(sets).await;
+            // A write that only a later scan finds came after the delete.
+            horizon = horizon.min(scan.newest_micros);
+            if horizon < scan.oldest_micros {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether a recent scan has found a write for which a delete in the backlog must wait.
+    pub(super) async fn blocks(&self, sets: &Sets, deleted_micros: u64) -> bool {
+        let horizon = deleted_micros.saturating_add(CLOCK_SKEW_MICROS_MAX);
+        let mut scan = *self.last.lock();
+        let is_old = sets.seams.clock.monotonic_micros() > scan.pause_ends_micros + REUSE_MICROS;
+        if is_old && scan.oldest_micros <= horizon {
+            scan = self.next_scan(sets).await;
+        }
+        scan.oldest_micros <= horizon
+    }
+
+    /// A scan that begins after this call.
+    async fn next_scan(&self, sets: &Sets) -> WriteScan {
+        let outdated = self.scans_begun.load(SeqCst);
+        let _scanning = self.scanning.lock().await;
+        let last = *self.last.lock();
+        if last.number > outdated {
+            return last;
+        }
+        let clock = &sets.seams.clock;
+        let pause = last.pause_ends_micros.saturating_sub(clock.monotonic_micros());
+        tokio::time::sleep(Duration::from_micros(pause)).await;
+        let number = self.scans_begun.fetch_add(1, SeqCst) + 1;
+        let began_micros = sets.now_micros();
+        let start = clock.monotonic_micros();
+        let found = Box::pin(unsent_span(sets, &self.destination, &BTreeSet::new())).await;
+        let end = clock.monotonic_micros();
+        let (span, pause) = match found {
+            Ok(span) => (span, (end - start) * PAUSE_FACTOR),
+            Err(error) => {
+                tracing::debug!(%error, "deletes wait, because the feed cannot be read");
+                ((0, u64::MAX), REUSE_MICROS)
+            }
+        };
+        let scan = WriteScan {
+            number,
+            began_micros,
+            pause_ends_micros: end + pause.clamp(PAUSE_MICROS_MIN, WAIT_MICROS_MAX),
+            oldest_micros: span.0,
+            newest_micros: span.1,
+        };
+        *self.last.lock() = scan;
+        scan
+    }
+}
+
+/// The times of the oldest and the newest unsent write, leaving out those to `ignored` buckets.
+pub(super) async fn unsent_span(
+    sets: &Sets,
+    destination: &str,
+    ignored: &BTreeSet<String>,
+) -> Result<(u64, u64), StoreError> {
+    let began_micros = sets.now_micros();
+    let mut all = UnsentWrites::default();
+    for queue in scan_order(sets).await? {
+        let range = RecordRange::of(&queue.target(destination), CLAIM_TIME_BASE);
+        let scans = sets.all().iter().map(|set| find_writes_in(set, range.clone(), ignored));
+        for found in try_join_all(scans).await? {
+            all.times.extend(found.times);
+            all.gaps.extend(found.gaps);
+        }
+    }
+    Ok(all.span(began_micros..=sets.now_micros() + CLOCK_SKEW_MICROS_MAX))
+}
+
+/// Reads up to the first page that has a write.
+async fn find_writes_in(
+    set: &Set,
+    range: RecordRange,
+    ignored: &BTreeSet<String>,
+) -> Result<UnsentWrites, StoreError> {
+    let mut found = UnsentWrites::default();
+    let mut next = Some(range);
+    while let Some(range) = next.take_if(|_| found.times.is_empty()) {
+        let (records, rest) = range.peek(set, PAGE_RECORDS).await?;
+        next = rest;
+        for record in &records {
+            found.add(record, ignored, set.drives.clock.wall_micros())?;
+        }
+    }
+    found.times.extend(next.map(|_| u64::MAX));
+    Ok(found)
+}
+
+impl UnsentWrites {
+    fn add(
+        &mut self,
+        record: &FeedRecord,
+        ignored: &BTreeSet<String>,
+        now_micros: u64,
+    ) -> Result<(), StoreError> {
+        let stored = record.name.stored_micros;
+        let time = if stored > now_micros + CLOCK_SKEW_MICROS_MAX { 0 } else { stored };
+        let changes = changes_in(record)?;
+        let gone = changes.iter().map(|change| change.gone_micros).max().unwrap_or(0);
+        if changes.iter().any(|it| it.deleted_micros().is_none() && !ignored.contains(&it.bucket)) {
+            self.times.push(time);
+        } else if gone > 0 {
+            let overlapped = self.gaps.pop_if(|last| last.contains(&time));
+            let (start, end) = overlapped.map_or((time, time), RangeInclusive::into_inner);
+            self.gaps.push(start..=end.max(gone));
+        }
+        Ok(())
+    }
+
+    fn span(mut self, during: RangeInclusive<u64>) -> (u64, u64) {
+        let mut oldest = self.times.iter().copied().min().unwrap_or(u64::MAX);
+        let mut newest = self.times.iter().copied().max().unwrap_or(0);
+        self.gaps.sort_unstable_by_key(|gap| Reverse(*gap.end()));
+        for gap in &self.gaps {
+            // The scan may have missed the writes that were stored `during` it.
+            if *gap.end() >= oldest || during.contains(gap.end()) {
+                oldest = oldest.min(*gap.start());
+                newest = newest.max(*gap.end());
+            }
+        }
+        (oldest, newest)
+    }
+}

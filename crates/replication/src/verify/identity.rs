@@ -1,0 +1,230 @@
+//! Notices that a destination's bucket was deleted or recreated, or that its cluster has abandoned
+//! a set. A resync then ends the recovery point until the objects are there again (INV-REPAIR-1).
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use holdfast_engine::{
+    StoreError,
+    replication::{ReplicaProgress, ReplicationConfig},
+};
+use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};
+use holdfast_s3_gateway::{
+    destinations::{DestinationKind, DestinationRegistry, RemoteDestination},
+    replica_headers::LOSSES,
+};
+use holdfast_types::replica;
+use http::Method;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Verifier;
+use crate::client::{first_key_call, object_call};
+
+/// How often a destination is checked while nobody asks for its status. Clouds charge for it.
+pub const IDENTITY_CHECK_EVERY: Duration = Duration::from_secs(60);
+
+const DOCUMENT: &str = "replication-identities";
+
+/// A status request waits this long for a destination.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The version that a trial delete names. No object has it.
+const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
+
+/// An entry is older than its record in the feed by less than this part of lifecycle's day, which
+/// is more than a request and the clock skew together. The minimum is for shortened days.
+const DELAYS_A_DAY: u32 = 1000;
+const DELAY_MIN: Duration = Duration::from_secs(2);
+
+/// What a destination last said about its bucket.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct BucketIdentity {
+    is_absent: bool,
+    /// Holdfast's ID of the bucket, or else its creation date; empty if that is unknown.
+    id: String,
+    losses: usize,
+}
+
+/// Both maps are by destination ID.
+pub(super) struct KnownIdentities {
+    stored: JsonDocument<BTreeMap<String, BucketIdentity>>,
+    checked_micros: Mutex<BTreeMap<String, u64>>,
+}
+
+impl KnownIdentities {
+    pub(super) fn new(jobs: &Jobs) -> Self {
+        let stored = JsonDocument::new(DOCUMENT, jobs.store.clone(), jobs.clock.clone());
+        Self { stored, checked_micros: Mutex::default() }
+    }
+
+    async fn store(
+        &self,
+        registry: &DestinationRegistry,
+        id: &str,
+        identity: &BucketIdentity,
+    ) -> Result<(), StoreError> {
+        let store = |all: &mut BTreeMap<String, BucketIdentity>| {
+            all.retain(|id, _| registry.get(id).is_some());
+            all.insert(id.to_owned(), identity.clone());
+        };
+        Box::pin(self.stored.change(&store)).await.map(drop)
+    }
+}
+
+impl Verifier {
+    /// Starts a resync if the destination has lost its objects, unless this node has checked that
+    /// within `max_age`. A destination that does not respond keeps its recovery point.
+    ///
+    /// # Errors
+    /// When the source's documents or settings cannot be read or written.
+    #[dyn_async]
+    pub async fn check_identity(&self, id: &str, max_age: Duration) -> Result<(), StoreError> {
+        let context = &self.context;
+        let destination = context.destination(id).await?;
+        let now = context.clock.monotonic_micros();
+        let last = self.identities.checked_micros.lock().get(id).copied();
+        if destination.kind == DestinationKind::Site
+            || last.is_some_and(|last| Duration::from_micros(now.saturating_sub(last)) < max_age)
+        {
+            return Ok(());
+        }
+        let Ok(client) = context.replicator.client(&destination) else { return Ok(()) };
+        let settings = context.store.known_settings(&destination.bucket).await?;
+        let config = ReplicationConfig::of(&settings.texts);
+        let stored = self.identities.stored.read().await?.get(id).cloned();
+        let added =
+            BucketIdentity { id: destination.remote_bucket_id.clone(), ..Default::default() };
+        let probe = IdentityProbe {
+            client: &client,
+            destination: &destination,
+            prefix: config.prefixes(id).first().copied().unwrap_or_default(),
+            known: stored.unwrap_or(added),
+        };
+        if let Ok(Some(found)) = tokio::time::timeout(TIMEOUT, Box::pin(probe.run())).await
+            && found != probe.known
+        {
+            Box::pin(self.adopt_identity(id, &probe.known, &found)).await?;
+        }
+        let mut checked = self.identities.checked_micros.lock();
+        checked.retain(|id, _| context.registry.get(id).is_some());
+        checked.insert(id.to_owned(), now);
+        Ok(())
+    }
+
+    /// The identity is stored last, so that an interrupted call is repeated.
+    async fn adopt_identity(
+        &self,
+        id: &str,
+        known: &BucketIdentity,
+        found: &BucketIdentity,
+    ) -> Result<(), StoreError> {
+        let registry = &self.context.registry;
+        registry.refresh().await?;
+        let mut destination = RemoteDestination::clone(&*self.context.destination(id).await?);
+        let is_new = !found.is_absent && destination.remote_bucket_id != found.id;
+        if is_new && destination.kind == DestinationKind::Holdfast {
+            self.identities.store(registry, id, known).await?;
+            destination.remote_bucket_id.clone_from(&found.id);
+            registry.insert(&destination).await?;
+        }
+        if found.shows_loss_since(known) {
+            let url = destination.url();
+            tracing::warn!(%url, "a destination has lost objects; starting a resync");
+            self.resync(id).await?;
+        }
+        self.identities.store(registry, id, found).await
+    }
+}
+
+#[dyn_async]
+impl ReplicaProgress for Verifier {
+    async fn complete_before(&self, destination: &str) -> Option<u64> {
+        let delay = (self.context.day / DELAYS_A_DAY).max(DELAY_MIN);
+        self.check_identity(destination, delay.min(IDENTITY_CHECK_EVERY)).await.ok()?;
+        let point = self.recovery_point(destination).await.micros()?;
+        Some(point.saturating_sub(delay.as_micros() as u64))
+    }
+}
+
+impl BucketIdentity {
+    fn shows_loss_since(&self, known: &Self) -> bool {
+        self.is_absent != known.is_absent
+            || self.losses > known.losses
+            || (self.id != known.id && !known.id.is_empty())
+    }
+}
+
+struct IdentityProbe<'a> {
+    client: &'a PooledClient,
+    destination: &'a RemoteDestination,
+    /// The destination's key may be limited to this prefix.
+    prefix: &'a str,
+    known: BucketIdentity,
+}
+
+impl IdentityProbe<'_> {
+    /// `None` if the responses say nothing new.
+    async fn run(&self) -> Option<BucketIdentity> {
+        match self.destination.kind {
+            DestinationKind::Holdfast => self.by_trial().await,
+            _ => self.by_listings().await,
+        }
+    }
+
+    async fn by_trial(&self) -> Option<BucketIdentity> {
+        let key = format!("{}holdfast-probe", self.prefix);
+        let call = object_call(self.destination, Method::DELETE, &self.destination.bucket, &key)
+            .query("versionId", TRIAL_VERSION)
+            .header(replica::REQUEST, "true")
+            .header(replica::CHECK, "true")
+            .header("x-amz-replication-status", "REPLICA");
+        let response = self.client.exchange(&call, CallBody::Whole(Bytes::new())).await.ok()?;
+        let (head, body) = response.into_parts();
+        let body = self.client.read_whole(body).await.ok()?;
+        if ErrorDocument::read(head.status, &body).code == "NoSuchBucket" {
+            return Some(BucketIdentity { is_absent: true, ..Default::default() });
+        }
+        let header = |name| head.headers.get(name)?.to_str().ok();
+        let id = header(replica::BUCKET_ID)?.to_owned();
+        let losses = header(LOSSES).and_then(|count| count.parse().ok()).unwrap_or(0);
+        // The node that responded may not know of the last loss.
+        let is_new = id != self.known.id || losses > self.known.losses;
+        is_new.then_some(BucketIdentity { is_absent: false, id, losses })
+    }
+
+    async fn by_listings(&self) -> Option<BucketIdentity> {
+        let created = self.creation_date().await;
+        if created.as_ref() == Some(&self.known.id) {
+            return None;
+        }
+        let call = first_key_call(self.destination, self.prefix);
+        let list = match self.client.fetch_once(&call, Bytes::new()).await {
+            Err(error) if error.has_code("NoSuchBucket") => {
+                return Some(BucketIdentity { is_absent: true, ..Default::default() });
+            }
+            response => expect_root(&response.ok()?, "ListBucketResult").ok()?,
+        };
+        let id = created.unwrap_or_else(|| self.known.id.clone());
+        // Some servers change the date of a bucket. An older object shows that it is not new.
+        let seconds = |date: &str| date.get(.."2000-01-01T00:00:00".len()).map(str::to_owned);
+        let modified = list.child("Contents").and_then(|it| seconds(it.text_of("LastModified")));
+        let is_same = self.destination.kind == DestinationKind::Mirror
+            && !self.known.id.is_empty()
+            && modified.is_some()
+            && modified < seconds(&id);
+        (!is_same).then_some(BucketIdentity { is_absent: false, id, losses: 0 })
+    }
+
+    /// `None` if the key may not list buckets.
+    async fn creation_date(&self) -> Option<String> {
+        let response = self.client.fetch_once(&S3Call::new(Method::GET, "/"), Bytes::new()).await;
+        let list = expect_root(&response.ok()?, "ListAllMyBucketsResult").ok()?;
+        let mut buckets = list.items("Buckets").iter();
+        let bucket = buckets.find(|it| it.text_of("Name") == self.destination.remote_bucket)?;
+        Some(bucket.text_of("CreationDate").to_owned()).filter(|date| !date.is_empty())
+    }
+}
