@@ -5,6 +5,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `accept` | continuing with drives that have lost writes |
 //! | `apply` | buckets and users from a provisioning file |
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
@@ -39,6 +40,7 @@
 //! | `volumes` | volumes on the command line |
 //! | `wipe` | removes a cluster's files from this machine |
 
+mod accept;
 mod apply;
 mod buckets;
 mod client;
@@ -276,6 +278,11 @@ enum DriveCommand {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
+    /// Continue with drives that have lost writes, after a restore from a backup or after damage.
+    ///
+    /// Shows what may be lost, and asks before it changes anything. Covers the whole cluster, needs
+    /// no quorum, and is safe to repeat. Drives that their erasure set can rebuild are left alone.
+    Accept(accept::AcceptArgs),
     /// Move a drive's files aside and rebuild it as a new drive in the same directory.
     Replace {
         /// Drive ID, or the drive's path if no other drive has the same path.
@@ -531,6 +538,9 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
+        AdminCommand::Drive(DriveCommand::Accept(args)) => {
+            Box::pin(accept::run(client, &args, json)).await
+        }
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Site(command) => Box::pin(site::run(client, &command, json)).await,

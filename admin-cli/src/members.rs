@@ -27,7 +27,7 @@ pub(crate) async fn drive(
         DriveCommand::Offline { drive, .. } => (drive, Some("offline")),
         DriveCommand::Online { drive } => (drive, Some("online")),
         DriveCommand::Replace { drive, .. } => (drive, Some("replace")),
-        DriveCommand::List | DriveCommand::Prepare(_) => {
+        DriveCommand::List | DriveCommand::Prepare(_) | DriveCommand::Accept(_) => {
             return Err(ClientError::Unknown("no drive was specified".to_owned()));
         }
     };

@@ -290,10 +290,7 @@ impl Process {
         let level = self.level_keeper(&engine, levels);
         let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
-        let desired = &reconciler.desired_states;
-        let known = &startup.incarnations;
-        let admin = NodeAdmin::new(&engine, my_index, &drives, desired, known, &members.others);
-        let admin = Arc::new(admin);
+        let admin = Arc::new(NodeAdmin::new(&reconciler));
         let drives = Some(drives);
         let seats = drives.clone();
         startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager));

@@ -1,10 +1,12 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
-use holdfast_engine::{Engine, PendingRepairs, StoreError};
+use holdfast_engine::{Acceptance, Engine, PendingRepairs, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,
-    view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
+    view::{
+        AcceptOrder, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView, ScrubView,
+    },
 };
 
 /// A change that an operator asks for.
@@ -80,6 +82,21 @@ pub trait AdminView: Send + Sync + 'static {
         QuarantineView::default()
     }
 
+    /// The engine's steps of `adminctl drive accept`.
+    fn acceptance(&self) -> Option<Acceptance> {
+        None
+    }
+
+    /// Carries out a step of that command on this node's drives, if it has any.
+    async fn accept_drives(&self, _order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+        Ok(Vec::new())
+    }
+
+    /// The problem to report if that command has not finished on this node's drives.
+    fn unfinished_acceptance(&self) -> Option<String> {
+        None
+    }
+
     /// Changes something; one line on what was done.
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
         let _ = action;
@@ -125,6 +142,10 @@ impl AdminView for Engine {
 
     async fn quarantine(&self) -> QuarantineView {
         self.quarantine.view().await
+    }
+
+    fn acceptance(&self) -> Option<Acceptance> {
+        Some(Self::acceptance(self))
     }
 
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {

@@ -169,6 +169,7 @@ const PATHS: &[(&str, &str)] = &[
     ("drive/offline", "admin:Decommission"),
     ("drive/online", "admin:Decommission"),
     ("drive/replace", "admin:Decommission"),
+    ("drive/accept", "admin:Decommission"),
     ("set/recover", "admin:Decommission"),
     ("pools", "admin:ServerInfo"),
     ("pool/add", "admin:Decommission"),

@@ -1,6 +1,6 @@
 //! What has stopped and why, in one sentence.
 
-use holdfast_types::view::{ClusterView, DriveView, NodeView, SetView};
+use holdfast_types::view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView};
 
 use crate::{Area, Problem, critical, is_away, problem};
 
@@ -40,11 +40,18 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     let (on_down_nodes, others): (Vec<&DriveView>, Vec<&DriveView>) =
         missing.partition(|drive| is_away(cluster, &drive.node));
     let offline = others.iter().filter(|drive| drive.detail.starts_with(TAKEN_OFFLINE)).count();
+    let refused = others.iter().filter(|drive| drive.detail.contains(ACCEPT_COMMAND)).count();
     let nodes = down_nodes(cluster).filter(|it| on_down_nodes.iter().any(|on| on.node == it.node));
     let causes = [
         unreachable(nodes),
         count_drives(offline, "was taken offline", "were taken offline"),
-        count_drives(others.len() - offline, "is out of service", "are out of service"),
+        count_drives(refused, "has lost writes", "have lost writes")
+            .map(|cause| format!("{cause} (see {ACCEPT_COMMAND})")),
+        count_drives(
+            others.len().saturating_sub(offline + refused),
+            "is out of service",
+            "are out of service",
+        ),
     ];
     let causes: Vec<String> = causes.into_iter().flatten().collect();
     let because = if causes.is_empty() { "" } else { " because " };

@@ -43,7 +43,8 @@ pub enum DriveFault {
     /// What it remembers is incomplete: an acknowledged record may be gone.
     #[error(
         "cannot open drive {path}: it may have lost acknowledged writes ({cause}); its files are \
-         left untouched, and the set continues without it until it is added again as a new drive"
+         left untouched; its set rebuilds it if it can, and otherwise `adminctl drive accept` \
+         continues with what it has"
     )]
     Amnesic {
         /// Its folder.

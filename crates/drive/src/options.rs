@@ -56,6 +56,8 @@ pub struct DriveOptions {
     pub index: IndexBackend,
     /// Sizes of volumes, and the reserve.
     pub volumes: VolumeSizes,
+    /// Whether an operator has accepted that the drive is outdated or that its log has a gap.
+    pub accepts_loss: bool,
 }
 
 impl Default for DriveOptions {
@@ -86,6 +88,7 @@ impl Default for DriveOptions {
             scrub_every_micros: None,
             index: IndexBackend::Off,
             volumes: VolumeSizes { first: 64 << 20, max: 1 << 30, reserve: 256 << 20 },
+            accepts_loss: false,
         }
     }
 }

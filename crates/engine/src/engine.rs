@@ -22,8 +22,8 @@ use crate::{
     object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
     repair::{
-        quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder,
-        scrub::Scrubs, throttle::Throttle, workers::Workers,
+        accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons,
+        reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers,
     },
     seams::{Connect, NodeTable, Seams},
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
@@ -183,6 +183,16 @@ impl Engine {
         }
         sets.search_registry().await;
         if sets.registry_index() == tried { read } else { self.read_layout().await }
+    }
+
+    /// The steps of `adminctl drive accept`.
+    #[must_use]
+    pub fn acceptance(&self) -> Acceptance {
+        Acceptance {
+            membership: self.membership.clone(),
+            comparisons: self.comparisons.clone(),
+            buckets: self.store.buckets.clone(),
+        }
     }
 
     /// The handling of sets that are gone for good.

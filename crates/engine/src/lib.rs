@@ -96,5 +96,6 @@ pub use meta::ObjectMeta;
 pub use moves::{Moves, lost_sets::LostSets};
 pub use object_store::ObjectStore;
 pub use overview::repairs::PendingRepairs;
+pub use repair::accept::{AcceptStep, Acceptance};
 pub use seams::Connect;
 pub use set::{documents::LayoutChange, membership::Holdings};

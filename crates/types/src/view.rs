@@ -4,6 +4,7 @@
 //! Names of states appear only as values of `state`, so that a script may search for them. Fields are
 //! added, never renamed; readers take a missing one for its default.
 
+mod acceptance;
 mod capacity;
 mod condition;
 mod counters;
@@ -32,6 +33,10 @@ mod workers;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    acceptance::{
+        ACCEPT_COMMAND, AcceptOrder, AcceptPlan, AcceptProgress, InspectedDrive, LossKind,
+        LossView, SetAcceptance,
+    },
     capacity::{Capacity, DriveSpace},
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},

@@ -133,6 +133,11 @@ impl Folders {
         survey_folder(self.storage(), path)
     }
 
+    /// Whether `adminctl drive accept` has begun on a drive and has not finished. Blocks.
+    pub(crate) fn is_being_accepted(&self, path: &str) -> bool {
+        self.storage().open(path).is_ok_and(|disk| holdfast_drive::acceptance::is_marked(&*disk))
+    }
+
     /// The folders' paths.
     #[must_use]
     pub fn paths(&self) -> &[String] {

@@ -141,6 +141,10 @@ impl Reconciler {
     ) -> Result<(), String> {
         if !is_ordered {
             self.check_not_unlisted(&seat.path, gone).await?;
+            let path = seat.path.clone();
+            if self.blocking(move |folders| folders.is_being_accepted(&path)).await {
+                return Err("`adminctl drive accept` has not finished; run it again".to_owned());
+            }
         }
         let path = seat.path.clone();
         self.blocking(move |folders| folders.try_place(&path, is_ordered)).await

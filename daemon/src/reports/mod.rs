@@ -11,7 +11,7 @@
 //! | `Events`, `EventTargets` | [`holdfast_services::events`] |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
-//! | `LayoutGeneration`, `ServingDrives`, `Workers` | [`parts`], for other nodes |
+//! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
@@ -66,6 +66,7 @@ impl ReportSource for LocalReports {
             NodeQuestion::Workers => return Ok(parts.workers()),
             NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),
+            NodeQuestion::Accept(order) => return Ok(parts.accept_drives(order.clone())),
             NodeQuestion::Time => return Ok(links::time(&parts.clock)),
             NodeQuestion::Payload(bytes) => return Ok(links::payload(*bytes)),
             NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),

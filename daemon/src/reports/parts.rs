@@ -14,7 +14,7 @@ use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::S
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
-    view::{LogView, NodeConditionView},
+    view::{AcceptOrder, LogView, NodeConditionView},
 };
 use tokio::time::MissedTickBehavior;
 
@@ -69,7 +69,8 @@ impl NodeParts {
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
         let sources = self.sources.clone();
         let layout = sources.engine.membership.current_layout();
-        let volume_warnings = host_warnings(&self.pools, &layout);
+        let mut volume_warnings = host_warnings(&self.pools, &layout);
+        volume_warnings.extend(admin.unfinished_acceptance());
         let commit = self.commit.to_owned();
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
@@ -136,6 +137,18 @@ impl NodeParts {
     pub(super) fn serving_drives(&self) -> ReportStream {
         let engine = self.sources.engine.clone();
         one(async move { Ok(engine.membership.serving_drives().await) })
+    }
+
+    /// The drives that a step of `adminctl drive accept` reports.
+    pub(super) fn accept_drives(&self, order: AcceptOrder) -> ReportStream {
+        let admin = self.admin.clone();
+        let documents = async move {
+            match admin.accept_drives(order).await {
+                Ok(drives) => drives.iter().map(document).collect(),
+                Err(why) => vec![Err(why)],
+            }
+        };
+        stream::once(documents).flat_map(stream::iter).boxed()
     }
 
     /// The last lines of the log.

@@ -2,6 +2,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `acceptance` | this node's part of `adminctl drive accept` |
 //! | [`listener`] | connections in, and their end |
 //! | [`router`] | requests to S3 or to the fabric |
 //! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
@@ -12,6 +13,7 @@
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |
 //! | [`node_admin`] | what operators see of this node and ask of it |
 
+mod acceptance;
 pub mod connections;
 pub(crate) mod console;
 mod console_redirect;

@@ -5,16 +5,22 @@ use std::{sync::Arc, time::Duration};
 use holdfast_admin::{AdminAction, AdminView, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
-use holdfast_engine::{Engine, Holdings, StoreError};
+use holdfast_engine::{Acceptance, Engine, Holdings, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, NodeIndex, ScrubOrder, VersionId,
-    view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
+    view::{
+        AcceptOrder, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView, ScrubView,
+    },
 };
 
 use crate::{
     drives::{failure_domains, incarnations::Incarnations},
-    reconciler::desired_state::{DesiredState, DesiredStates, TAKEN_OFFLINE},
+    reconciler::{
+        Reconciler,
+        desired_state::{DesiredState, DesiredStates, TAKEN_OFFLINE},
+    },
+    server::acceptance::DriveAcceptance,
 };
 
 /// How long `drive offline` waits for the reconciler, which runs every two seconds.
@@ -35,26 +41,21 @@ pub(crate) struct NodeAdmin {
     pub incarnations: Arc<Incarnations>,
     /// The other nodes.
     pub peers: PeerList,
+    acceptance: DriveAcceptance,
 }
 
 impl NodeAdmin {
-    /// The administration of node `me`.
+    /// The administration of the reconciler's node.
     #[must_use]
-    pub fn new(
-        engine: &Arc<Engine>,
-        me: NodeIndex,
-        drives: &NodeHandle,
-        desired_states: &Arc<DesiredStates>,
-        incarnations: &Arc<Incarnations>,
-        peers: &PeerList,
-    ) -> Self {
+    pub fn new(reconciler: &Reconciler) -> Self {
         Self {
-            engine: engine.clone(),
-            me,
-            drives: drives.clone(),
-            desired_states: desired_states.clone(),
-            incarnations: incarnations.clone(),
-            peers: peers.clone(),
+            engine: reconciler.engine.clone(),
+            me: reconciler.me,
+            drives: reconciler.drives.clone(),
+            desired_states: reconciler.desired_states.clone(),
+            incarnations: reconciler.incarnations.clone(),
+            peers: reconciler.peers.clone(),
+            acceptance: DriveAcceptance::new(reconciler),
         }
     }
 
@@ -167,6 +168,18 @@ impl AdminView for NodeAdmin {
 
     async fn quarantine(&self) -> QuarantineView {
         self.engine.quarantine.view().await
+    }
+
+    fn acceptance(&self) -> Option<Acceptance> {
+        Some(self.engine.acceptance())
+    }
+
+    async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+        self.acceptance.carry_out(order).await
+    }
+
+    fn unfinished_acceptance(&self) -> Option<String> {
+        self.acceptance.warning()
     }
 
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {

@@ -37,6 +37,7 @@
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
 //! ask every node, and `pools` has those of pool management.
 
+mod accept;
 pub(crate) mod apply;
 pub(crate) mod events;
 pub(crate) mod import;
@@ -76,6 +77,7 @@ pub(crate) async fn answer(
     match *request.method {
         _ if path == "replication/verify" => Box::pin(verify::answer(admin, request)).await,
         _ if path.starts_with("site") => Box::pin(site::answer(admin, request, path, &[])).await,
+        _ if path == "drive/accept" => Box::pin(accept::answer(admin, request)).await,
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         _ if path.starts_with("events") => events::answer(admin, request, path, &[]).await,
         _ if path.starts_with("jobs") => jobs::answer(admin, request, path).await,

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use holdfast_drive_api::member::Standing;
-use holdfast_types::{ClusterLevel, HybridTime, seam::Clock};
+use holdfast_types::{Ballot, ClusterLevel, HybridTime, seam::Clock};
 
 use crate::{
     device::{Access, Disk, DiskError, DiskErrorKind, identity::Identity, open_files::OpenFiles},
@@ -19,6 +19,7 @@ use crate::{
         record::{NewShard, Record},
         replay::{Replay, Replayed, replay},
         segment::{LOG_FOLDER, create_segment, segment_path},
+        tail::LostTail,
         writer::{LogWriter, Segment},
     },
     lsm::{
@@ -131,6 +132,9 @@ impl Drive {
             Self { parked: Parked::new(), parts: Parts::new(recover(disk, options, clock)?) };
         drive.parts.core.share_space();
         drive.raise_open_count()?;
+        if drive.parts.core.options.accepts_loss {
+            drive.cover_loss()?;
+        }
         drive.record_rot();
         drive.flush();
         Ok(drive)
@@ -139,6 +143,20 @@ impl Drive {
     /// The end of the previous opening.
     pub(crate) const fn previous_progress(&self) -> DriveProgress {
         self.parts.core.previous
+    }
+
+    /// Raises the floor above the promises that an accepted drive has forgotten, and requests a
+    /// scrub, because the lost records may have freed and reused blocks of its shards.
+    fn cover_loss(&mut self) -> Result<(), DriveFault> {
+        let core = &mut self.parts.core;
+        let now = Ballot::ceiling(core.table.highest.generation.max(1), core.now());
+        if core.raise_ceiling(now).is_err() {
+            let cause = "no log segment for the new floor; is the disk full?".to_owned();
+            return Err(DriveFault::Fenced { path: core.disk.name().to_owned(), cause });
+        }
+        core.promises.floor = core.promises.floor.max(core.table.facts.ceiling);
+        core.wants_scrub = true;
+        Ok(())
     }
 
     /// The first batch of this open: its generation was never used before.
@@ -189,7 +207,7 @@ fn recover(
         tracing::error!(drive = %identity.drive, volumes = ?lost, "volumes are lost: their shards are missing");
     }
     let volumes = Arc::new(volumes);
-    let open_count = table.facts.open_count.max(replayed.generation) + 1;
+    let open_count = next_open_count(table.facts.open_count.max(replayed.generation), &options);
     let previous = check_age(&*disk, &table.facts, &replayed, open_count, &options)?;
     identity.keep(&*disk, level)?;
     let commits = Arc::new(CommitWaiters::new(identity.drive, replayed.end.batch - 1));
@@ -229,6 +247,11 @@ fn recover(
         previous,
         last_failure: None,
     })
+}
+
+/// An accepted drive skips a count, which voids all that the nodes remember of its progress.
+fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
+    if options.accepts_loss { last.max(options.opened_before) + 2 } else { last + 1 }
 }
 
 /// What the drive knows of what it promised and accepted. Whoever is opened for the first time, in a set that was formed with it, has not
@@ -285,7 +308,8 @@ fn identify(
     }
 }
 
-/// The state of the newest manifest that can be read, above the runs it names.
+/// The state of the newest manifest that can be read, above the runs it names. The log of an
+/// accepted drive is cut at its gap.
 fn load(
     disk: &Arc<dyn Disk>,
     identity: &Identity,
@@ -300,6 +324,9 @@ fn load(
         .map_err(|e| runs_fault(&**disk, &e.into()))?;
     let runs = Arc::new(runs);
     account::complete(&mut checkpoint, &manifests, &runs, &**disk)?;
+    if options.accepts_loss {
+        LostTail::find(disk, identity.drive, checkpoint.log)?.erase(&**disk)?;
+    }
     let keeper = Arc::new(IndexKeeper::new(options.index.clone()));
     let table = Table::restore(&checkpoint, Arc::new(RunsBase::new(runs.clone())));
     Ok((table, Saved::new(manifests, checkpoint, runs, keeper)))

@@ -23,6 +23,7 @@
 //! | [`segment`] | the files: names, creation |
 //! | [`inventory`] | which of them were written, what lives in them, which are free |
 //! | [`window`] | the shards in a part of one |
+//! | `tail` | the batches behind a gap |
 //! | `files` | segments that are read, and who reads them |
 //! | [`writer`] | [`writer::LogWriter`], pending batches, and [`writer::BatchJob`] |
 //! | [`replay`](mod@replay) | reading the chain back, finding its end, telling amnesia |
@@ -34,5 +35,6 @@ pub mod inventory;
 pub mod record;
 pub(crate) mod replay;
 pub(crate) mod segment;
+pub(crate) mod tail;
 pub(crate) mod window;
 pub mod writer;

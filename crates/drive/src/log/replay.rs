@@ -70,6 +70,20 @@ pub fn replay(
     walk.finish(disk)
 }
 
+/// Reads every record from `start` to the end of the chain, whatever follows it.
+pub(super) fn chain_end(
+    (disk, files): (&dyn Disk, &Arc<OpenFiles>),
+    drive: DriveId,
+    start: LogPosition,
+    mut apply: impl FnMut(Replay<'_>) -> Result<(), DriveFault>,
+) -> Result<LogPosition, DriveFault> {
+    let mut walk = ReplayWalk::new((disk, files), drive, start)?;
+    while let Some(batch) = walk.next_batch()? {
+        apply_batch(disk, &batch, &mut apply)?;
+    }
+    Ok(walk.at)
+}
+
 /// A whole batch, verified.
 struct Batch {
     header: BatchHeader,
@@ -277,17 +291,17 @@ impl ReplayWalk {
 }
 
 /// Reads a segment through a window.
-struct SegmentReader {
+pub(super) struct SegmentReader {
     file: Arc<dyn DiskFile>,
-    len: u64,
+    pub(super) len: u64,
     window: AlignedBuf,
     window_at: u64,
     /// Whether the medium did not give all of it back. Of a lost file it gives nothing: it has no length.
-    has_lost: bool,
+    pub(super) has_lost: bool,
 }
 
 impl SegmentReader {
-    fn new(file: Arc<dyn DiskFile>) -> Result<Self, DiskError> {
+    pub(super) fn new(file: Arc<dyn DiskFile>) -> Result<Self, DiskError> {
         let (len, has_lost) = match file.len() {
             Err(error) if error.means_rot() => (0, true),
             len => (len? / BLOCK_U64 * BLOCK_U64, false),
@@ -296,7 +310,7 @@ impl SegmentReader {
     }
 
     /// `len` bytes at `offset`, which lie within the file.
-    fn bytes(&mut self, offset: u64, len: u64) -> Result<&[u8], DiskError> {
+    pub(super) fn bytes(&mut self, offset: u64, len: u64) -> Result<&[u8], DiskError> {
         debug_assert!(offset + len <= self.len);
         let inside =
             offset >= self.window_at && offset + len <= self.window_at + self.window.len() as u64;
@@ -323,7 +337,7 @@ impl SegmentReader {
     }
 
     /// The header at `offset`, if there is one.
-    fn header(&mut self, offset: u64) -> Result<Option<(BatchHeader, u128)>, DiskError> {
+    pub(super) fn header(&mut self, offset: u64) -> Result<Option<(BatchHeader, u128)>, DiskError> {
         if offset.saturating_add(BLOCK_U64) > self.len {
             return Ok(None);
         }

@@ -55,7 +55,8 @@ fn of_rot(core: &Core) -> Option<String> {
     if count > 0 {
         return Some(format!(
             "its metadata is corrupt for {count} key ranges, which it does not serve until they \
-             are restored from the other drives of its set"
+             are restored from the other drives of its set; if those lack them too, run \
+             `adminctl drive accept`"
         ));
     }
     let filled = ranges.len();

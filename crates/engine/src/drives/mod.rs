@@ -49,6 +49,7 @@ use holdfast_types::{
     BucketStamp, ErrorClass, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch, SetIndex,
     ShardIndex,
     seam::{Clock, Random},
+    view::ACCEPT_COMMAND,
 };
 
 use crate::{
@@ -89,6 +90,8 @@ pub(crate) struct SetDrives {
     is_active: AtomicBool,
     /// Whether the set was abandoned. Requests for it fail without being sent.
     is_lost: AtomicBool,
+    /// Whether the last probe found a drive that is closed because it has lost writes.
+    has_refused_drive: AtomicBool,
     /// Object bytes that writes may still start, or `u64::MAX` while no move makes them wait.
     room_bytes: AtomicU64,
     reporter: Reporter,
@@ -120,6 +123,7 @@ impl SetDrives {
             healed_micros: AtomicU64::new(0),
             is_active: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
+            has_refused_drive: AtomicBool::new(false),
             room_bytes: AtomicU64::new(u64::MAX),
             reporter: Reporter::new(actor),
         })
@@ -311,6 +315,11 @@ impl SetDrives {
             if self.health.is_down(slot) && !why.iter().any(|(named, _)| *named == slot) {
                 missing.push(format!("{}: down", self.place(slot)));
             }
+        }
+        let is_refused = self.has_refused_drive.load(Relaxed) && self.health.down_count() > 0;
+        if is_refused || why.iter().any(|(_, what)| what.contains(HIDDEN)) {
+            missing
+                .push(format!("drives have lost data, and {ACCEPT_COMMAND} shows how to continue"));
         }
         missing.join("; ")
     }

@@ -1,10 +1,13 @@
 //! The health checks that a set's actor schedules: probes of drives that are down, and surveys of
 //! those that are up. Both report what they find.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest};
-use holdfast_types::{DriveState, ErrorClass};
+use holdfast_types::{DriveState, ErrorClass, view::ACCEPT_COMMAND};
 
 use crate::task;
 
@@ -48,7 +51,12 @@ pub(crate) async fn probe(drives: &SetDrives) {
         let answer = tokio::time::timeout(timeout * 2, drives.node_of(slot).call(timeout, request));
         async move { (slot, answer.await.ok().and_then(|mut results| results.pop())) }
     };
-    for (slot, facts) in futures::future::join_all(down.map(ask)).await {
+    let replies = futures::future::join_all(down.map(ask)).await;
+    let is_refused = replies.iter().any(|(_, reply)| {
+        matches!(reply, Some(Ok(DriveReply::Facts(it))) if it.reason.contains(ACCEPT_COMMAND))
+    });
+    drives.has_refused_drive.store(is_refused, Relaxed);
+    for (slot, facts) in replies {
         let event = match facts {
             // A drive that hangs reports its facts, too. While it is suspect, it is not back.
             Some(Ok(DriveReply::Facts(facts))) if facts.state == DriveState::Suspect => continue,

@@ -197,7 +197,8 @@ async fn operators_are_told_of_rot() {
     assert_eq!(reported().await, []);
     hide(at, 5, 25);
     let detail = "its metadata is corrupt for 1 key ranges, which it does not serve until they \
-                  are restored from the other drives of its set";
+                  are restored from the other drives of its set; if those lack them too, run \
+                  `adminctl drive accept`";
     assert_eq!(reported().await, [(at.1.to_string(), detail.to_owned())]);
     world.engine.rebuilds.fill_drive(SET, at.1).await.unwrap();
     assert!(reported().await[0].1.contains("they are restored"));

@@ -87,7 +87,7 @@ impl ObjectStore for Store {
     }
 
     fn losses(&self) -> usize {
-        self.objects.sets.layout().losses.len()
+        self.objects.sets.losses()
     }
 
     async fn require_level(

@@ -6,7 +6,7 @@ use holdfast_drive_api::{DriveFacts, DriveReply, node::Node};
 use holdfast_placement::{DriveSlot, PoolState};
 use holdfast_types::{
     DriveId, DriveState, NodeIndex,
-    view::{ClusterView, DriveView, NodeView, PoolView, SetView},
+    view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, PoolView, SetView},
 };
 
 use super::shares::DriveShares;
@@ -207,6 +207,13 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
     let named = named.collect::<Vec<_>>().join(" ");
     let left = quorum.n() - gone.len() as u8;
     let (count, index) = (gone.len(), set.index());
+    let refused = gone.iter().filter(|drive| drive.detail.contains(ACCEPT_COMMAND)).count();
+    if refused > 0 {
+        return format!(
+            "recent writes are missing on {refused} of its drives, because of a restore or a \
+             damaged log; {ACCEPT_COMMAND} shows what may be lost, and continues without it"
+        );
+    }
     if left < quorum.read() {
         return format!(
             "{count} of its drives are out of service, and too few are left to recover without \

@@ -32,7 +32,7 @@ use super::{
     Set,
     draft::{Draft, DraftDecision},
     lacking,
-    sets::Sets,
+    sets::{EPOCHS_PER_LOSS, Sets},
 };
 
 /// What a drive that is to be replaced still holds of what its set was promised.
@@ -93,6 +93,28 @@ impl MembersOf<'_> {
         }
         let change = |known: &SetLayout| Ok(known.renewed());
         Ok(self.change_beside(&change, Some(slot)).await?.0)
+    }
+
+    /// Raises the epoch of a set whose drives were accepted. The set's register may be in a lost
+    /// key range, and what the drives adopt is then the decision.
+    pub(crate) async fn renew_after_loss(
+        &self,
+        has_lost_ranges: bool,
+    ) -> Result<SetLayout, StoreError> {
+        // A drive may have adopted an epoch whose membership is lost.
+        let renewed = |known: &SetLayout| {
+            let losses = known.epoch.max(self.drives().members.epoch()).0 / EPOCHS_PER_LOSS;
+            SetLayout { epoch: SetEpoch((losses + 1) * EPOCHS_PER_LOSS), ..known.clone() }
+        };
+        match self.change(&|known| Ok(renewed(known))).await {
+            Err(StoreError::BelowQuorum { .. }) if has_lost_ranges => {
+                let next = renewed(&self.0.membership());
+                self.issue(&next, None).await?;
+                self.drives().learn_membership(&next).await;
+                Ok(next)
+            }
+            changed => Ok(changed?.0),
+        }
     }
 
     async fn change_beside(

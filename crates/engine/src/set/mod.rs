@@ -442,7 +442,7 @@ impl Set {
     }
 
     /// A ballot above all this process drew or was shown, and above `floor`.
-    fn draw_above(&self, floor: HybridTime) -> Drawn {
+    pub(crate) fn draw_above(&self, floor: HybridTime) -> Drawn {
         self.coordination.ballots.draw_above(BALLOT_GENERATION, floor)
     }
 

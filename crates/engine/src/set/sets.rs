@@ -22,6 +22,10 @@ use crate::{
 
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 
+/// An accepted loss raises a set's epoch to the next multiple of this. That exceeds the epochs that
+/// the drives have forgotten, and counts the losses in the layout that every node has.
+pub(super) const EPOCHS_PER_LOSS: u64 = 1_000_000;
+
 /// An operator waits this long for a node; a healthy one answers in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
 
@@ -161,6 +165,13 @@ impl Sets {
     /// The sets by index, including those of joining and retired pools.
     pub(crate) fn every(&self) -> &[Set] {
         &self.known.get().every
+    }
+
+    /// How often a set was abandoned, or accepted with lost writes.
+    pub(crate) fn losses(&self) -> usize {
+        let epochs = self.every().iter().map(|set| set.drives.members.epoch().0);
+        let accepted: u64 = epochs.map(|epoch| epoch / EPOCHS_PER_LOSS).sum();
+        self.layout().losses.len() + accepted as usize
     }
 
     /// Calls `start` once for each set: now for the known ones, and later for those that a newer

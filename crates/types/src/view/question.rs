@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ProcessOrder, RequestFilter, TestBounds};
+use super::{AcceptOrder, ProcessOrder, RequestFilter, TestBounds};
 
 /// A question that every node answers for itself, with JSON documents: one, or one after another for what goes on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +62,8 @@ pub enum NodeQuestion {
     LayoutGeneration,
     /// The IDs of the cluster's drives that serve and that it reaches.
     ServingDrives,
+    /// A step of `adminctl drive accept`: any number of [`InspectedDrive`](super::InspectedDrive)s.
+    Accept(AcceptOrder),
     /// The time by its clock, in microseconds since 1970. Nodes ask this of each other.
     Time,
     /// So many bytes, which are no document. Nodes ask this of each other.

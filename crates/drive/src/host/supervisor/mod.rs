@@ -161,6 +161,8 @@ struct SeatState {
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
     failures: u32,
+    /// Whether the next opening, and only that one, accepts a loss (INV-ACCEPT-1).
+    accepts_loss: bool,
     /// Rises whenever the drive is opened; late news of an earlier one is ignored.
     incarnation: u64,
     /// How many threads open or close a drive in its folder. Another one that began meanwhile would write over the first one's log.
@@ -211,6 +213,7 @@ impl NodeSupervisor {
             actor: None,
             status: SeatStatus::Opening,
             failures: 0,
+            accepts_loss: false,
             incarnation: 0,
             holders: Arc::default(),
             judged: None,
@@ -254,6 +257,7 @@ impl NodeSupervisor {
         let report = move |event| died.do_send(News { seat: at, incarnation, event });
         let opening = opening::Opening {
             seat: state.seat.clone(),
+            accepts_loss: std::mem::take(&mut state.accepts_loss),
             at,
             claims: Arc::clone(&self.claims),
             config: self.config.clone(),

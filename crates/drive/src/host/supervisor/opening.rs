@@ -116,6 +116,7 @@ pub struct OpeningNews {
 pub(crate) struct Opening {
     pub seat: Seat,
     pub at: usize,
+    pub accepts_loss: bool,
     pub claims: Arc<Mutex<HashMap<DriveId, usize>>>,
     pub config: NodeConfig,
     pub report: EventReporter,
@@ -173,6 +174,7 @@ impl Opening {
         let own = self.seat.options.as_ref().map(|options| options());
         let mut options = own.unwrap_or_else(|| self.config.options.clone());
         options.cluster = Some(self.config.cluster);
+        options.accepts_loss = self.accepts_loss;
         options.waiting_max = self.config.limits.waiting_max();
         options.open_files_max = options.open_files_max.max(open_files_max());
         let sled = disk.local_path().zip(self.config.limits.index_timeout);

@@ -15,6 +15,8 @@ pub struct Reseat {
     pub seat: usize,
     /// Who has to be there.
     pub expected: Option<DriveId>,
+    /// Whether it is opened although it has lost writes.
+    pub accepts_loss: bool,
 }
 
 impl Handler<Reseat> for NodeSupervisor {
@@ -28,6 +30,7 @@ impl Handler<Reseat> for NodeSupervisor {
         let state = &mut self.seats[at];
         state.seat.expected = reseat.expected;
         state.failures = 0;
+        state.accepts_loss = reseat.accepts_loss;
         let serving = matches!(state.status, SeatStatus::Serving { .. });
         state.status = SeatStatus::Opening;
         // News of the drive that was there says nothing any more.

@@ -147,7 +147,14 @@ impl NodeHandle {
 
     /// Another drive is in a seat's folder: opens it, after closing the one that serves.
     pub fn reseat(&self, seat: usize, expected: DriveId) {
-        self.supervisor.do_send(Reseat { seat, expected: Some(expected) });
+        self.supervisor.do_send(Reseat { seat, expected: Some(expected), accepts_loss: false });
+    }
+
+    /// Opens a drive although it has lost writes. Returns once the opening has begun.
+    pub async fn accept(&self, seat: usize, drive: DriveId) {
+        let reseat = Reseat { seat, expected: Some(drive), accepts_loss: true };
+        // This fails only while the node stops, and the drive then stays closed.
+        let _ = self.supervisor.send(reseat).await;
     }
 
     /// Says of a seat that does not serve what is the matter and what is to be done.

@@ -88,10 +88,10 @@ impl ChangeFeed {
         self.sets.all().iter().flat_map(live_nodes_of).collect::<BTreeSet<_>>().len().max(1)
     }
 
-    /// How often sets were abandoned, with the changes that waited in them.
+    /// How often sets were abandoned or accepted, which can lose changes that waited in them.
     #[must_use]
     pub fn losses(&self) -> usize {
-        self.sets.layout().losses.len()
+        self.sets.losses()
     }
 
     /// Stores changes that no write has caused.

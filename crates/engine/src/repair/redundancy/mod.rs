@@ -100,7 +100,7 @@ impl Comparisons {
     /// # Errors
     /// When the set has no write quorum.
     #[dyn_async]
-    pub async fn request_after_restore(&self, set: SetIndex) -> Result<(), StoreError> {
+    pub(crate) async fn request_after_restore(&self, set: SetIndex) -> Result<(), StoreError> {
         let set = self.sets.at(set)?;
         let floors = purge_floors(set).await;
         // A drive that reports no floor may have the highest one.

@@ -1,0 +1,255 @@
+//! `adminctl drive accept`: shows what may be lost, and then takes the steps that accept it.
+
+use std::{cell::RefCell, collections::BTreeSet, io::Write as _, time::Duration};
+
+use clap::Args;
+use futures::{StreamExt as _, stream};
+use holdfast_types::view::{AcceptPlan, AcceptProgress, LossKind, LossView, SetAcceptance};
+use serde::Serialize;
+
+use crate::{
+    client::{Client, ClientError},
+    confirm::is_confirmed,
+    tables::print,
+};
+
+const PATH: &str = "/_admin/v1/drive/accept";
+
+/// The time limit of one step, which may read the logs of many drives.
+const STEP_TIME: Duration = Duration::from_secs(600);
+
+/// Attempts at one step. Nodes need a moment to notice that drives are back.
+const ATTEMPTS: u32 = 10;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+const SETS_AT_ONCE: usize = 8;
+
+/// A plan shows this many of the changes that a log loses. The result has all of them.
+const CHANGES_SHOWN: usize = 20;
+
+const CONSEQUENCES: &str = "\
+Each object gets the newest state that the drives can restore together. Later changes are lost:
+new objects can disappear, and deleted objects, users and permissions can return.
+This cannot be undone. If these drives are your only copy, first copy them or run
+`holdfastd salvage`, which can still read some of what is given up here.";
+
+const FINISHED: &str = "\
+The drives are accepted. Their shards are now verified and healed: follow that with
+`adminctl scrub status` and `adminctl heal status`. Afterwards, `adminctl quarantine list` names
+any other objects that are lost.";
+
+#[derive(Args)]
+pub(crate) struct AcceptArgs {
+    /// Accept the loss without asking.
+    #[arg(long)]
+    yes: bool,
+    /// Only show what may be lost.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// The whole cluster was restored from a backup: accept every erasure set, even if its drives
+    /// seem to be up to date.
+    #[arg(long)]
+    restored: bool,
+}
+
+/// The output with `--json`.
+#[derive(Default, Serialize)]
+struct AcceptReport {
+    plans: Vec<AcceptPlan>,
+    compared: u64,
+    losses: BTreeSet<LossView>,
+    errors: Vec<String>,
+}
+
+struct AcceptRun {
+    client: Client,
+    json: bool,
+    report: RefCell<AcceptReport>,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    args: &AcceptArgs,
+    json: bool,
+) -> Result<String, ClientError> {
+    let client = client.at(client.endpoint())?.with_timeout(STEP_TIME);
+    let run = AcceptRun { client, json, report: RefCell::default() };
+    let mut plan = run.plan(args.restored).await?;
+    if args.dry_run {
+        return print(json, &plan, || describe_plan(&plan));
+    }
+    let mut confirmed = BTreeSet::new();
+    let mut errors = Vec::new();
+    // Opening and comparing the drives can reveal more damage, which is confirmed separately.
+    while !subjects(&plan).is_subset(&confirmed) {
+        run.show(&describe_plan(&plan))?;
+        if !args.yes && !is_confirmed() {
+            if confirmed.is_empty() {
+                return Err(ClientError::NotConfirmed);
+            }
+            break;
+        }
+        confirmed.extend(subjects(&plan));
+        errors = Vec::from_iter(run.carry_out(&plan).await.err().map(|it| it.to_string()));
+        run.report.borrow_mut().plans.push(plan);
+        plan = run.plan(false).await?;
+    }
+    errors.extend(plan.obstacles.iter().cloned());
+    errors.extend(plan.sets.iter().map(|set| {
+        format!("set {} is not accepted yet; fix the cause and run this command again", set.set)
+    }));
+    let report = AcceptReport { errors, ..run.report.into_inner() };
+    if !report.errors.is_empty() {
+        return Err(ClientError::PartlyDone(print(json, &report, || report.errors.join("\n"))?));
+    }
+    print(json, &report, || match report.losses.len() {
+        _ if confirmed.is_empty() => describe_plan(&plan),
+        count => {
+            format!("Records compared: {}. Listed above: {count}.\n{FINISHED}", report.compared)
+        }
+    })
+}
+
+impl AcceptRun {
+    async fn plan(&self, is_restored: bool) -> Result<AcceptPlan, ClientError> {
+        let response = self.client.get(PATH, &[("restored", &is_restored.to_string())]).await?;
+        Ok(serde_json::from_slice(&response)?)
+    }
+
+    async fn carry_out(&self, plan: &AcceptPlan) -> Result<(), ClientError> {
+        let reconciled = self.reconcile_all(plan).await;
+        // The logs are cut even if a later step has failed.
+        let names = reconciled.as_ref().map(|it| it.buckets.clone()).unwrap_or_default();
+        for change in plan.sets.iter().flat_map(|set| &set.changes) {
+            self.record(change.clone().named(&names))?;
+        }
+        reconciled?;
+        for set in &plan.sets {
+            self.step(set, "finish", &[]).await?;
+        }
+        Ok(())
+    }
+
+    async fn reconcile_all(&self, plan: &AcceptPlan) -> Result<AcceptProgress, ClientError> {
+        for set in &plan.sets {
+            let drives: Vec<_> = set.drives.iter().map(|it| it.drive.to_string()).collect();
+            self.step(set, "open", &[("drives", &drives.join(","))]).await?;
+        }
+        let sets = stream::iter(&plan.sets).map(|set| self.reconcile(set));
+        for result in sets.buffer_unordered(SETS_AT_ONCE).collect::<Vec<_>>().await {
+            result?;
+        }
+        self.post(&[("step", "buckets")]).await
+    }
+
+    async fn reconcile(&self, set: &SetAcceptance) -> Result<(), ClientError> {
+        let has_ranges = !set.ranges.is_empty();
+        let epoch = self.step(set, "begin", &[("ranges", &has_ranges.to_string())]).await?.epoch;
+        let mut next = self.step(set, "reconcile", &[]).await?.next;
+        while let Some(from) = next {
+            next = self.step(set, "reconcile", &[("from", &from)]).await?.next;
+        }
+        if has_ranges {
+            self.step(set, "close-ranges", &[("epoch", &epoch.to_string())]).await?;
+        }
+        Ok(())
+    }
+
+    async fn step(
+        &self,
+        set: &SetAcceptance,
+        step: &str,
+        more: &[(&str, &str)],
+    ) -> Result<AcceptProgress, ClientError> {
+        let index = set.set.to_string();
+        let empty = set.empty_slots.to_string();
+        let mut query = vec![("step", step), ("set", index.as_str()), ("empty", empty.as_str())];
+        query.extend_from_slice(more);
+        self.post(&query).await
+    }
+
+    async fn post(&self, query: &[(&str, &str)]) -> Result<AcceptProgress, ClientError> {
+        let mut attempt = 1;
+        loop {
+            let response = self.client.post(PATH, query).await?;
+            let mut progress: AcceptProgress = serde_json::from_str(&response)?;
+            progress.losses.drain(..).try_for_each(|loss| self.record(loss))?;
+            if progress.error.is_empty() {
+                self.report.borrow_mut().compared += progress.compared;
+                return Ok(progress);
+            }
+            if attempt == ATTEMPTS {
+                return Err(ClientError::PartlyDone(progress.error));
+            }
+            attempt += 1;
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Prints a loss at once, because the command may be interrupted.
+    fn record(&self, loss: LossView) -> Result<(), ClientError> {
+        let line = describe_loss(&loss);
+        if self.report.borrow_mut().losses.insert(loss) { self.show(&line) } else { Ok(()) }
+    }
+
+    fn show(&self, text: &str) -> Result<(), ClientError> {
+        match self.json {
+            true => Ok(writeln!(std::io::stderr(), "{text}")?),
+            false => Ok(writeln!(std::io::stdout(), "{text}")?),
+        }
+    }
+}
+
+/// The sets, drives and ranges that the operator confirms with a plan.
+fn subjects(plan: &AcceptPlan) -> BTreeSet<(u16, String)> {
+    let mut subjects = BTreeSet::new();
+    for set in &plan.sets {
+        subjects.insert((set.set, String::new()));
+        subjects.extend(set.drives.iter().map(|it| (set.set, it.place.clone())));
+        subjects.extend(set.ranges.iter().map(|it| (set.set, it.clone())));
+    }
+    subjects
+}
+
+fn describe_plan(plan: &AcceptPlan) -> String {
+    let mut lines = Vec::new();
+    for set in &plan.sets {
+        lines.push(format!("Set {} continues with its drives as they are.", set.set));
+        lines.extend(set.drives.iter().map(|it| format!("  drive {}: {}", it.place, it.loss)));
+        lines.extend(set.ranges.iter().map(|it| format!("  may be lost with a key range: {it}")));
+        let changes = set.changes.iter().take(CHANGES_SHOWN);
+        lines.extend(changes.map(|it| format!("  {}", describe_loss(it))));
+        if set.changes.len() > CHANGES_SHOWN {
+            let more = set.changes.len() - CHANGES_SHOWN;
+            lines.push(format!("  and {more} more changes, which --dry-run --json lists"));
+        }
+    }
+    let rebuilt = |place| format!("Drive {place} is left alone, because its set can rebuild it.");
+    lines.extend(plan.rebuilt.iter().map(rebuilt));
+    lines.extend(plan.obstacles.iter().cloned());
+    if !plan.sets.is_empty() {
+        lines.push(CONSEQUENCES.to_owned());
+    } else if plan.obstacles.is_empty() {
+        lines.push("There is nothing to accept.".to_owned());
+    }
+    lines.join("\n")
+}
+
+fn describe_loss(loss: &LossView) -> String {
+    let outcome = match loss.outcome {
+        LossKind::Lost => "lost",
+        LossKind::Reverted => "reverted",
+        LossKind::ChangeLost => "change lost",
+        LossKind::MaybeDeleted => "maybe deleted",
+        LossKind::Renamed => "renamed",
+    };
+    let name = match (loss.bucket.as_str(), loss.key.as_str()) {
+        ("", record) => record.to_owned(),
+        (bucket, "") => format!("bucket {bucket}"),
+        (bucket, key) => format!("{bucket}/{}", key.escape_debug()),
+    };
+    match loss.version.as_str() {
+        "" => format!("{outcome}: {name}"),
+        version => format!("{outcome}: {name} (version {version})"),
+    }
+}

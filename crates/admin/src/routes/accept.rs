@@ -1,0 +1,137 @@
+//! `/_admin/v1/drive/accept`. A GET returns the [`AcceptPlan`], for all sets with `restored=true`.
+//! A POST takes one step and returns its [`AcceptProgress`]:
+//!
+//! | `step=` | Other parameters | Effect |
+//! |---|---|---|
+//! | `open` | `set`, `drives` | Marks the set's drives, then opens the named ones as they are |
+//! | `begin` | `set`, `empty`, `ranges` | Raises the epoch, and gives up corrupt key ranges |
+//! | `reconcile` | `set`, `empty`, `from` | Makes the drives agree on some registers |
+//! | `close-ranges` | `set`, `empty`, `epoch` | Lets those key ranges count again |
+//! | `buckets` | | Checks the records of all buckets |
+//! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use futures::{StreamExt as _, future::join_all};
+use holdfast_engine::{AcceptStep, Acceptance};
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, invalid, not_implemented},
+};
+use holdfast_types::{
+    SetEpoch, SetIndex,
+    view::{AcceptOrder, AcceptPlan, AcceptProgress, InspectedDrive, NodeQuestion},
+};
+use http::{Method, Response};
+
+use crate::{operations::Admin, reports::NodeReport, response::json};
+
+pub(super) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let acceptance = admin.view()?.acceptance();
+    let acceptance = acceptance.ok_or_else(|| not_implemented("this admin API path"))?;
+    match *request.method {
+        Method::GET => {
+            let is_restored = request.parameter("restored") == Some("true");
+            Ok(json(&plan(admin, &acceptance, is_restored).await?))
+        }
+        Method::POST => {
+            admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
+            Ok(json(&step(admin, &acceptance, request).await?))
+        }
+        _ => Err(not_implemented("this method on an admin API path")),
+    }
+}
+
+async fn plan(
+    admin: &Admin,
+    acceptance: &Acceptance,
+    is_restored: bool,
+) -> AdminResult<AcceptPlan> {
+    let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(AcceptOrder::Inspect)).await;
+    let mut found = Vec::new();
+    let mut silent = BTreeMap::new();
+    for (node, drives) in join_all(reports.into_iter().map(read_report)).await {
+        match drives {
+            Ok(drives) => found.extend(drives),
+            Err(why) => drop(silent.insert(node, why)),
+        }
+    }
+    Ok(acceptance.plan(&found, &silent, is_restored).await)
+}
+
+async fn step(
+    admin: &Admin,
+    acceptance: &Acceptance,
+    request: &AdminRequest<'_>,
+) -> AdminResult<AcceptProgress> {
+    let name = request.required("step")?;
+    if name == "buckets" {
+        return Ok(acceptance.check_buckets().await);
+    }
+    let set = parse(request.required("set")?)?;
+    let step = match name {
+        "open" => {
+            let drives = request.parameter("drives").unwrap_or_default().split_terminator(',');
+            let open = AcceptOrder::Open(drives.map(parse).collect::<AdminResult<_>>()?);
+            // Without the marks, the first drives to open could start a rebuild of the others.
+            let marked = order(admin, set, AcceptOrder::Mark(set)).await?;
+            return if marked.error.is_empty() {
+                order(admin, set, open).await
+            } else {
+                Ok(marked)
+            };
+        }
+        "begin" => AcceptStep::Begin { has_lost_ranges: parse(request.required("ranges")?)? },
+        "reconcile" => {
+            let from = request.parameter("from").map(hex::decode).transpose();
+            let from = from.map_err(|_| invalid("InvalidArgument", "from is not hexadecimal"))?;
+            AcceptStep::Reconcile(from.map(Into::into))
+        }
+        "close-ranges" => AcceptStep::CloseRanges(SetEpoch(parse(request.required("epoch")?)?)),
+        "finish" => AcceptStep::Verify,
+        _ => return Err(invalid("InvalidArgument", format!("there is no step {name}"))),
+    };
+    let progress = acceptance.step(SetIndex(set), parse(request.required("empty")?)?, step).await;
+    if name == "finish" && progress.error.is_empty() {
+        return order(admin, set, AcceptOrder::Unmark(set)).await;
+    }
+    Ok(progress)
+}
+
+/// Sends an order to all nodes. It fails if it does so on a node with a drive of `set`.
+async fn order(admin: &Admin, set: u16, order: AcceptOrder) -> AdminResult<AcceptProgress> {
+    let mut drives = admin.view()?.cluster().await.drives;
+    drives.retain(|drive| drive.set == u32::from(set));
+    let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(order)).await;
+    let mut results = join_all(reports.into_iter().map(read_report)).await;
+    // The first is this node, whose URL in the layout may be outdated if it is the only one.
+    let peers = results.split_off(1);
+    results.extend(peers.into_iter().filter(|(node, _)| drives.iter().any(|it| it.node == *node)));
+    let errors =
+        results.into_iter().filter_map(|(node, it)| Some(format!("{node}: {}", it.err()?)));
+    Ok(AcceptProgress { error: errors.collect::<Vec<_>>().join("; "), ..AcceptProgress::default() })
+}
+
+async fn read_report(report: NodeReport) -> (String, Result<Vec<InspectedDrive>, String>) {
+    let read = async {
+        let mut documents = report.report?;
+        let mut drives: Vec<InspectedDrive> = Vec::new();
+        while let Some(document) = documents.next().await {
+            let drive: InspectedDrive =
+                serde_json::from_slice(&document?).map_err(|error| error.to_string())?;
+            match drives.last_mut().filter(|last| last.drive == drive.drive) {
+                Some(last) => last.changes.extend(drive.changes),
+                None => drives.push(drive),
+            }
+        }
+        Ok(drives)
+    };
+    (report.node, read.await)
+}
+
+fn parse<T: FromStr>(text: &str) -> AdminResult<T> {
+    text.parse().map_err(|_| invalid("InvalidArgument", format!("invalid parameter value {text}")))
+}

@@ -1,0 +1,146 @@
+//! Makes the buckets' records match the stamps that drives know.
+//!
+//! | The drives know | The record | Result |
+//! |---|---|---|
+//! | that the bucket was deleted | exists | The record is deleted. |
+//! | a newer epoch, so they refuse all requests | exists | The record gets a higher epoch. |
+//! | a live bucket | is lost | The bucket gets a record under a new name. |
+
+use std::collections::BTreeMap;
+
+use holdfast_drive_api::{DriveRequest, Issued};
+use holdfast_register::{Candidate, bucket::Ownership};
+use holdfast_types::{
+    BucketId, BucketPhase, BucketStamp, ClusterLevel, RegisterKey, VersionId,
+    view::{LossKind, LossView},
+};
+
+use super::drives::tables;
+use crate::{
+    bucket::{Buckets, record::BucketRecord},
+    error::{StoreError, damaged},
+    set::{
+        draft::{Draft, DraftDecision},
+        sets::Sets,
+    },
+    settings::VERSIONING,
+};
+
+/// Stamps that are sent to a drive in one message.
+const STAMPS_AT_ONCE: usize = 256;
+
+type StampsById = BTreeMap<BucketId, BucketStamp>;
+
+/// The names of the buckets that can be read now, by ID.
+pub(super) async fn names(buckets: &Buckets) -> BTreeMap<String, String> {
+    buckets.names().await.into_iter().map(|(id, name)| (id.to_string(), name)).collect()
+}
+
+/// The newest stamp of each bucket, without that of the registry.
+pub(super) fn newest_stamps<'a>(tables: impl IntoIterator<Item = &'a Issued>) -> StampsById {
+    let mut merged = Issued::default();
+    for table in tables {
+        merged.absorb(table.clone());
+    }
+    merged.buckets.into_iter().filter(|it| it.id != BucketId::NIL).map(|it| (it.id, it)).collect()
+}
+
+pub(super) async fn check(
+    sets: &Sets,
+    buckets: &Buckets,
+    losses: &mut Vec<LossView>,
+) -> Result<(), StoreError> {
+    let mut unregistered = cluster_stamps(sets).await;
+    for (name, record) in buckets.records().await? {
+        let stamp = unregistered.remove(&record.stamp().id);
+        let Some(stamp) = stamp.filter(|stamp| stamp.epoch.0 > record.epoch) else { continue };
+        if catch_up(sets, &name, stamp).await? && stamp.phase != BucketPhase::Deleted {
+            losses.push(report(&name, LossKind::Reverted));
+        }
+    }
+    // A bucket that a client has deleted during the scan has another stamp by now.
+    let stamps = cluster_stamps(sets).await;
+    unregistered.retain(|id, it| it.phase == BucketPhase::Live && stamps.get(id) == Some(it));
+    for stamp in unregistered.into_values() {
+        losses.push(report(&register(sets, buckets, stamp).await?, LossKind::Renamed));
+    }
+    spread(sets, &stamps).await;
+    Ok(())
+}
+
+fn report(bucket: &str, outcome: LossKind) -> LossView {
+    let loss = LossView::of(&RegisterKey::bucket(bucket), VersionId::NULL, outcome);
+    tracing::warn!(?loss, "an operator accepted a loss");
+    loss
+}
+
+async fn cluster_stamps(sets: &Sets) -> StampsById {
+    let mut merged = Issued::default();
+    for set in sets.all() {
+        set.drives.hear_members().await;
+        tables(set).await.into_values().for_each(|table| merged.absorb(table));
+    }
+    newest_stamps([&merged])
+}
+
+/// Rewrites a record that is older than `stamp`. Returns whether it still was.
+async fn catch_up(sets: &Sets, name: &str, stamp: BucketStamp) -> Result<bool, StoreError> {
+    let key = RegisterKey::bucket(name);
+    let decide = |current: Option<&Candidate>| {
+        let record = BucketRecord::of(current).map_err(|error| damaged(&key, &error))?;
+        let record = record.filter(|it| it.stamp().id == stamp.id && it.epoch < stamp.epoch.0);
+        let Some(record) = record else { return Ok(DraftDecision::Keep(false)) };
+        let operation = sets.draw_operation();
+        if stamp.phase == BucketPhase::Deleted {
+            return Ok(DraftDecision::Write(Draft::tombstone(operation), true));
+        }
+        let record = BucketRecord { epoch: stamp.epoch.0 + 1, ..record };
+        Ok(DraftDecision::Write(Draft::record(operation, record.to_bytes()), true))
+    };
+    sets.update_registry(&key, decide).await
+}
+
+/// Creates a record for a bucket that has lost its own, and returns the new name.
+async fn register(
+    sets: &Sets,
+    buckets: &Buckets,
+    stamp: BucketStamp,
+) -> Result<String, StoreError> {
+    let name = format!("recovered-{}", stamp.id);
+    let mut record = BucketRecord::creating(stamp.id, "", sets.now_micros())
+        .owned_as(&Ownership::uniform(sets.layout().goal().0));
+    record.epoch = stamp.epoch.0 + 1;
+    record.phase = BucketPhase::Live as u32;
+    record.deadline_micros = 0;
+    if sets.level() >= ClusterLevel::VERSIONS {
+        // It is unknown whether the bucket has versions, and this state is right in both cases.
+        record.settings.insert(VERSIONING.to_owned(), "Suspended".to_owned());
+    }
+    let key = RegisterKey::bucket(&name);
+    let decide = |current: Option<&Candidate>| match BucketRecord::of(current) {
+        Ok(None) => {
+            Ok(DraftDecision::Write(Draft::record(sets.draw_operation(), record.to_bytes()), ()))
+        }
+        _ => Err(StoreError::BucketExists { bucket: name.clone() }),
+    };
+    sets.update_registry(&key, decide).await?;
+    buckets.install_stamp(record.stamp()).await?;
+    Ok(name)
+}
+
+/// Sends each drive the stamps that it lacks, so that nodes drop outdated buckets from their
+/// caches. A drive that misses one learns it from a later request.
+async fn spread(sets: &Sets, stamps: &StampsById) {
+    for set in sets.all() {
+        for (slot, table) in tables(set).await {
+            let known = newest_stamps([&table]);
+            let lacking = stamps.values().filter(|stamp| known.get(&stamp.id) != Some(stamp));
+            let requests: Vec<_> = lacking
+                .map(|stamp| (slot, DriveRequest::InstallBucket(set.drives.scope(*stamp))))
+                .collect();
+            for chunk in requests.chunks(STAMPS_AT_ONCE) {
+                set.drives.ask_slots(chunk.to_vec()).await;
+            }
+        }
+    }
+}

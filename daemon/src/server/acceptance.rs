@@ -1,0 +1,223 @@
+//! The part of `adminctl drive accept` that a node carries out on its own drives.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use holdfast_admin::reports::cluster::PeerList;
+use holdfast_drive::{
+    acceptance::{is_marked, lost_tail, set_marked},
+    host::supervisor::{NodeHandle, SeatReport, Trouble},
+};
+use holdfast_engine::Engine;
+use holdfast_types::{
+    DriveId, NodeIndex, RegisterKey,
+    view::{ACCEPT_COMMAND, AcceptOrder, InspectedDrive, LossKind, LossView},
+};
+use parking_lot::Mutex;
+
+use crate::{
+    drives::{
+        folder_contents::FolderContents,
+        folders::Folders,
+        incarnations::{self, Incarnations},
+    },
+    reconciler::Reconciler,
+};
+
+/// How long an order waits for drives that are being opened or closed.
+const BUSY_WAIT: Duration = Duration::from_secs(20);
+const BUSY_POLL: Duration = Duration::from_millis(50);
+
+/// Changes in one report, which must fit into one message between nodes.
+const CHANGES_PER_REPORT: usize = 32;
+
+/// Inspects, marks and opens the drives of this node.
+pub(crate) struct DriveAcceptance {
+    engine: Arc<Engine>,
+    me: NodeIndex,
+    drives: NodeHandle,
+    folders: Arc<Folders>,
+    incarnations: Arc<Incarnations>,
+    peers: PeerList,
+    /// The directories that have a mark, so that a status query never waits for a disk.
+    marked: Arc<Mutex<BTreeSet<String>>>,
+    /// One order runs at a time.
+    turn: tokio::sync::Mutex<()>,
+}
+
+/// A member of the cluster that belongs on this node.
+struct OwnDrive {
+    at: usize,
+    seat: SeatReport,
+    drive: DriveId,
+    set: u16,
+}
+
+impl DriveAcceptance {
+    /// Reads the marks of the reconciler's drives. Blocks.
+    pub(crate) fn new(reconciler: &Reconciler) -> Self {
+        let Reconciler { engine, me, drives, folders, incarnations, peers, .. } = reconciler;
+        // The disk of a drive that is still being opened may hang.
+        let paths = drives.seats().into_iter().filter(|seat| !seat.is_busy).map(|seat| seat.path);
+        Self {
+            engine: engine.clone(),
+            me: *me,
+            drives: drives.clone(),
+            folders: folders.clone(),
+            incarnations: incarnations.clone(),
+            peers: peers.clone(),
+            marked: Arc::new(Mutex::new(
+                paths.filter(|it| folders.is_being_accepted(it)).collect(),
+            )),
+            turn: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The problem to report while the command has not finished.
+    pub(crate) fn warning(&self) -> Option<String> {
+        (!self.marked.lock().is_empty()).then(|| {
+            format!(
+                "{ACCEPT_COMMAND} has not finished, so nodes may give different answers; if it \
+                 was interrupted, run it again"
+            )
+        })
+    }
+
+    /// Carries out an order. Only an inspection returns drives.
+    pub(crate) async fn carry_out(
+        &self,
+        order: AcceptOrder,
+    ) -> Result<Vec<InspectedDrive>, String> {
+        let _turn = self.turn.lock().await;
+        let mut own = self.own_drives().await;
+        match order {
+            AcceptOrder::Inspect => return self.inspect(own).await,
+            AcceptOrder::Mark(set) | AcceptOrder::Unmark(set) => {
+                own.retain(|it| it.set == set);
+                self.mark(own, order == AcceptOrder::Mark(set)).await?;
+            }
+            AcceptOrder::Open(drives) => {
+                own.retain(|it| drives.contains(&it.drive) && it.is_refused());
+                self.open(&own).await?;
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// This node's drives, once none is being opened or closed. The copy of a drive that was last
+    /// opened on another node is not one of them (INV-MEMBER-4).
+    async fn own_drives(&self) -> Vec<OwnDrive> {
+        let idle = async {
+            while self.drives.seats().iter().any(|seat| seat.is_busy) {
+                tokio::time::sleep(BUSY_POLL).await;
+            }
+        };
+        // A drive that hangs is reported as out of service.
+        let _ = tokio::time::timeout(BUSY_WAIT, idle).await;
+        let layout = self.engine.membership.current_layout();
+        let own = |(at, seat): (usize, SeatReport)| {
+            let drive = seat.drive.filter(|_| !seat.is_busy)?;
+            self.incarnations.place_of(&layout, drive).filter(|(node, _)| *node == self.me)?;
+            Some(OwnDrive { at, seat, drive, set: layout.slot_of(drive)?.0.index.0 })
+        };
+        self.drives.seats().into_iter().enumerate().filter_map(own).collect()
+    }
+
+    async fn inspect(&self, own: Vec<OwnDrive>) -> Result<Vec<InspectedDrive>, String> {
+        let node = self.engine.membership.current_layout().nodes[self.me.get()].url.clone();
+        let folders = self.folders.clone();
+        let marked = self.marked.clone();
+        let inspect = move || {
+            let mut reports = Vec::new();
+            for drive in own {
+                let mut report = drive.inspect(&folders, &node)?;
+                if !report.is_marked {
+                    // The marked drive may have been replaced.
+                    marked.lock().remove(&drive.seat.path);
+                }
+                let changes = std::mem::take(&mut report.changes);
+                reports.push(report.clone());
+                for chunk in changes.chunks(CHANGES_PER_REPORT) {
+                    reports.push(InspectedDrive { changes: chunk.to_vec(), ..report.clone() });
+                }
+            }
+            Ok(reports)
+        };
+        holdfast_blocking::spawn(inspect).await.expect("reading a log does not panic")
+    }
+
+    async fn mark(&self, own: Vec<OwnDrive>, has_begun: bool) -> Result<(), String> {
+        let folders = self.folders.clone();
+        let marked = self.marked.clone();
+        let write = move || {
+            for drive in own {
+                let path = &drive.seat.path;
+                // An empty drive gets no mark, because that would keep it from being replaced.
+                if drive.seat.serves || !drive.inspect(&folders, "")?.loss.is_empty() {
+                    let disk = folders.storage().open(path);
+                    disk.and_then(|disk| set_marked(&*disk, has_begun))
+                        .map_err(|error| format!("cannot write to drive {path}: {error}"))?;
+                }
+                match has_begun {
+                    true => marked.lock().insert(path.clone()),
+                    false => marked.lock().remove(path),
+                };
+            }
+            Ok(())
+        };
+        holdfast_blocking::spawn(write).await.expect("writing a file does not panic")
+    }
+
+    async fn open(&self, refused: &[OwnDrive]) -> Result<(), String> {
+        // The new open counts must exceed those that any node remembers (INV-MEMBER-3).
+        let peers = self.peers.now();
+        incarnations::exchange(&self.incarnations, &peers, &[], incarnations::TIMEOUT).await;
+        for OwnDrive { at, seat, drive, .. } in refused {
+            tracing::warn!(path = seat.path, %drive, "an operator accepted a drive as it is");
+            self.drives.accept(*at, *drive).await;
+        }
+        self.own_drives().await;
+        let seats = self.drives.seats();
+        let closed = refused.iter().map(|it| &seats[it.at]).find(|seat| !seat.serves);
+        closed.map_or(Ok(()), |seat| Err(format!("{}: {}", seat.path, seat.reason)))
+    }
+}
+
+impl OwnDrive {
+    const fn is_refused(&self) -> bool {
+        !self.seat.serves && matches!(self.seat.trouble, Trouble::Amnesic | Trouble::Unread)
+    }
+
+    /// Blocks.
+    fn inspect(&self, folders: &Folders, node: &str) -> Result<InspectedDrive, String> {
+        let path = &self.seat.path;
+        let place = format!("{node}{path}");
+        let mut report = InspectedDrive { drive: self.drive, place, ..InspectedDrive::default() };
+        if !self.seat.serves {
+            // Only a survey tells an empty disk from one that is not mounted.
+            let mut surveyed = folders.survey().into_iter();
+            report.is_empty =
+                surveyed.any(|it| it.path == *path && it.found == FolderContents::Blank);
+        }
+        if report.is_empty || !(self.seat.serves || self.is_refused()) {
+            return Ok(report);
+        }
+        let disk = folders.storage().open(path).map_err(|error| error.to_string())?;
+        report.is_marked = is_marked(&*disk);
+        if self.seat.serves {
+            return Ok(report);
+        }
+        let Some(tail) = lost_tail(&disk, self.drive).map_err(|error| error.to_string())? else {
+            return Ok(InspectedDrive { is_empty: true, ..report });
+        };
+        report.loss = match (tail.batches, self.seat.trouble) {
+            (0, Trouble::Unread) => "bad sectors may hide the last writes in its log".to_owned(),
+            (0, _) => "it is an older copy, and lacks all later changes".to_owned(),
+            (batches, _) => format!("its log is damaged, and loses its last {batches} batches"),
+        };
+        let registers =
+            tail.registers.iter().filter_map(|it| RegisterKey::decode_register(it).ok());
+        let change = |(key, version)| LossView::of(&key, version, LossKind::ChangeLost);
+        report.changes = registers.map(change).collect();
+        Ok(report)
+    }
+}

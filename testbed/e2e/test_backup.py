@@ -1,0 +1,433 @@
+"""The steps of docs/backup.md, and `adminctl drive accept` after damage (INV-ACCEPT-1)."""
+
+import base64
+import json
+import os
+import random
+import re
+import shutil
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from botocore.exceptions import ClientError
+from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
+
+ROOT = ("backupadmin", "backup-password")
+SECRETS = {
+    "HOLDFAST_ROOT_USER": ROOT[0],
+    "HOLDFAST_ROOT_PASSWORD": ROOT[1],
+    "HOLDFAST_CLUSTER_SECRET": "5e" * 32,
+    "HOLDFAST_KMS_KEY": "backup:" + base64.b64encode(bytes(range(32))).decode(),
+}
+SETTINGS = {
+    "HOLDFAST_CONSOLE_ADDRESS": "off",
+    "HOLDFAST_READ_CACHE": "off",
+    "HOLDFAST_MEMORY": "2GiB",
+    "HOLDFAST_SCALE": "1/64",
+}
+COMMAND = "adminctl drive accept"
+# With this, a block of a sorted run holds about five keys.
+PADDING = {"padding": "p" * 1500}
+
+
+class Nodes:
+    """Nodes that are started one by one, because they may not become ready."""
+
+    def __init__(self, folder, count, drives):
+        self.folder = folder
+        self.all = range(count)
+        self.drives = range(drives)
+        self.ports = [free_port() for _ in self.all]
+        self.running = {}
+
+    def data(self, node):
+        return self.folder / f"node{node}" / "data"
+
+    def url(self, node):
+        return f"http://127.0.0.1:{self.ports[node]}"
+
+    def start(self, *nodes):
+        hosts = [self.url(node) if len(self.all) > 1 else "" for node in self.all]
+        volumes = [f"{hosts[n]}{self.data(n)}/{d}" for d in self.drives for n in self.all]
+        for node in nodes or self.all:
+            for drive in self.drives:
+                (self.data(node) / str(drive)).mkdir(parents=True, exist_ok=True)
+            address = f"127.0.0.1:{self.ports[node]}"
+            arguments = ["server", "--address", address, "--allow-root-disk", *volumes]
+            self.running[node] = Daemon(self.data(node).parent, *arguments, env=SECRETS | SETTINGS)
+        for node in nodes or self.all:
+            until("it should respond", lambda n=node: self.admin("drive", "list", node=n).stdout)
+
+    def stop(self, *nodes, how=signal.SIGTERM):
+        for node in nodes or list(self.running):
+            self.running.pop(node).stop(how)
+
+    def wait_healthy(self):
+        for node in self.all:
+            wait_ready(self.running[node], self.ports[node])
+            until("drives should serve", lambda n=node: set(self.states(n)) == {"healthy"})
+
+    def wait_healed(self):
+        def is_healed():
+            self.admin("heal", "start")
+            nodes = self.ask("heal", "status")
+            return all(worker["left"] == 0 for node in nodes for worker in node["workers"])
+
+        until("healing should end", is_healed, details=lambda: self.ask("heal", "status"))
+
+    def states(self, node=0):
+        return [drive["state"] for drive in self.ask("drive", "list", node=node)]
+
+    def admin(self, *words, node=0):
+        command = [BIN / "adminctl", "--endpoint", self.url(node), *words]
+        return run(*command, env=os.environ | SECRETS, check=False, input="")
+
+    def ask(self, *words, node=0):
+        done = self.admin("--json", *words, node=node)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return json.loads(done.stdout)
+
+    def accept(self, *flags):
+        """Returns the outcomes by bucket and key."""
+        self.wait_connected()
+        losses = self.ask("drive", "accept", "--yes", *flags)["losses"]
+        self.wait_healthy()
+        losses.sort(key=lambda loss: loss["outcome"] == "lost")
+        return {(loss["bucket"], loss["key"]): loss["outcome"] for loss in losses}
+
+    def wait_connected(self):
+        def obstacles():
+            return self.ask("drive", "accept", "--dry-run", "--restored")["obstacles"]
+
+        until("all nodes should report", lambda: not obstacles(), details=obstacles)
+
+    def s3(self, node=0):
+        return client(self.url(node), *ROOT)
+
+    def back_up(self, node):
+        self.wait_healed()
+        self.stop(node)
+        run("cp", "-a", "--sparse=always", self.data(node), self.folder / f"backup{node}")
+        self.start(node)
+        self.wait_healthy()
+
+    def restore(self, *nodes):
+        for node in nodes or self.all:
+            shutil.rmtree(self.data(node))
+            run("cp", "-a", "--sparse=always", self.folder / f"backup{node}", self.data(node))
+
+    def put(self, key, size, bucket="data", **options):
+        body = random.randbytes(size)
+        self.s3().put_object(Bucket=bucket, Key=key, Body=body, **options)
+        return {key: body}
+
+    def put_parts(self, key):
+        s3 = self.s3()
+        where = {"Bucket": "data", "Key": key}
+        where["UploadId"] = s3.create_multipart_upload(**where)["UploadId"]
+        body = random.randbytes(600_000)
+        part = {"PartNumber": 1, "ETag": s3.upload_part(**where, PartNumber=1, Body=body)["ETag"]}
+        s3.complete_multipart_upload(**where, MultipartUpload={"Parts": [part]})
+        return {key: body}
+
+    def assert_contents(self, expected, bucket="data"):
+        for node in self.running:
+            s3 = self.s3(node)
+            assert keys_of(s3, bucket) == sorted(expected), node
+            for key, body in expected.items():
+                is_intact = s3.get_object(Bucket=bucket, Key=key)["Body"].read() == body
+                assert is_intact, (node, key)
+
+
+@pytest.fixture
+def form(folder):
+    formed = []
+
+    def form_one(count, drives):
+        formed.append(nodes := Nodes(folder, count, drives))
+        nodes.start()
+        nodes.wait_healthy()
+        nodes.s3().create_bucket(Bucket="data")
+        return nodes
+
+    yield form_one
+    for nodes in formed:
+        nodes.stop(how=signal.SIGKILL)
+
+
+def keys_of(s3, bucket="data"):
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    return [item["Key"] for page in pages for item in page.get("Contents", [])]
+
+
+def error_of(call, **arguments):
+    try:
+        call(**arguments)
+    except ClientError as error:
+        return str(error.response)
+    return ""
+
+
+def assert_command_is_named(nodes):
+    s3 = nodes.s3()
+
+    def texts():
+        commands = [["status"], ["drive", "list"]]
+        outputs = [nodes.admin(*words).stdout for words in commands]
+        return [*outputs, error_of(keys_of, s3=s3) or error_of(s3.create_bucket, Bucket="probe")]
+
+    until("errors should name it", lambda: all(COMMAND in it for it in texts()), details=texts)
+    assert "abandon" not in str(texts())
+
+
+def flip(path, offset):
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, offset)[0] ^ 1]), offset)
+
+
+def damage_first(files, text):
+    path = next(path for path in sorted(files) if text in path.read_bytes())
+    flip(path, path.read_bytes().index(text))
+
+
+def test_copies_taken_node_by_node_restore_on_other_hosts(form):
+    """INV-ACCEPT-2. Each change after the third copy is on 2 of 8 drives, and objects need 4."""
+    nodes = form(4, 2)
+    s3 = nodes.s3()
+    expected = nodes.put("small", 100) | nodes.put("replaced", 400_000) | nodes.put_parts("parts")
+    expected |= nodes.put("encrypted", 90_000, ServerSideEncryption="aws:kms")
+    expected |= nodes.put("tagged", 400_000)
+    nodes.put("deleted", 1000)
+    s3.create_bucket(Bucket="removed")
+    added = nodes.admin("user", "add", "alice", "--policy", "readwrite").stdout
+    nodes.back_up(0)
+    nodes.s3().create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    held = nodes.put("held", 90_000, "locked", ObjectLockLegalHoldStatus="ON")
+    nodes.back_up(1)
+    expected |= nodes.put("halfway", 400_000) | nodes.put("halfway-small", 30_000)
+    expected |= nodes.put_parts("halfway-parts")
+    nodes.back_up(2)
+    s3 = nodes.s3()
+
+    def has_full_width():
+        # A narrower encoding, as just after a restart, could be restored from the last copy.
+        nodes.put("late", 400_000)
+        return nodes.ask("object", "locate", "data", "late")["data_shards"] == 4
+
+    until("writes should reach all drives", has_full_width)
+    nodes.put("replaced", 400_000)
+    nodes.put_parts("parts")
+    nodes.put("held", 90_000, "locked", ObjectLockLegalHoldStatus="ON")
+    tags = [{"Key": "kept", "Value": "yes"}]
+    s3.put_object_tagging(Bucket="data", Key="tagged", Tagging={"TagSet": tags})
+    s3.delete_object(Bucket="data", Key="deleted")
+    s3.delete_bucket(Bucket="removed")
+    s3.create_bucket(Bucket="newest")
+    nodes.back_up(3)
+    nodes.stop()
+
+    nodes.restore()
+    nodes.ports = [free_port() for _ in nodes.all]
+    nodes.start(3)
+    nodes.start(0, 1, 2)
+    losses = nodes.accept("--restored")
+
+    assert {name: it for name, it in losses.items() if "multipart upload" not in name[1]} == {
+        ("data", "late"): "lost",
+        ("data", "parts"): "reverted",
+        ("data", "replaced"): "reverted",
+        ("locked", "held"): "lost",
+    }
+    nodes.assert_contents(expected)
+    nodes.assert_contents(held, "locked")
+    for node in nodes.all:
+        s3 = nodes.s3(node)
+        assert [it["Name"] for it in s3.list_buckets()["Buckets"]] == ["data", "locked", "newest"]
+        assert s3.get_object_tagging(Bucket="data", Key="tagged")["TagSet"] == tags
+    alice = client(nodes.url(1), "alice", re.search(r"secret key: (\S+)", added)[1])
+    until("users should be restored", lambda: not error_of(alice.head_bucket, Bucket="data"))
+    alice.delete_object(Bucket="data", Key="small")
+    del expected["small"]
+    expected |= nodes.put("late", 1000)
+    assert "nothing to accept" in nodes.admin("drive", "accept").stdout
+    nodes.wait_healed()
+    nodes.stop(3)
+    nodes.assert_contents(expected)
+
+
+def test_a_drive_that_its_set_can_rebuild_is_not_accepted(form):
+    nodes = form(4, 1)
+    nodes.back_up(3)
+    expected = nodes.put("later", 100_000)
+    outdated = next(it for it in nodes.ask("drive", "list") if it["node"] == nodes.url(3))["drive"]
+    nodes.stop(2, 3)
+    nodes.restore(3)
+    nodes.start(3)
+    refused = nodes.admin("drive", "accept", "--yes")
+    assert refused.returncode == 1
+    assert f"no report from {nodes.url(2)}" in refused.stdout
+    nodes.start(2)
+    nodes.wait_connected()
+    assert json.loads(nodes.admin("--json", "drive", "accept", "--yes").stdout)["plans"] == []
+    nodes.wait_healthy()
+    assert outdated not in [it["drive"] for it in nodes.ask("drive", "list")]
+    nodes.assert_contents(expected)
+
+
+@pytest.mark.parametrize(("drives", "damaged"), [(1, 1), (4, 3)])
+def test_a_log_is_accepted_up_to_its_gap(form, drives, damaged):
+    nodes = form(1, drives)
+    expected = nodes.put("before", 300_000) | nodes.put("replaced", 20_000)
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+    for key in ("in-the-gap", "replaced", "after"):
+        nodes.put(key, 20_000)
+
+    def segments(drive):
+        return list(nodes.data(0).glob(f"{drive}/log/*.seg"))
+
+    def is_settled(drive):
+        return sum(path.read_bytes().count(b"after\0\1") for path in segments(drive)) > 1
+
+    until("the last write should be settled", lambda: all(map(is_settled, nodes.drives)))
+    nodes.stop(how=signal.SIGKILL)
+    for drive in range(damaged):
+        damage_first(segments(drive), b"in-the-gap")
+    nodes.start()
+    assert_command_is_named(nodes)
+    assert COMMAND in nodes.running[0].output()
+    unconfirmed = nodes.admin("drive", "accept")
+    assert unconfirmed.returncode != 0
+    assert unconfirmed.stdout.count("its log is damaged") == damaged
+    assert nodes.states().count("faulty") == damaged
+    assert not is_ready(nodes.ports[0])
+
+    losses = nodes.accept()
+
+    reported = {key for bucket, key in losses if bucket == "data"}
+    assert reported == {"in-the-gap", "replaced", "after"}
+    nodes.assert_contents(expected)
+    expected |= nodes.put("after", 300_000)
+    nodes.stop(how=signal.SIGKILL)
+    nodes.start()
+    nodes.wait_healthy()
+    nodes.assert_contents(expected)
+
+
+def test_an_object_whose_blocks_were_reused_behind_the_gap_is_reported(form):
+    nodes = form(1, 1)
+    start = nodes.put("freed", 300_000)["freed"][:32]
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+    nodes.put("in-the-gap", 10)
+    nodes.s3().delete_object(Bucket="data", Key="freed")
+
+    def is_reused():
+        nodes.put(f"filler-{random.random()}", 300_000)
+        return not any(start in path.read_bytes() for path in nodes.data(0).glob("0/volumes/*"))
+
+    until("the blocks should be reused", is_reused)
+    nodes.stop(how=signal.SIGKILL)
+    damage_first(nodes.data(0).glob("0/log/*.seg"), b"in-the-gap")
+    nodes.start()
+    if nodes.accept()["data", "freed"] != "lost":
+        until("a scrub should find it", lambda: "freed" in nodes.admin("quarantine", "list").stdout)
+    nodes.s3().delete_object(Bucket="data", Key="freed")
+    nodes.assert_contents({})
+
+
+def test_an_unfinished_command_is_reported_after_a_restart_and_can_be_repeated(form):
+    nodes = form(1, 4)
+    expected = nodes.put("kept", 1000)
+    nodes.admin("drive", "offline", nodes.data(0) / "3")
+    failed = nodes.admin("drive", "accept", "--restored", "--yes")
+    assert failed.returncode == 1
+    assert str(nodes.data(0) / "3") in failed.stdout
+    nodes.stop(how=signal.SIGKILL)
+    nodes.start()
+    nodes.wait_healthy()
+    assert "has not finished" in nodes.admin("status").stdout
+    assert nodes.accept() == {}
+    assert "has not finished" not in nodes.admin("status").stdout
+    nodes.assert_contents(expected)
+
+
+@pytest.mark.parametrize(("drives", "damaged"), [(1, 1), (4, 3)])
+def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives, damaged):
+    nodes = form(1, drives)
+    keys = [f"{number:03}-of-{number:03}" for number in range(80, 130)]
+    for body in (b"old", b"new"):
+        s3 = nodes.s3()
+
+        def put(key, s3=s3, body=body):
+            s3.put_object(Bucket="data", Key=key, Body=body * 3000, Metadata=PADDING)
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(put, keys if body == b"old" else keys[10:40]))
+        nodes.wait_healed()
+        nodes.stop()
+        nodes.start()
+        nodes.wait_healthy()
+    nodes.stop()
+    for drive in range(damaged):
+        runs = nodes.data(0).glob(f"{drive}/runs/*.run")
+        damage_first([max(it for it in runs if b"-of-100" in it.read_bytes())], b"-of-100")
+    nodes.start()
+    assert_command_is_named(nodes)
+    assert "may be lost with a key range" in nodes.admin("drive", "accept", "--dry-run").stdout
+
+    nodes.accept()
+
+    left = keys_of(nodes.s3())
+    assert set(keys[:10] + keys[30:]) <= set(left)
+    assert drives > 1 or keys[20] not in left
+    expected = {key: (b"new" if key in keys[10:40] else b"old") * 3000 for key in left}
+    expected |= nodes.put(keys[20], 10)
+    nodes.s3().delete_object(Bucket="data", Key=keys[21])
+    expected.pop(keys[21], None)
+    nodes.stop(how=signal.SIGKILL)
+    nodes.start()
+    nodes.wait_healthy()
+    nodes.assert_contents(expected)
+
+
+def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):
+    nodes = form(1, 1)
+    # Two large records give the second one a block of its own.
+    nodes.s3().create_bucket(Bucket="before")
+    tags = [{"Key": str(number), "Value": "v" * 250} for number in range(40)]
+    for bucket in ("before", "data"):
+        nodes.s3().put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags})
+    expected = nodes.put("small", 1000) | nodes.put("large", 300_000)
+    nodes.stop()
+    damage_first(nodes.data(0).glob("0/runs/*.run"), b"data\0\1")
+    nodes.start()
+    assert_command_is_named(nodes)
+    [((bucket, _), outcome)] = nodes.accept().items()
+    assert outcome == "renamed"
+    nodes.assert_contents(expected, bucket)
+    nodes.s3().create_bucket(Bucket="data")
+
+
+@pytest.mark.long("CI restores a complete backup, and starts the newest copy first")
+@pytest.mark.parametrize("missing", [0, 1])
+def test_a_backup_restores_oldest_first_and_without_one_node(form, missing):
+    nodes = form(4, 2)
+    expected = nodes.put("small", 100) | nodes.put("large", 400_000)
+    for node in nodes.all:
+        nodes.back_up(node)
+        expected |= nodes.put(f"after-{node}", 400_000) if node < 3 else {}
+    nodes.stop()
+    nodes.restore()
+    if missing:
+        shutil.rmtree(nodes.data(3))
+    for node in nodes.all:
+        nodes.start(node)
+    losses = nodes.accept("--restored")
+    assert {key for _, key in losses} <= {"after-1", "after-2"}
+    if missing:
+        del expected["after-2"]
+    nodes.assert_contents({key: it for key, it in expected.items() if ("data", key) not in losses})
