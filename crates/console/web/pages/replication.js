@@ -97,13 +97,15 @@ function addDestination() {
     deletes.checked = kind.value === "replica";
   });
   async function submit() {
-    const [, endpoint, remote] = /^(https?:\/\/[^/]+)\/([^/]+)\/?$/i.exec(url.value.trim()) ?? [];
+    const parts = /^(https?:\/\/[^/]+)\/([^/]+)\/?(.*)$/i.exec(url.value.trim());
+    const [, endpoint, remote, remotePrefix] = parts ?? [];
     if (!remote) throw new Error("The URL must have the form http(s)://HOST[:PORT]/BUCKET");
     const mirror = kind.value === "mirror";
     const body = JSON.stringify({
       bucket: bucket.value.trim(),
       endpoints: [endpoint],
       remote_bucket: remote,
+      remote_prefix: remotePrefix,
       access_key: accessKey.value.trim(),
       secret_key: secretKey.value,
       prefix: prefix.value || null,
