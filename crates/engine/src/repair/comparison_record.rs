@@ -43,6 +43,9 @@ pub(super) struct PassRecord {
     /// The first register that has not been compared.
     pub(super) position: Vec<u8>,
     pub(super) totals: ComparisonView,
+    /// Whether the next pass was requested before this one finished. It then continues the counts
+    /// of healed entries, which an operator would otherwise never see.
+    pub(super) is_continued: bool,
     /// Losses that no drive had recorded. The registers after `position` probably have them too.
     pub(super) expected: Shortfalls,
     /// The entries that could not be healed.

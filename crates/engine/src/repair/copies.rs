@@ -22,13 +22,13 @@ use crate::{
 
 use super::comparison_record::ComparisonRecord;
 
-/// What an operator reads about a [`Fate::Disputed`] version.
+/// What an operator reads about a [`EntryFate::Disputed`] version.
 pub(super) const DISPUTED: &str = "only some drives have this version, and the others may have \
     deleted it; keep it with `adminctl quarantine restore`, or delete it with an S3 client";
 
 /// What became of a settled entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
+pub(super) enum EntryFate {
     /// It is the register's value, and belongs on every drive.
     Live,
     /// A write quorum has deleted it and purged the tombstone.
@@ -40,7 +40,7 @@ pub(super) enum Fate {
 }
 
 /// The highest settled entry of a register. All masks are by shard.
-pub(super) struct Copies {
+pub(super) struct EntryCopies {
     pub(super) head: Candidate,
     /// The drives that replied and count.
     pub(super) seen: HolderMask,
@@ -50,7 +50,7 @@ pub(super) struct Copies {
     pub(super) outdated: HolderMask,
 }
 
-impl Copies {
+impl EntryCopies {
     /// Queries all online drives. `None` if the register has no settled entry.
     pub(super) async fn read(register: &RegisterAt) -> Result<Option<Self>, StoreError> {
         let RegisterAt { drives, route, scope, version } = register;
@@ -104,17 +104,17 @@ impl Copies {
     pub(super) async fn evaluate(
         set: &Set,
         register: &RegisterAt,
-    ) -> Result<Option<(Self, Fate)>, StoreError> {
+    ) -> Result<Option<(Self, EntryFate)>, StoreError> {
         let Some(copies) = Self::read(register).await? else { return Ok(None) };
-        if copies.fate(set.quorum(), |_| None) == Fate::Live {
-            return Ok(Some((copies, Fate::Live)));
+        if copies.fate(set.quorum(), |_| None) == EntryFate::Live {
+            return Ok(Some((copies, EntryFate::Live)));
         }
         let restored_floor = ComparisonRecord::read(set).await?.restored_floor;
         let floors = purge_floors(set).await;
         // Read after the floors: a witness can then no longer be about to accept the entry.
         let Some(copies) = Self::read(register).await? else { return Ok(None) };
         if restored_floor.is_some_and(|floor| copies.head.entry.ballot.time.0 > floor) {
-            return Ok(Some((copies, Fate::Live)));
+            return Ok(Some((copies, EntryFate::Live)));
         }
         let fate = copies.fate(set.quorum(), |shard| floors[register.route.slot_of(shard)]);
         Ok(Some((copies, fate)))
@@ -126,7 +126,7 @@ impl Copies {
     }
 
     /// A drive whose floor is unknown may be a witness, but proves nothing.
-    fn fate(&self, quorum: Quorum, floor_of: impl Fn(u8) -> Option<Ballot>) -> Fate {
+    fn fate(&self, quorum: Quorum, floor_of: impl Fn(u8) -> Option<Ballot>) -> EntryFate {
         let Candidate { entry, holders, .. } = &self.head;
         let may_be_witness = |shard: &u8| floor_of(*shard).is_none_or(|it| it >= entry.ballot);
         let witnesses = self.blank().iter().filter(may_be_witness);
@@ -137,15 +137,15 @@ impl Copies {
             || witnesses.is_empty()
             || witnesses.count() + hidden < quorum.read()
         {
-            return Fate::Live;
+            return EntryFate::Live;
         }
         if unseen > 0 || witnesses.iter().any(|shard| floor_of(shard).is_none()) {
-            return Fate::Undecided;
+            return EntryFate::Undecided;
         }
         let is_readable = (1..=holders.count()).contains(&entry.body_shards());
         let is_proven = witnesses.count() >= quorum.write()
             && witnesses.intersection(self.named).count() >= quorum.read();
-        if is_proven && !is_readable { Fate::Purged } else { Fate::Disputed }
+        if is_proven && !is_readable { EntryFate::Purged } else { EntryFate::Disputed }
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
     /// The fate of an entry without a body. Each letter is a drive: `h` holds the entry, `w` is a
     /// witness, `m` is a witness that never had it, `b` has a lower floor, `u` an unknown floor,
     /// `o` an older entry, and `-` is offline.
-    fn fate(drives: &str) -> Fate {
+    fn fate(drives: &str) -> EntryFate {
         let mask = |letters: &str| {
             let found = (0..).zip(drives.chars()).filter(|(_, it)| letters.contains(*it));
             found.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard))
@@ -194,7 +194,7 @@ mod tests {
         };
         let head = Candidate { holders: mask("h"), ..Candidate::new(VersionId::NULL, entry) };
         let copies =
-            Copies { head, seen: mask("hwmbuo"), named: mask("hwbuo-"), outdated: mask("o") };
+            EntryCopies { head, seen: mask("hwmbuo"), named: mask("hwbuo-"), outdated: mask("o") };
         copies.fate(Quorum::of(drives.len() as u8), |shard| {
             match drives.as_bytes()[shard as usize] {
                 b'b' => Some(Ballot::ZERO),
@@ -207,11 +207,11 @@ mod tests {
     /// INV-PURGE-3.
     #[test]
     fn only_a_write_quorum_of_witnesses_proves_a_delete() {
-        let cases: [(Fate, &[&str]); 4] = [
-            (Fate::Live, &["h", "hb", "hhhw", "hbbb", "hooo", "hhw-", "hhbw"]),
-            (Fate::Purged, &["hww", "hwww", "hwwm", "hhwwwwww", "hhhhwwwwwwwwwwww"]),
-            (Fate::Disputed, &["hw", "hhww", "hwwb", "hhhwwmmm", "hhhhhwwwwwwwwwww"]),
-            (Fate::Undecided, &["hww-", "hw--", "hwwu"]),
+        let cases: [(EntryFate, &[&str]); 4] = [
+            (EntryFate::Live, &["h", "hb", "hhhw", "hbbb", "hooo", "hhw-", "hhbw"]),
+            (EntryFate::Purged, &["hww", "hwww", "hwwm", "hhwwwwww", "hhhhwwwwwwwwwwww"]),
+            (EntryFate::Disputed, &["hw", "hhww", "hwwb", "hhhwwmmm", "hhhhhwwwwwwwwwww"]),
+            (EntryFate::Undecided, &["hww-", "hw--", "hwwu"]),
         ];
         for (expected, all) in cases {
             for drives in all {

@@ -26,7 +26,7 @@ use crate::{
 };
 
 use super::{
-    copies::{Copies, Fate},
+    copies::{EntryCopies, EntryFate},
     part_repair::PartRepair,
 };
 
@@ -188,15 +188,15 @@ impl EntryRepair<'_> {
         let RegisterAt { route, scope, version, .. } = self.register;
         let operation = self.candidate.entry.operation;
         if evidence == Evidence::Verified {
-            let copies = Copies::read(self.register).await?;
+            let copies = EntryCopies::read(self.register).await?;
             return Ok(copies.is_some_and(|copies| copies.head.entry.operation == operation));
         }
         let found = still_there(self.set, *scope, (&route.key, *version), operation).await?;
         let Some((_, found)) = found else { return Ok(false) };
         if found.holders.count() < self.set.quorum().read()
             && let Some((copies, fate)) =
-                Box::pin(Copies::evaluate(self.set, self.register)).await?
-            && fate != Fate::Live
+                Box::pin(EntryCopies::evaluate(self.set, self.register)).await?
+            && fate != EntryFate::Live
             && refused.iter().any(|shard| copies.seen.has(*shard))
         {
             let message = "a version that only some drives have may have been deleted; run \

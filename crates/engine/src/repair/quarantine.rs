@@ -34,7 +34,7 @@ use crate::{
 
 use super::{
     census::Census,
-    copies::{Copies, DISPUTED, Fate},
+    copies::{DISPUTED, EntryCopies, EntryFate},
     healer::{EntryRepair, still_there},
     part_repair::PartRepair,
     stamps::Stamps,
@@ -344,10 +344,10 @@ impl Quarantine {
         let lacking = HolderMask(set.drives.seen(&route).up.0 & !census.whole.0);
         let register = &RegisterAt { drives: set.drives.clone(), route, scope, version };
         // A read quorum can miss a version that few drives hold.
-        let copies = Copies::evaluate(set, register).await?;
+        let copies = EntryCopies::evaluate(set, register).await?;
         let tried = match copies.filter(|(it, _)| it.head.entry.operation == entry.operation) {
             Some(_) if lacking.is_empty() => Ok(()),
-            Some((copies, fate)) if fate == Fate::Live || by == RetriedBy::Operator => {
+            Some((copies, fate)) if fate == EntryFate::Live || by == RetriedBy::Operator => {
                 let repair = EntryRepair { set, register, candidate: &copies.head };
                 repair.restore_verified(census.whole, lacking).await
             }

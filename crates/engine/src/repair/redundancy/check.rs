@@ -13,7 +13,7 @@ use crate::{
     repair::{
         census::Census,
         comparison_record::Shortfall,
-        copies::{Copies, DISPUTED, Fate},
+        copies::{DISPUTED, EntryCopies, EntryFate},
         healer::EntryRepair,
         quarantine::{Quarantine, QuarantinedVersion},
         stamps::Stamps,
@@ -53,7 +53,7 @@ pub(super) enum Outcome {
 
 /// The shards of an entry at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ShardCount {
+pub(super) struct SpareShards {
     /// Intact shards beyond the needed ones, on the drives that replied.
     pub(super) spare: i32,
     /// The drives that did not reply count as holders here.
@@ -64,7 +64,7 @@ pub(super) struct ShardCount {
 pub(super) struct Checked {
     pub(super) outcome: Outcome,
     /// Before and after healing; `None` for deleted entries.
-    pub(super) shards: Option<[ShardCount; 2]>,
+    pub(super) shards: Option<[SpareShards; 2]>,
     /// Whether a drive lacked the entry although it was recorded as a holder.
     pub(super) was_unrecorded: bool,
     /// The drives that did not reply, or do not count.
@@ -105,7 +105,7 @@ impl RegisterCheck<'_> {
     }
 
     async fn attempt(&self, register: &RegisterAt) -> Result<Option<Checked>, StoreError> {
-        let Some((copies, mut fate)) = Copies::evaluate(self.set, register).await? else {
+        let Some((copies, mut fate)) = EntryCopies::evaluate(self.set, register).await? else {
             return Ok(None);
         };
         let entry = &copies.head.entry;
@@ -126,24 +126,24 @@ impl RegisterCheck<'_> {
             was_unrecorded: forgetful & before.heard.0 & !before.whole.0 != 0,
             unseen: register.drives.n() - copies.seen.intersection(before.heard).count(),
         };
-        if fate == Fate::Purged {
+        if fate == EntryFate::Purged {
             if self.repeat_delete(register, &copies).await? {
                 return Ok(Some(Checked { outcome: Outcome::Removed, ..checked }));
             }
-            fate = Fate::Disputed;
+            fate = EntryFate::Disputed;
         }
         let lacking = HolderMask(due.0 & before.heard.0 & !before.whole.0);
         let mut after = before.clone();
         if !lacking.is_empty() {
             let why = match fate {
-                Fate::Live => self.heal(register, &copies, before.whole, lacking).await?,
-                Fate::Undecided => {
+                EntryFate::Live => self.heal(register, &copies, before.whole, lacking).await?,
+                EntryFate::Undecided => {
                     "it may have been deleted; all drives must be online and upgraded".to_owned()
                 }
-                Fate::Purged | Fate::Disputed => DISPUTED.to_owned(),
+                EntryFate::Purged | EntryFate::Disputed => DISPUTED.to_owned(),
             };
             after = self.count(register, entry).await?;
-            let now = Copies::read(register).await?;
+            let now = EntryCopies::read(register).await?;
             if now.is_none_or(|now| now.head.entry.operation != entry.operation) {
                 return Ok(None);
             }
@@ -160,7 +160,7 @@ impl RegisterCheck<'_> {
     async fn heal(
         &self,
         register: &RegisterAt,
-        copies: &Copies,
+        copies: &EntryCopies,
         whole: HolderMask,
         lacking: HolderMask,
     ) -> Result<String, StoreError> {
@@ -190,12 +190,12 @@ impl RegisterCheck<'_> {
         &self,
         register: &RegisterAt,
         entry: &Entry,
-        fate: Fate,
+        fate: EntryFate,
         census: &Census,
         why: String,
     ) -> Outcome {
-        let is_lost = census.is_lost() && fate != Fate::Undecided;
-        if is_lost || fate == Fate::Disputed {
+        let is_lost = census.is_lost() && fate != EntryFate::Undecided;
+        if is_lost || fate == EntryFate::Disputed {
             let now = register.drives.clock.wall_micros();
             let version = QuarantinedVersion::new(entry.operation, now, census, why.clone());
             self.quarantine.enter(register.route.key.clone(), register.version, version);
@@ -209,7 +209,7 @@ impl RegisterCheck<'_> {
     async fn repeat_delete(
         &self,
         register: &RegisterAt,
-        copies: &Copies,
+        copies: &EntryCopies,
     ) -> Result<bool, StoreError> {
         let RegisterAt { drives, route, version, .. } = register;
         let deleted = &copies.head.entry;
@@ -247,12 +247,12 @@ impl RegisterCheck<'_> {
     }
 }
 
-fn shards(register: &RegisterAt, census: &Census) -> ShardCount {
+fn shards(register: &RegisterAt, census: &Census) -> SpareShards {
     let need = census.need.max(1);
     let all = HolderMask::full(register.drives.n());
     let holders = all.iter().filter(|shard| census.whole.has(*shard) || !census.heard.has(*shard));
     let slots = holders.fold(0, |mask, shard| mask | (1 << register.route.slot_of(shard)));
-    ShardCount {
+    SpareShards {
         spare: i32::from(census.good) - i32::from(need),
         shortfall: Shortfall { slots, need },
     }

@@ -35,7 +35,7 @@ use crate::{
 use self::{
     check::{Outcome, RegisterCheck, Trigger},
     read_repair::ReadRepair,
-    schedule::ComparisonSchedule,
+    schedule::{ComparisonSchedule, is_duplicate_request},
 };
 use super::{
     comparison_record::ComparisonRecord, copies::purge_floors, quarantine::Quarantine,
@@ -87,10 +87,15 @@ impl Comparisons {
     /// When a set has no write quorum. The other sets are still compared.
     #[dyn_async]
     pub async fn request_all(&self) -> Result<(), StoreError> {
-        let request = |record: &mut ComparisonRecord| record.requested = true;
+        let node = &self.sets.local_name();
         let mut updates = Vec::new();
         for set in self.sets.all() {
-            updates.push(self.update(set, &request));
+            updates.push(async move {
+                let request = |record: &mut ComparisonRecord| {
+                    record.requested |= !is_duplicate_request(set, node, record);
+                };
+                self.update(set, &request).await
+            });
         }
         join_all(updates).await.into_iter().collect()
     }

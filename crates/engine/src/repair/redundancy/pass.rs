@@ -89,7 +89,7 @@ impl ComparisonPass<'_> {
             (true, false) => record.current = Some(pass.clone()),
             (true, true) => {
                 record.current = None;
-                record.last = Some(pass.clone());
+                record.last = Some(PassRecord { is_continued: record.requested, ..pass.clone() });
                 if !record.requested {
                     record.reported = Default::default();
                     record.restored_floor.take_if(|_| pass.totals.drives_unseen == 0);

@@ -37,6 +37,9 @@ const REPEAT_FACTOR: u64 = 10;
 
 const REPEAT_SECONDS_MIN: u64 = 60;
 
+/// The time in which one command reaches all nodes.
+const DUPLICATE_SECONDS: u64 = 30;
+
 /// How often a node reads the record.
 const POLL_EVERY: Duration = Duration::from_secs(10);
 
@@ -133,15 +136,28 @@ impl ComparisonSchedule {
     }
 }
 
+/// `heal start` is sent to every node, and should cause one pass. The set's first node always
+/// requests one, and the others only if none has just started.
+pub(super) fn is_duplicate_request(set: &Set, node: &str, record: &ComparisonRecord) -> bool {
+    let mut passes = record.current.iter().chain(&record.last);
+    passes.any(|pass| now_seconds(set).abs_diff(pass.totals.started_at) < DUPLICATE_SECONDS)
+        && online_nodes(set).first().is_some_and(|first| first != node)
+}
+
 fn start_pass(set: &Set, record: &mut ComparisonRecord) -> PassRecord {
     record.requested = false;
     let parity = set.quorum().parity().into();
-    let totals = ComparisonView {
+    let mut totals = ComparisonView {
         started_at: now_seconds(set),
         spare_shards: parity,
         spare_shards_found: parity,
         ..ComparisonView::default()
     };
+    if let Some(last) = record.last.as_ref().filter(|last| last.is_continued) {
+        totals.spare_shards_found = last.totals.spare_shards_found;
+        totals.healed = last.totals.healed;
+        totals.removed = last.totals.removed;
+    }
     PassRecord { totals, ..PassRecord::default() }
 }
 
