@@ -67,6 +67,9 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
         let renamed = reports.with_file_name("renamed");
         print(format!("Keys that cannot be paths: {}, in {}", totals.renamed, renamed.display()));
     }
+    if reports.join("replaced").exists() {
+        print(format!("Files that differed or were deleted: {}/replaced", reports.display()));
+    }
     print(format!("Paths and metadata: {}/objects.jsonl", reports.display()));
     if totals.is_complete() {
         return Ok(ExitCode::SUCCESS);

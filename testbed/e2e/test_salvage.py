@@ -144,7 +144,7 @@ def test_encrypted_objects_need_their_keys(folder):
         bodies |= put_all(s3, {"c": large}, SSECustomerAlgorithm="AES256", SSECustomerKey=key)
         bodies |= put_all(s3, {"gone": b"x"}, ServerSideEncryption="aws:kms", SSEKMSKeyId="gone")
         store.adminctl("kms", "export", folder / "ring")
-        store.adminctl("kms", "remove", "gone", "--yes")
+        store.adminctl("kms", "remove", "gone", "--force", "--yes")
     out = folder / "out"
     result = Salvage(store.drives, out, env={})
     assert result.statuses() == dict.fromkeys(bodies, "no-key")

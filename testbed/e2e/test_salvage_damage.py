@@ -144,32 +144,41 @@ def test_every_object_is_intact_or_reported(stored, folder, kind, seeds):
             shutil.rmtree(folder / "trial")
 
 
-@pytest.mark.parametrize("lost", ["identity layout opens manifest index", "runs"])
-def test_objects_survive_the_loss_of_these_files_on_all_drives(stored, folder, lost):
+def salvage_with_only(kept, stored, folder):
     drives = linked_copies(stored, folder)
-    run("rm", "-r", *(drive / name for drive in drives for name in lost.split()))
+    run("rm", "-r", *(it for drive in drives for it in drive.iterdir() if it.name not in kept))
     result = Salvage(drives, folder / "out")
     check_intact_or_reported(stored, result)
-    assert (result.code, result.current()) == (INCOMPLETE, stored.current)
+    assert result.code == INCOMPLETE
+    return result
+
+
+def test_no_identity_layout_or_manifest_is_needed(stored, folder):
+    assert salvage_with_only({"log", "runs", "volumes"}, stored, folder).current() == stored.current
+
+
+def test_the_objects_of_lost_runs_are_found_in_the_older_log(stored, folder):
+    found = salvage_with_only({"log", "manifest", "volumes"}, stored, folder).current()
+    # A drive may have recycled its oldest segments.
+    logs = [b"".join(block for *_, block in log_blocks(drive)) for drive in stored.drives]
+    logged = [key for key in stored.current if all(key.encode() in log for log in logs)]
+    assert len(logged) > 41, "some objects should be older than the log's tail"
+    assert [key for key in logged if found.get(key) != stored.current[key]] == []
 
 
 def test_the_log_is_read_after_a_gap(stored, folder):
     drives = linked_copies(stored, folder)
     key = next(k for k, v in stored.history.items() if len(v) == 1 and len(v[0]) == 900 and k in stored.current)
     for drive in drives:
-        for path, at, block in log_blocks(drive):
-            if key.encode() in block:
-                overwrite(path, at, bytes(BLOCK))
+        path, at, _ = min(it for it in log_blocks(drive) if key.encode() in it[2])
+        overwrite(path, at, bytes(BLOCK))
     result = Salvage(drives, folder / "out")
     check_intact_or_reported(stored, result)
-    assert key not in result.current() and "its log has a gap" in result.output
+    assert result.statuses()[key] == "lost" and "its log has a gap" in result.output
     assert len(result.current()) > len(stored.current) - 5
 
 
 def test_large_objects_are_found_with_nothing_but_the_volumes(stored, folder):
-    drives = linked_copies(stored, folder)
-    run("rm", "-r", *(it for drive in drives for it in drive.iterdir() if it.name != "volumes"))
-    result = Salvage(drives, folder / "out")
-    check_intact_or_reported(stored, result)
+    result = salvage_with_only({"volumes"}, stored, folder)
     found = {(line["key"], result.body(line)) for line in result.lines if "path" in line}
     assert found > {(key, body) for key, body in stored.current.items() if len(body) == 300_000}

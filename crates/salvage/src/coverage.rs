@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     buckets::BucketCatalog,
     drives::{SourceDrives, UNKNOWN_SET},
-    merge::PrefixRange,
+    merge::{MergedRegisters, PrefixRange, RegisterCopies},
 };
 
 /// A line of the report for each part of `range` that fewer drives than a read quorum know.
@@ -47,6 +47,23 @@ pub(crate) fn unknown_ranges(
         }
     }
     lines
+}
+
+/// The keys in unknown ranges for which a log confirms a write that no drive has any more.
+pub(crate) fn keys_with_lost_writes<'a>(
+    drives: &'a SourceDrives,
+    range: &PrefixRange,
+) -> impl Iterator<Item = RegisterKey> + use<'a> {
+    let has_lost_write = move |register: &RegisterCopies<'a>| {
+        let versions = PrefixRange::new(register.key.encode());
+        register.copies.iter().any(|(drive, copy)| {
+            copy.last_settled.is_some_and(|settled| {
+                register.entries().all(|(_, entry)| entry.operation != settled)
+                    && !drives.covers(drive.set, &versions.start, &versions.end)
+            })
+        })
+    };
+    MergedRegisters::new(drives, range).filter(has_lost_write).map(|register| register.key)
 }
 
 fn owns_keys(drives: &SourceDrives, set: SetIndex) -> bool {

@@ -16,7 +16,7 @@ use crate::{
     body::{read_body, read_entry},
     buckets::BucketCatalog,
     choice::{Certainty, ChosenEntry},
-    coverage::unknown_ranges,
+    coverage::{keys_with_lost_writes, unknown_ranges},
     drives::SourceDrives,
     error::{ExtractError, SalvageError},
     keys::{KeyFinder, SalvageKeys},
@@ -59,10 +59,7 @@ pub fn salvage(
         let report = SalvageReport::create(&target, buckets, progress)?;
         let mut pass = SalvagePass { drives, buckets, keys, target, report };
         pass.write_versions(&range)?;
-        for line in unknown_ranges(drives, buckets, &range) {
-            pass.report.add(LineStatus::Unknown, line)?;
-        }
-        pass.write_orphans(&range)?;
+        pass.examine_unknown_ranges(&range)?;
         pass.target.sync()?;
         Ok((pass.report.totals, options.to.join(pass.target.run)))
     };
@@ -244,6 +241,26 @@ impl SalvagePass<'_> {
             Ok(())
         })?;
         Ok(Some(path))
+    }
+
+    /// Reports the ranges that too few drives know, and the traces of objects in them.
+    fn examine_unknown_ranges(&mut self, range: &PrefixRange) -> io::Result<()> {
+        let lines = unknown_ranges(self.drives, self.buckets, range);
+        if lines.is_empty() {
+            return Ok(());
+        }
+        for line in lines {
+            self.report.add(LineStatus::Unknown, line)?;
+        }
+        for key in keys_with_lost_writes(self.drives, range) {
+            let line = json!({
+                "bucket": self.buckets.name(key.bucket),
+                "key": String::from_utf8_lossy(&key.name),
+                "reason": "the record of a write or delete of this key is lost",
+            });
+            self.report.add(LineStatus::Lost, line)?;
+        }
+        self.write_orphans(range)
     }
 
     /// Writes the bodies in unknown ranges that only their extent headers still describe.

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
-use holdfast_types::Lsn;
+use holdfast_types::{Lsn, OperationId};
 
 use super::tail::LoggedChanges;
 use crate::{
@@ -30,6 +30,8 @@ pub struct OfflineRegister {
     pub record: RegisterRecord,
     /// The log position at which it had this state.
     pub position: Lsn,
+    /// The operation that its last log record settles. The entry itself may have been in a gap.
+    pub last_settled: Option<OperationId>,
 }
 
 /// The registers of a range in key order.
@@ -111,7 +113,13 @@ impl Iterator for OfflineRegisters<'_> {
         let (mut record, stored_at) = self.take_from_runs(&key);
         let mut position = stored_at;
         let logs = self.logs.iter_mut().filter_map(|log| log.next_if(|next| *next.0 == key));
-        let changes: Vec<_> = logs.flat_map(|(_, changes)| changes).collect();
+        let changes: Vec<&(u64, Record)> = logs.flat_map(|(_, changes)| changes).collect();
+        let last_settled = match changes.last() {
+            Some((batch, Record::Settle { operation, .. })) if Lsn(*batch) > stored_at => {
+                Some(*operation)
+            }
+            _ => None,
+        };
         for (batch, change) in changes {
             if Lsn(*batch) <= stored_at || self.is_void(&key, Lsn(*batch)) {
                 continue;
@@ -129,7 +137,7 @@ impl Iterator for OfflineRegisters<'_> {
                 _ => continue,
             };
         }
-        Some(OfflineRegister { key, record, position })
+        Some(OfflineRegister { key, record, position, last_settled })
     }
 }
 
