@@ -12,12 +12,14 @@ use holdfast_s3_gateway::{
         error::{AdminResult, invalid, not_implemented},
         settings_editor::SettingsEditor,
     },
+};
+use holdfast_services::{
+    Services,
     destinations::{DestinationKind, DestinationRegistry},
     events::Notifier,
-    identity::site::SiteDocument,
+    site::SiteDocument,
     usage::UsageCounter,
 };
-use holdfast_services::Services;
 use holdfast_types::{
     seam::{Clock, Random},
     view::{ClusterView, NodeQuestion, RequestFilter, SiteView, SizesView, is_status},

@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_jobs::JsonDocument;
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::{
     OperationId,
     limits::CLOCK_SKEW_MICROS_MAX,

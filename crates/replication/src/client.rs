@@ -7,7 +7,7 @@ use holdfast_remote::{
     HttpClient,
     s3::{CallError, PooledClient, S3Call, S3Endpoint, ServerRole, expect_root},
 };
-use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::{sign::Credentials, text::decode_query};
 use holdfast_types::seam::Clock;
 use http::Method;

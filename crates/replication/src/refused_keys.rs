@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, XmlElement};
-use holdfast_s3_gateway::destinations::{DestinationKind, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use http::{Method, header::ETAG};
 
 use crate::client::{is_listed, object_call};

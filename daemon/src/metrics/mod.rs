@@ -9,7 +9,7 @@
 //!
 //! A scrape reads memory and `/proc`, and asks each drive of the cluster for what adminctl shows. It waits for none of them
 //! longer than [`TIMEOUT`], and no device is touched. Objects are counted apart from scrapes, every few minutes while somebody
-//! asks for MinIO's pages ([`holdfast_s3_gateway::usage`]), and so are abandoned uploads.
+//! asks for MinIO's pages ([`holdfast_services::usage`]), and so are abandoned uploads.
 
 mod access;
 mod cluster;

@@ -44,7 +44,7 @@ pub trait Administration: Send + Sync + 'static {
         body: AdminRequestBody,
     ) -> AdminResult<Response<AdminBody>>;
 
-    /// What [`Notifier::listen`](crate::events::Notifier::listen) returns at all nodes together;
+    /// What [`holdfast_services::events::Notifier::listen`] returns at all nodes together;
     /// `None` if there is no way to ask other nodes.
     async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>>;
 }

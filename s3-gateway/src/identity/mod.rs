@@ -33,5 +33,5 @@ mod throttle;
 pub(crate) mod verdict;
 
 pub(crate) use authority::Authority;
-pub use holdfast_services::{Caller, LdapDirectory, Users, users};
+pub use holdfast_services::{Caller, LdapDirectory, Users};
 pub use throttle::SignInThrottle;

@@ -2,6 +2,4 @@
 
 pub(crate) mod access;
 
-pub use holdfast_services::site::*;
-
 pub use self::access::revision_header;

@@ -14,6 +14,7 @@ use holdfast_engine::{
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
 use holdfast_notify::event::EventOrigin;
+use holdfast_services::events::Notifier;
 use holdfast_types::limits::PAGE_KEYS_MAX;
 
 use super::{
@@ -22,7 +23,7 @@ use super::{
     rule::VersionFacts,
     schedule::Schedule,
 };
-use crate::{activity::Activity, events::Notifier, identity::rules::names, inventory::UploadPages};
+use crate::{activity::Activity, identity::rules::names, inventory::UploadPages};
 
 /// The argument of a job with the time by which it decides, which the calendar has confirmed.
 pub(super) const DUE_AT: &str = "due_at_micros";

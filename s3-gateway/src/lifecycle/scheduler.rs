@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_engine::StoreError;
 use holdfast_jobs::{JobError, Jobs, Worker, WorkerError, bucket_names};
 use holdfast_macros::dyn_async;
+use holdfast_services::events::Notifier;
 use holdfast_types::view::{JobState, JobView};
 use tokio::task::JoinHandle;
 
@@ -16,7 +17,7 @@ use super::{
     calendar,
     deletion::{DUE_AT, ExpiryKind, ExpiryWork, FAILED, active_rules},
 };
-use crate::{activity::Activity, events::Notifier};
+use crate::activity::Activity;
 
 /// The first round after midnight finds nearly everything.
 const ROUNDS_A_DAY: u32 = 4;

@@ -8,9 +8,10 @@ use holdfast_engine::{
     settings::{BucketSettings, Versioning},
 };
 use holdfast_notify::event::{EventOrigin, ObjectEvent};
+use holdfast_services::events::Notifier;
 use http::{Method, header};
 
-use crate::{context::RequestInfo, events::Notifier, identity::Authority, ops::object_metadata};
+use crate::{context::RequestInfo, identity::Authority, ops::object_metadata};
 
 const REMOVED: &str = "s3:ObjectRemoved:Delete";
 const MARKER_CREATED: &str = "s3:ObjectRemoved:DeleteMarkerCreated";

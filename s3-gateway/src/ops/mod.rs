@@ -44,6 +44,7 @@ use holdfast_engine::{
     meta::ObjectMeta,
     settings::Versioning,
 };
+use holdfast_services::events::Notifier;
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
@@ -51,7 +52,6 @@ use crate::{
     config::{EncryptionConfig, GatewayConfig, OwnerName},
     context::RequestInfo,
     error::{denied, s3_error},
-    events::Notifier,
     identity::{
         Authority,
         asks::{self, AskedAction},

@@ -70,7 +70,8 @@ pub(crate) fn header(meta: &ObjectMeta, name: &str) -> Option<String> {
 
 /// The content type that GET and HEAD show.
 pub(crate) fn content_type(meta: &ObjectMeta) -> String {
-    header(meta, "content-type").unwrap_or_else(|| crate::events::DEFAULT_CONTENT_TYPE.to_owned())
+    header(meta, "content-type")
+        .unwrap_or_else(|| holdfast_services::events::DEFAULT_CONTENT_TYPE.to_owned())
 }
 
 /// User metadata that GET and HEAD show.

@@ -13,6 +13,7 @@ use holdfast_notify::{
     event::ObjectEvent,
     rules::{EventFilter, EventFormat, is_event_name},
 };
+use holdfast_services::events::OVERRUN;
 use http::{HeaderValue, Method, Response, header, request::Parts};
 use s3s::S3Result;
 use tokio::{
@@ -26,7 +27,6 @@ use crate::{
     admin::AdminBody,
     context::{RequestInfo, Resource},
     error::{invalid, s3_error},
-    events::OVERRUN,
     identity::{Authority, Caller, asks::AskedAction, facts::RequestFacts},
     query::{Pair, value},
     request::authentication::VerifiedRequest,

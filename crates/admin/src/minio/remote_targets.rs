@@ -2,13 +2,11 @@
 
 use bytes::Bytes;
 use holdfast_engine::replication::ReplicationConfig;
-use holdfast_s3_gateway::{
-    admin::{
-        AdminBody, AdminRequest,
-        error::{AdminResult, invalid},
-    },
-    destinations::DestinationKind,
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, invalid},
 };
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::view::DestinationView;
 use http::{Response, StatusCode};
 use serde::Deserialize;

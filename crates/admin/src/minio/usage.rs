@@ -1,7 +1,8 @@
 //! What is in the buckets, in MinIO's words.
 
 use holdfast_engine::api::BucketReport;
-use holdfast_s3_gateway::{admin::error::AdminResult, usage::Usage};
+use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_services::usage::Usage;
 use serde_json::{Value, json};
 
 use super::rfc_3339;

@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use holdfast_engine::{StoreError, api::Document};
 use holdfast_iam::directory::SealingKeys;
-use holdfast_s3_gateway::{
-    admin::error::{AdminError, AdminResult},
-    identity::users::fill,
-};
+use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
+use holdfast_services::users::fill;
 use holdfast_types::{OperationId, view::SecretText};
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,8 @@ use holdfast_engine::{
     replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     settings::{BucketSettings, OBJECT_LOCK, Versioning},
 };
-use holdfast_s3_gateway::{
-    admin::error::AdminResult,
-    destinations::{DestinationKind, RemoteDestination},
-};
+use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::{ClusterLevel, view::NodeQuestion};
 use serde::Deserialize;
 

@@ -24,10 +24,8 @@ use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
 use holdfast_macros::dyn_async;
 use holdfast_replication::verify::IDENTITY_CHECK_EVERY;
-use holdfast_s3_gateway::{
-    admin::error::{AdminError, AdminResult, coded, invalid, not_implemented},
-    destinations::{DestinationKind, RemoteDestination},
-};
+use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::view::{DestinationView, NodeQuestion};
 use http::StatusCode;
 

@@ -1,10 +1,8 @@
 //! Refuses a destination that would write the same remote keys as a mirror, or the reverse.
 
 use holdfast_engine::{StoreError, replication::ReplicationConfig};
-use holdfast_s3_gateway::{
-    admin::error::AdminResult,
-    destinations::{DestinationKind, RemoteDestination},
-};
+use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 
 use super::unusable;
 use crate::operations::Admin;

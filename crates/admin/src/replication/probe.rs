@@ -8,7 +8,7 @@ use holdfast_engine::api::ListUploads;
 use holdfast_remote::s3::{
     CallBody, CallError, ErrorDocument, PooledClient, S3Call, XmlElement, expect_root,
 };
-use holdfast_s3_gateway::destinations::{DestinationKind, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::replica;
 use http::{HeaderMap, Method, StatusCode};
 

@@ -8,10 +8,8 @@ use holdfast_engine::{
     replication::{ReplicationConfig, SiteRole, SiteSetting},
 };
 use holdfast_replication::verify::RecoveryPoint;
-use holdfast_s3_gateway::{
-    admin::error::AdminResult,
-    destinations::{DestinationKind, RemoteDestination},
-};
+use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuestion};
 
 use super::{changes, is_bucket_deleted};

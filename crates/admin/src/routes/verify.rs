@@ -8,7 +8,7 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use http::{Method, Response};
 
 use crate::{operations::Admin, response};

@@ -12,7 +12,8 @@ use holdfast_engine::{
     shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings},
 };
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::{bucket_names, identity::site::SiteState};
+use holdfast_s3_gateway::bucket_names;
+use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, view::ClusterRole};
 
 use super::refused;

@@ -2,7 +2,7 @@
 
 use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::{
     ClusterLevel,
     view::{ClusterRole, JobProgress},

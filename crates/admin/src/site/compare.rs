@@ -11,7 +11,7 @@ use holdfast_engine::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_replication::verify::SiteCheck;
-use holdfast_s3_gateway::events::targets;
+use holdfast_services::events::targets;
 
 use super::{
     buckets, digest, documents,

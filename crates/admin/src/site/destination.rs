@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use holdfast_engine::StoreError;
 use holdfast_replication::verify::Verifier;
-use holdfast_s3_gateway::{
+use holdfast_services::{
     destinations::{DestinationKind, RemoteDestination},
-    identity::{
-        site::{SiteState, link_access_key},
-        users::fill,
-    },
+    site::{SiteState, link_access_key},
+    users::fill,
 };
 
 use super::{buckets::unless_deleted, refused};

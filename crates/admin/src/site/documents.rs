@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use holdfast_engine::{StoreError, api::Document};
 use holdfast_iam::directory::{Directory, SealingKeys};
-use holdfast_s3_gateway::{
+use holdfast_services::{
     events::targets,
-    identity::users::{self, fill},
+    users::{self, fill},
 };
 use holdfast_types::OperationId;
 

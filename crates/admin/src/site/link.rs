@@ -7,10 +7,7 @@ use bytes::Bytes;
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::SealingKeys;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
-use holdfast_s3_gateway::{
-    destinations::RemoteDestination,
-    identity::{site::SiteState, users::fill},
-};
+use holdfast_services::{destinations::RemoteDestination, site::SiteState, users::fill};
 use holdfast_types::{OperationId, view::ClusterRole};
 use http::Method;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use holdfast_engine::StoreError;
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
 use super::refused;

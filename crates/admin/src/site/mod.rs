@@ -38,7 +38,7 @@ mod watch;
 mod worker;
 
 use holdfast_engine::StoreError;
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use sha2::{Digest as _, Sha256};
 
 pub use self::{

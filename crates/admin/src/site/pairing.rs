@@ -5,12 +5,10 @@
 
 use holdfast_engine::StoreError;
 use holdfast_remote::s3::{CallError, ServerRole};
-use holdfast_s3_gateway::{
+use holdfast_services::{
     destinations::RemoteDestination,
-    identity::{
-        site::{SiteLink, SiteState},
-        users::fill,
-    },
+    site::{SiteLink, SiteState},
+    users::fill,
 };
 use holdfast_types::{
     ClusterLevel,

@@ -8,7 +8,7 @@ use holdfast_engine::{
     shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
 };
 use holdfast_iam::directory::SealingKeys;
-use holdfast_s3_gateway::identity::{site::SiteState, users};
+use holdfast_services::{site::SiteState, users};
 use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::{ChangeFeed, StoreError, shared_settings::SITE_BUCKET};
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::ClusterLevel;
 
 use super::{buckets::SiteBuckets, link::StandbyBucket, losses, refused};

@@ -10,7 +10,7 @@ use holdfast_engine::{
     settings::{BucketSettings, SITE},
     shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared, local_bucket_settings},
 };
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
 
 use super::{

@@ -6,7 +6,7 @@ use holdfast_engine::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_replication::verify::Verifier;
-use holdfast_s3_gateway::identity::site::SiteState;
+use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
 use super::{

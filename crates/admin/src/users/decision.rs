@@ -9,8 +9,9 @@ use holdfast_s3_gateway::{
         AdminRequest, Permissions, UserReach,
         error::{AdminResult, invalid},
     },
-    identity::{Caller, users::UsersError},
+    identity::Caller,
 };
+use holdfast_services::users::UsersError;
 use holdfast_sigv4::text;
 use holdfast_types::view::{DecisionQuestion, DecisionView};
 

@@ -39,8 +39,9 @@ use holdfast_s3_gateway::{
         error::{AdminError, AdminResult, coded, denied, invalid},
     },
     bucket_names,
-    identity::{Caller, LdapDirectory, Users, users::UsersError},
+    identity::{Caller, LdapDirectory, Users},
 };
+use holdfast_services::users::UsersError;
 use holdfast_types::{
     limits::PAGE_KEYS_MAX,
     seam::{Clock, Random},

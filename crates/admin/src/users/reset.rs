@@ -2,13 +2,11 @@
 
 use holdfast_engine::{StoreError, api::Document};
 use holdfast_iam::directory::{Directory, DirectoryError};
-use holdfast_s3_gateway::{
-    admin::{
-        AdminRequest,
-        error::{AdminResult, invalid},
-    },
-    identity::users::{DOCUMENT, fill},
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, invalid},
 };
+use holdfast_services::users::{DOCUMENT, fill};
 use holdfast_types::{
     OperationId,
     view::{MadeKeyView, SecretText},

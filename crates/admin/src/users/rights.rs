@@ -17,9 +17,10 @@ use holdfast_s3_gateway::{
         AdminDecision, Permissions,
         error::{AdminError, AdminResult, denied},
     },
-    identity::{Caller, users::UsersError},
+    identity::Caller,
     sts::WebClaims,
 };
+use holdfast_services::users::UsersError;
 
 use super::{
     order::{DirectoryOrder, OrderPrecondition},

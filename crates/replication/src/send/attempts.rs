@@ -2,7 +2,7 @@
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationStatus};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use http::Method;
 
 use super::{

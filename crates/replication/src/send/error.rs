@@ -2,7 +2,7 @@
 
 use holdfast_engine::StoreError;
 use holdfast_remote::s3::{CallError, ServerRole};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::replica;
 
 pub(super) type SendResult<T> = Result<T, SendError>;

@@ -8,7 +8,8 @@ use holdfast_engine::{
     replication::{ChangeKind, ChangeQueue, LocalVersion},
 };
 use holdfast_remote::s3::S3Call;
-use holdfast_s3_gateway::{destinations::DestinationKind, identity::site, replica_headers};
+use holdfast_s3_gateway::{identity::site, replica_headers};
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{HybridTime, replica};
 use http::Method;
 

@@ -11,7 +11,7 @@ use std::{
 
 use holdfast_engine::replication::{ChangeQueue, LARGE_BODY_BYTES};
 use holdfast_remote::s3::PooledClient;
-use holdfast_s3_gateway::destinations::RemoteDestination;
+use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit};

@@ -38,7 +38,7 @@ use holdfast_engine::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
-use holdfast_s3_gateway::destinations::{DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 

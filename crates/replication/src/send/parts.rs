@@ -6,7 +6,7 @@ use holdfast_engine::{
     ObjectMeta,
     meta::{Checksum, PartMeta},
 };
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::PARTS_MAX;
 
 use super::body::{Md5Digest, md5_in, stored_md5};

@@ -12,7 +12,7 @@ use holdfast_engine::{
 };
 use holdfast_hashes::Md5;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
-use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::sign::{escape_path, sha256_hex};
 use holdfast_types::{VersionId, seam::Clock};
 use http::{HeaderMap, Method};

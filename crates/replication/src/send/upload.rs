@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::replication::{ChangeQueue, LocalVersion};
 use holdfast_remote::s3::{S3Call, UploadedPart, XmlElement, completion_document, expect_root};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{limits::PARTS_MAX, replica};
 use http::Method;
 

@@ -6,7 +6,7 @@ use holdfast_engine::{
     api::ListedVersion,
     attributes::{AttributeTimes, ObjectAttributes},
 };
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::VersionId;
 
 use super::scope::DestinationScope;

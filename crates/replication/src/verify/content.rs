@@ -9,7 +9,7 @@ use holdfast_engine::{
 use holdfast_hashes::Md5;
 use holdfast_jobs::{JobError, retry_outages};
 use holdfast_remote::s3::{CallBody, CallError, S3Call, retrying};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::PARTS_MAX;
 use http::{HeaderMap, Method};
 use sha2::{Digest as _, Sha256};

@@ -20,10 +20,8 @@ use holdfast_engine::{
 };
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallBody, S3Call, retrying};
-use holdfast_s3_gateway::{
-    destinations::DestinationKind,
-    replica_record::{RECORD_HEADER, VersionRecord},
-};
+use holdfast_s3_gateway::replica_record::{RECORD_HEADER, VersionRecord};
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{HybridTime, OperationId, VersionId, limits::PARTS_MAX};
 use http::Method;
 

@@ -11,10 +11,8 @@ use holdfast_engine::{
 use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};
-use holdfast_s3_gateway::{
-    destinations::{DestinationKind, DestinationRegistry, RemoteDestination},
-    replica_headers::LOSSES,
-};
+use holdfast_s3_gateway::replica_headers::LOSSES;
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::replica;
 use http::Method;
 use parking_lot::Mutex;

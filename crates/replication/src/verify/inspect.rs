@@ -9,7 +9,7 @@ use holdfast_engine::{
 };
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{ServerRole, retrying};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use http::{HeaderMap, Method};
 
 use super::{

@@ -7,7 +7,7 @@ use holdfast_jobs::{JobError, retry_outages};
 use holdfast_remote::s3::{
     CallError, ListedPage, ListingCursor, PageMarker, PagedLister, XmlElement,
 };
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_sigv4::text::decode_query;
 use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
 use http::Method;

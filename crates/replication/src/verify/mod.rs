@@ -41,7 +41,7 @@ use std::{
 use holdfast_engine::{ChangeFeed, StoreError, replication::UNDATED_MICROS};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
 
 pub use self::{

@@ -6,10 +6,8 @@ use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, ObjectStore, StoreError};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
-use holdfast_s3_gateway::{
-    destinations::{DestinationKind, DestinationRegistry, RemoteDestination},
-    lifecycle::ExpiryForecast,
-};
+use holdfast_s3_gateway::lifecycle::ExpiryForecast;
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::{seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 

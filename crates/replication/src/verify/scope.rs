@@ -8,10 +8,8 @@ use holdfast_engine::{
     replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting},
     settings::{BucketSettings, Versioning},
 };
-use holdfast_s3_gateway::{
-    destinations::{DestinationKind, RemoteDestination},
-    lifecycle::ExpiryForecast,
-};
+use holdfast_s3_gateway::lifecycle::ExpiryForecast;
+use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::VersionId;
 
 #[derive(Default)]

@@ -11,7 +11,7 @@ use holdfast_engine::{
     replication::{ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome, VersionChange},
 };
 use holdfast_jobs::{JobError, JobRun};
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX, view::JobView};
 
 use super::{

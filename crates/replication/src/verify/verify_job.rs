@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_engine::StoreError;
 use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::destinations::DestinationKind;
+use holdfast_services::destinations::DestinationKind;
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 

@@ -12,7 +12,8 @@ use futures::{StreamExt as _, future::join_all};
 use holdfast_admin::Admin;
 use holdfast_engine::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::{activity::buckets::SECONDS_MAX, usage::Usage};
+use holdfast_s3_gateway::activity::buckets::SECONDS_MAX;
+use holdfast_services::usage::Usage;
 use holdfast_types::view::{ClusterView, NodeQuestion};
 
 use super::{

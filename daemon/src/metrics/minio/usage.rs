@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use holdfast_s3_gateway::usage::Usage;
+use holdfast_services::usage::Usage;
 use holdfast_types::BucketUsage;
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};

@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_iam::directory::{Change, ChangeError};
-use holdfast_s3_gateway::{
-    admin::{AdminRequest, error::AdminResult},
-    identity::users::UsersError,
-};
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use holdfast_services::users::UsersError;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -13,8 +13,9 @@ use holdfast_s3_gateway::{
         AdminRequest,
         error::{AdminError, AdminResult, coded},
     },
-    identity::{Caller, users::UsersError},
+    identity::Caller,
 };
+use holdfast_services::users::UsersError;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

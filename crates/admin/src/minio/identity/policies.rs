@@ -7,13 +7,11 @@ use holdfast_iam::{
     Policy,
     directory::{Change, ChangeError, Directory, Holder},
 };
-use holdfast_s3_gateway::{
-    admin::{
-        AdminRequest,
-        error::{AdminResult, invalid},
-    },
-    identity::users::UsersError,
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, invalid},
 };
+use holdfast_services::users::UsersError;
 use holdfast_types::view::PolicyView;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

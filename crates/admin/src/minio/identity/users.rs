@@ -5,8 +5,9 @@ use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::directory::{Change, ChangeError, Directory, Secret, User};
 use holdfast_s3_gateway::{
     admin::{AdminRequest, error::AdminResult},
-    identity::{Caller, users::UsersError},
+    identity::Caller,
 };
+use holdfast_services::users::UsersError;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
