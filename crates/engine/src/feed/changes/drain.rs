@@ -33,8 +33,9 @@ use super::{
     undated::undate_future,
 };
 
-/// How long a record has one owner.
-const TURN_MICROS: u64 = 60_000_000;
+/// How long a record has one owner. All nodes must agree, so the long turn applies below level 5.
+const TURN_MICROS: u64 = 15_000_000;
+const LONG_TURN_MICROS: u64 = 60_000_000;
 
 /// A younger record may still be being written, and is not read.
 const WRITTEN_MICROS: u64 = 1_000_000;
@@ -105,7 +106,7 @@ impl BacklogPass {
             Box::pin(undate_future(sets, set, &lane.target())).await?;
         }
         let now = sets.now_micros();
-        lane.retries.lock().retain(|_, at| (now..now + TURN_MICROS).contains(at));
+        lane.retries.lock().retain(|_, at| (now..now + LONG_TURN_MICROS).contains(at));
         let all = RecordRange::of(&lane.target(), now.saturating_sub(WRITTEN_MICROS));
         let (front, back) = all.split_at(std::mem::take(position));
         let mut ranges = vec![front, back];
@@ -151,12 +152,14 @@ impl BacklogPass {
         let nodes = live_nodes_of(set);
         // A turn ends early enough for a claim to be stored before the next owner looks.
         let turn = [start, sets.now_micros() + CLAIMED_MICROS];
+        let length =
+            if sets.level() >= ClusterLevel::INTEGRITY { TURN_MICROS } else { LONG_TURN_MICROS };
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
             let has_writer = record.stored.name.stored_micros + DUE_MICROS > start
                 && record.changes.iter().all(|change| change.kind != ChangeKind::Repair);
             if !has_writer
-                && turn.iter().all(|at| owner(&nodes, record.id, *at) == set.drives.local)
+                && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)
                 && !busy.contains(&record.id)
                 && !lane.retries.lock().contains_key(&record.id)
             {
@@ -168,7 +171,7 @@ impl BacklogPass {
 }
 
 /// Records change their owners at different times, so that a backlog never pauses as a whole.
-fn owner(nodes: &[NodeIndex], id: u64, micros: u64) -> Option<NodeIndex> {
-    let turn = micros.wrapping_add(id) / TURN_MICROS;
+fn owner(nodes: &[NodeIndex], id: u64, micros: u64, turn_micros: u64) -> Option<NodeIndex> {
+    let turn = micros.wrapping_add(id) / turn_micros;
     Some(nodes[turn.checked_rem(nodes.len() as u64)? as usize])
 }
