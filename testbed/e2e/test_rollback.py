@@ -218,3 +218,16 @@ def test_a_stale_drive_is_kept_while_an_object_needs_its_shard(store):
     assert store.adminctl("status", "stop").returncode == 1
     assert store.adminctl("drive", "replace", "--yes", store.column("drive")[2]).returncode == 0
     store.until("an operator should be able to give it up", lambda: store.set_aside() == [2])
+
+
+@shape(3, 1)
+def test_a_stale_drive_is_rebuilt_once_the_others_are_healed(store):
+    store.kill(1)
+    store.snapshot(2, 2)
+    store.write_past_snapshots(2)
+    store.kill(2)
+    store.restore(2)
+    store.start(2, 1)
+    store.wait_rebuilt(2)
+    store.kill(0)
+    store.assert_intact(1)
