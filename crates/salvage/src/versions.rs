@@ -110,8 +110,8 @@ fn across_sets(
     let owner = buckets.owner(&register.key);
     let is_live = |head: &ChosenEntry| head.entry.kind != EntryKind::Tombstone;
     heads.sort_by_key(|it| (Some(it.set) == owner, is_live(it), it.entry.order, it.entry.ballot));
-    let mut value = heads.pop()?;
     let range = PrefixRange::new(register.key.encode());
+    let mut value = heads.pop().or_else(|| unsettled_on_old_drive(&register, &range))?;
     let covers = |set| drives.covers(set, &range.start, &range.end);
     let never_moved = drives.layout.as_ref().is_some_and(|layout| layout.maps.is_empty());
     let doubt = match owner {
@@ -130,4 +130,14 @@ fn across_sets(
     others.sort_by_key(|other| std::cmp::Reverse(other.entry.order));
     let RegisterCopies { key, version: id, .. } = register;
     Some(SalvageVersion { key, id, value, others, is_latest: false })
+}
+
+/// A drive may have been copied or replaced between an acknowledged write and its Settle, so such
+/// an entry is reported even if the current drives do not have it.
+fn unsettled_on_old_drive(register: &RegisterCopies<'_>, key: &PrefixRange) -> Option<ChosenEntry> {
+    register.copies.iter().find_map(|(drive, copy)| {
+        let entry = copy.record.state.head()?.entry.clone();
+        let is_old = !drive.knows(&key.start, &key.end, copy.position);
+        is_old.then_some(ChosenEntry { set: drive.set, entry, certainty: Certainty::Outvoted })
+    })
 }
