@@ -138,8 +138,7 @@ def test_every_object_is_intact_or_reported(stored, folder, kind, seeds):
             is_within_parity = count <= len(drives) // 2
             if is_within_parity or kind not in ("run", "log", "volume", "any"):
                 assert result.current() == stored.current, result.output
-            # `opens` has no checksum, so damage can make another drive look outdated.
-            if is_within_parity and kind not in ("opens", "any"):
+            if is_within_parity and kind != "any":
                 assert result.code == 0, result.output
             shutil.rmtree(folder / "trial")
 

@@ -60,6 +60,21 @@ def test_a_bad_byte_in_the_layout_the_identity_or_a_footer_loses_nothing(start, 
             until(f"{pattern} should be repaired", lambda path=path, intact=intact: path.read_bytes() == intact)
 
 
+def test_a_bad_bit_in_an_open_count_is_not_taken_for_a_rollback(start, folder):
+    store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="data")
+    store.s3.put_object(Bucket="data", Key="key", Body=b"kept")
+    daemon.stop()
+    path = store.drive / "opens"
+    before, after = path.read_text().split(" 1 http")
+    path.write_text(f"{before} 5 http{after}")
+
+    run(BIN / "holdfastd", "salvage", store.drive, "--to", folder / "salvaged")
+    store.serve()
+    assert store.s3.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
+
+
 def test_user_reset_keeps_names_and_permissions_after_a_lost_cluster_secret(start, folder):
     store = Store(start, folder)
     daemon = store.serve()

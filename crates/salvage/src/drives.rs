@@ -182,6 +182,7 @@ impl SourceDrives {
 /// The open counts and batch numbers that the cluster's drives had reached, according to one drive
 /// (docs/internals/format/identity.md).
 fn recorded_progress(drive: &Path) -> Vec<(DriveId, (u64, u64))> {
+    let sum_of = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
     let open_count = |line: &str| {
         let mut words = line.split(' ');
         Some((words.next()?.parse().ok()?, (words.next()?.parse().ok()?, 0)))
@@ -191,12 +192,15 @@ fn recorded_progress(drive: &Path) -> Vec<(DriveId, (u64, u64))> {
         let mut words = text.strip_prefix("mark ")?.split(' ');
         let id = words.next()?.parse().ok()?;
         let progress = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        (hex::encode(&Sha256::digest(text)[..8]) == checksum).then_some((id, progress))
+        (sum_of(text) == checksum).then_some((id, progress))
     };
     let [opens, marks] = ["opens", "manifest/progress"].map(|name| {
         String::from_utf8_lossy(&fs::read(drive.join(name)).unwrap_or_default()).into_owned()
     });
-    opens.lines().filter_map(open_count).chain(marks.lines().filter_map(mark)).collect()
+    let parts = opens.strip_prefix("sum ").and_then(|rest| rest.split_once('\n'));
+    let is_intact = parts.is_none_or(|(sum, lines)| sum_of(lines) == sum);
+    let counts = opens.lines().filter(|_| is_intact).filter_map(open_count);
+    counts.chain(marks.lines().filter_map(mark)).collect()
 }
 
 fn aside_directories(drive: &Path) -> BTreeSet<PathBuf> {

@@ -29,6 +29,7 @@ use holdfast_fabric::RemoteNode;
 use holdfast_placement::{Layout, layout::DOCUMENT_BYTES_MAX};
 use holdfast_proto::{v1, value};
 use holdfast_types::{DriveId, NodeIndex};
+use ring::digest::{SHA256, digest};
 
 use crate::drives::{
     disk_locations::{DiskLocation, DiskLocations},
@@ -132,8 +133,14 @@ impl Incarnations {
             let read =
                 storage.open(path).and_then(|disk| read_file(&*disk, INCARNATIONS, FILE_BYTES_MAX));
             if let Ok(bytes) = read {
-                self.learn(parse(&bytes));
                 let text = String::from_utf8_lossy(&bytes);
+                // The files of earlier releases have no checksum.
+                let parts = text.strip_prefix("sum ").and_then(|rest| rest.split_once('\n'));
+                if parts.is_some_and(|(sum, lines)| checksum(lines) != sum) {
+                    tracing::warn!(%path, "ignoring a corrupt file of open counts");
+                    continue;
+                }
+                self.learn(parse(&bytes));
                 text.lines().for_each(|line| self.known().sites.read(line));
             }
         }
@@ -307,6 +314,7 @@ impl Incarnations {
             }
             text(&known.last) + &known.sites.text()
         };
+        let text = format!("sum {}\n{text}", checksum(&text));
         let (kept, why) = folders.keep(INCARNATIONS, text.as_bytes());
         if kept > 0 {
             return Ok(());
@@ -388,6 +396,13 @@ fn text(last: &BTreeMap<DriveId, Incarnation>) -> String {
             .expect("a string takes everything");
     }
     text
+}
+
+/// The checksum in a drive's text files.
+pub(super) fn checksum(text: &str) -> String {
+    let hash = digest(&SHA256, text.as_bytes());
+    let first = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+    format!("{:016x}", u64::from_be_bytes(*first))
 }
 
 /// Reads the text of a file, and ignores incomplete lines.

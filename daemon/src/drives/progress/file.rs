@@ -9,9 +9,9 @@ use holdfast_drive::{
 };
 use holdfast_types::DriveId;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 
 use super::ledger::{Mark, MarkLedger, ProgressRecord};
+use crate::drives::incarnations::checksum;
 
 /// A wiped or unmounted drive lacks this directory, so the file is never created in a blank one.
 const DIRECTORY: &str = "manifest";
@@ -106,12 +106,6 @@ fn parse(line: &str) -> Option<ProgressRecord> {
         "end" => Some(ProgressRecord::End(drive, progress)),
         _ => None,
     }
-}
-
-fn checksum(text: &str) -> String {
-    let hash = digest(&SHA256, text.as_bytes());
-    let first = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-    format!("{:016x}", u64::from_be_bytes(*first))
 }
 
 #[cfg(test)]
