@@ -200,13 +200,15 @@ impl AcceptRun {
     }
 }
 
-/// The sets, drives and ranges that the operator confirms with a plan.
+/// The sets, drives, ranges and records that the operator confirms with a plan.
 fn subjects(plan: &AcceptPlan) -> BTreeSet<(u16, String)> {
     let mut subjects = BTreeSet::new();
     for set in &plan.sets {
         subjects.insert((set.set, String::new()));
         subjects.extend(set.drives.iter().map(|it| (set.set, it.place.clone())));
         subjects.extend(set.ranges.iter().map(|it| (set.set, it.clone())));
+        let records = set.changes.iter().filter(|it| it.outcome == LossKind::Lost);
+        subjects.extend(records.map(|it| (set.set, it.key.clone())));
     }
     subjects
 }

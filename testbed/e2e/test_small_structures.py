@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 import pytest
 from botocore.exceptions import ClientError
@@ -73,6 +74,30 @@ def test_a_bad_bit_in_an_open_count_is_not_taken_for_a_rollback(start, folder):
     run(BIN / "holdfastd", "salvage", store.drive, "--to", folder / "salvaged")
     store.serve()
     assert store.s3.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
+
+
+def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
+    store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="data")
+    store.s3.put_object(Bucket="data", Key="key", Body=b"kept", ServerSideEncryption="AES256")
+    store.ask("user", "add", "reader")
+    store.adminctl("kms", "export", folder / "ring")
+    assert store.ask("drive", "accept", "--dry-run")["sets"] == []
+    daemon.stop()
+    for path in store.drive.glob("log/*.seg"):
+        for found in re.finditer(b'HFUSERS|"wrapped"', path.read_bytes()):
+            flip(path, found.start())
+
+    store.serve()
+    store.adminctl("scrub", "start")
+    until("both should be quarantined", lambda: len(store.ask("quarantine", "list")[0]["entries"]) == 2)
+    plan = store.adminctl("drive", "accept", "--dry-run").stdout
+    assert "lost: the cluster record directory" in plan and "lost: the cluster record key-ring" in plan
+    store.adminctl("drive", "accept", "--yes")
+    store.adminctl("kms", "import", folder / "ring")
+    reader = store.client(store.ask("user", "add", "reader", "--policy", "readonly"))
+    assert reader.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
 
 
 def test_user_reset_keeps_names_and_permissions_after_a_lost_cluster_secret(start, folder):

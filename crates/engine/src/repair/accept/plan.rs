@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::{Gap, RotRange};
 use holdfast_placement::SetLayout;
 use holdfast_register::HolderMask;
 use holdfast_types::{
     BucketId, Keyspace, VersionId,
-    view::{AcceptPlan, InspectedDrive, SetAcceptance},
+    view::{AcceptPlan, InspectedDrive, LossKind, LossView, SetAcceptance},
 };
 
 use super::{buckets, drives::unfilled_ranges};
 use crate::{
     bucket::Buckets,
     error::StoreError,
+    repair::compare::{Compared, Comparison},
     set::{
         Set,
         membership::{Holdings, Membership},
@@ -66,7 +67,10 @@ impl Planner<'_> {
         let quorum = set.quorum();
         let left = quorum.n() - survey.refused.len() as u8 - survey.empty.count();
         let lacks_quorum = left < quorum.write().min(quorum.n() - 1).max(1);
-        let is_needed = !lost.is_empty() || (lacks_quorum && !survey.refused.is_empty());
+        let documents = lost_documents(set).await;
+        let is_needed = !lost.is_empty()
+            || !documents.is_empty()
+            || (lacks_quorum && !survey.refused.is_empty());
         if !(is_needed || self.is_restored || survey.is_marked) {
             if self.can_rebuild(set, &survey.refused).await {
                 return plan.rebuilt.extend(survey.refused.into_iter().map(|it| it.place));
@@ -85,12 +89,13 @@ impl Planner<'_> {
         let mut drives = survey.refused;
         let changes: BTreeSet<_> =
             drives.iter_mut().flat_map(|drive| std::mem::take(&mut drive.changes)).collect();
+        // An intact drive still has these changes, and the comparison reports what is lost.
+        let changes = changes.into_iter().filter(|_| ranges.is_empty());
         plan.sets.push(SetAcceptance {
             set: index.0,
             drives,
             ranges: described.into_iter().collect(),
-            // An intact drive still has these changes, and the comparison reports what is lost.
-            changes: changes.into_iter().filter(|_| ranges.is_empty()).collect(),
+            changes: documents.into_iter().chain(changes).collect(),
             empty_slots: survey.empty.0,
         });
     }
@@ -122,6 +127,29 @@ impl Planner<'_> {
             }
         }
         refused.is_empty() || self.membership.check_restorable(set.index()).await.is_ok()
+    }
+}
+
+/// The cluster records that have too few shards, even if all absent drives return intact.
+async fn lost_documents(set: &Set) -> Vec<LossView> {
+    let is_lost = |compared: &Compared| {
+        let Some(head) = compared.head().filter(|head| head.settled) else { return false };
+        let entries = compared.held.iter().flat_map(|(_, entries)| entries);
+        let missing = entries.filter(|it| it.operation == head.operation && !it.is_whole());
+        missing.count() + usize::from(head.data_shards) > usize::from(set.drives.n())
+    };
+    let space = Keyspace::Document as u8;
+    let over = Gap { first: vec![space].into(), end: Some(vec![space + 1].into()) };
+    let mut comparison = Comparison::new(set, over);
+    let mut lost = Vec::new();
+    loop {
+        let page = comparison.next().await;
+        if page.is_empty() {
+            return lost;
+        }
+        for compared in page.into_iter().filter(is_lost) {
+            lost.push(LossView::of(&compared.key, compared.version, LossKind::Lost));
+        }
     }
 }
 

@@ -200,7 +200,9 @@ impl Reconciliation<'_> {
             Some(kept) => self.may_be_deleted(work, views, kept).then_some(LossKind::MaybeDeleted),
             None => has_loss.then_some(LossKind::Lost),
         };
-        let quarantined = passed.iter().find(|it| self.is_corrupt(views, it));
+        // A change of a cluster record reads it first, so a quarantined one would stay for ever.
+        let is_document = work.route.key.space == Keyspace::Document;
+        let quarantined = passed.iter().find(|it| !is_document && self.is_corrupt(views, it));
         let mut chosen = rest.first().or(quarantined).cloned().unwrap_or_else(|| {
             let operation = OperationId::draw(drives.random.as_ref());
             Candidate::new(work.version, tombstone(operation, ballot))
