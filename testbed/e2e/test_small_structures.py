@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 
 import pytest
 from botocore.exceptions import ClientError
@@ -98,6 +99,34 @@ def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
     store.adminctl("kms", "import", folder / "ring")
     reader = store.client(store.ask("user", "add", "reader", "--policy", "readonly"))
     assert reader.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
+
+
+def test_shards_whose_locations_are_lost_are_kept_until_they_are_uploaded_again(start, folder):
+    store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="data")
+    bodies = {f"key-{n:03}": os.urandom(100 if n % 10 else 300_000) for n in range(300)}
+    for key, body in bodies.items():
+        store.s3.put_object(Bucket="data", Key=key, Body=body)
+    daemon.stop()
+    # The locations are the last records of a run.
+    path = max(store.drive.glob("runs/*.run"), key=lambda path: path.stat().st_size)
+    flip(path, path.stat().st_size * 93 // 100)
+    shutil.rmtree(store.drive / "index")
+
+    daemon = store.serve()
+    store.adminctl("scrub", "start")
+    until("objects should be quarantined", lambda: store.ask("quarantine", "list")[0]["entries"])
+    for n in range(30):
+        store.s3.put_object(Bucket="data", Key=f"later-{n}", Body=bytes(300_000))
+    daemon.stop()
+    run(BIN / "holdfastd", "salvage", store.drive, "--to", folder / "salvaged")
+    assert [key for key in bodies if (folder / "salvaged/data" / key).read_bytes() != bodies[key]] == []
+
+    daemon = store.serve()
+    for key, body in bodies.items():
+        store.s3.put_object(Bucket="data", Key=key, Body=body)
+    until("the old shards should be freed", lambda: "unreferenced blocks are freed" in daemon.output())
 
 
 def test_user_reset_keeps_names_and_permissions_after_a_lost_cluster_secret(start, folder):

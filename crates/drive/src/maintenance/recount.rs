@@ -29,7 +29,7 @@ use crate::{
             tally::{END, TallyWalk},
         },
     },
-    value::{Extent, PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
+    value::{Extent, PLACE_SPACE, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
 };
 
 use super::{
@@ -142,6 +142,11 @@ impl Recount {
             core.table.census = is_whole.then(|| CensusWalk::new(core.table.facts.shards));
             return Ok(is_whole.then_some(0));
         }
+        // The tally frees the shards whose locations are lost, which a salvage can still find.
+        let has_places = |range: &RotRange| range.meets(&[PLACE_SPACE], Some(&[PLACE_SPACE + 1]));
+        if filled.iter().any(has_places) && lacks_only_copy(core)? {
+            return Ok(None);
+        }
         core.table.usage.tally = Some(TallyWalk::default());
         Ok(Some(0))
     }
@@ -250,6 +255,24 @@ impl Recount {
             runs.into_iter().for_each(|run| core.volumes.reclaim(run));
         }
     }
+}
+
+/// Whether this is the only drive of its set, and an entry lacks its shard (INV-FILL-2).
+fn lacks_only_copy(core: &Core) -> Result<bool, Rejection> {
+    let layers = &core.table.layers;
+    let mut next = Some(Bytes::from_static(&[REPAIR_SPACE]));
+    while let Some(start) = next {
+        let page = layers.scan(&start, Some(&[REPAIR_SPACE + 1]), PAGE)?;
+        let registers = page.items.iter().map(|(key, _)| &key[1..]);
+        for register in registers.filter(|register| layers.rot().of(register).is_none()) {
+            let (record, _) = core.table.register(register)?;
+            if let Some(size) = record.notes.iter().map(|note| note.set_size).max() {
+                return Ok(size == 1);
+            }
+        }
+        next = page.next;
+    }
+    Ok(false)
 }
 
 /// A page of registers, or of the places that these name: how many.

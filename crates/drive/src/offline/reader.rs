@@ -194,13 +194,19 @@ impl OfflineDrive {
 
     fn is_lost(&self, prefix: &[u8]) -> bool {
         let end = prefix_end(prefix);
-        self.lost.borrow().iter().any(|range| range.meets(prefix, end.as_deref()))
+        self.has_lost(|range| range.meets(prefix, end.as_deref()))
+    }
+
+    /// A node marks a range of shard locations as filled without finding the shards again.
+    fn has_lost(&self, is_wanted: impl Fn(&RotRange) -> bool) -> bool {
+        let mut recounted = self.tail.rot.all().iter().filter(|range| !range.is_of_registers());
+        recounted.any(&is_wanted) || self.lost.borrow().iter().any(is_wanted)
     }
 
     fn old_log(&self) -> &LoggedChanges {
         self.old_log.get_or_init(|| {
             let mut changes = LoggedChanges::default();
-            if self.lost.borrow().is_empty() {
+            if !self.has_lost(|_| true) {
                 return changes;
             }
             let segments = files::segments(&*self.disk).into_iter();
@@ -217,7 +223,7 @@ impl OfflineDrive {
     fn extents(&self) -> &BTreeMap<OperationId, FoundExtents> {
         self.extents.get_or_init(|| {
             let has_gap = self.last_unknown_batch().is_some();
-            if !has_gap && self.lost.borrow().is_empty() {
+            if !has_gap && !self.has_lost(|_| true) {
                 return BTreeMap::new();
             }
             search_volumes(&*self.disk, &|header| {

@@ -63,7 +63,8 @@ fn of_rot(core: &Core) -> Option<String> {
     (filled > 0).then(|| {
         format!(
             "its metadata was corrupt for {filled} key ranges; they are restored, and missing \
-             shards are being healed; if this happens again, replace the drive"
+             shards are being healed; `holdfastd salvage` may find those that stay missing; if \
+             this happens again, replace the drive"
         )
     })
 }
