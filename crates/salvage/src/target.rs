@@ -88,7 +88,7 @@ impl TargetDirectory {
     }
 
     /// Creates a file in the directory of this run.
-    pub fn create_report(&self, name: &str) -> io::Result<File> {
+    pub(crate) fn create_report(&self, name: &str) -> io::Result<File> {
         create_new(&self.parent(&format!("{}/{name}", self.run), true)?.0, name)
     }
 
@@ -120,7 +120,7 @@ impl TargetDirectory {
     }
 
     /// Moves the file at `path`, if there is one, into `replaced` in the directory of this run.
-    pub fn displace(&self, path: &str) -> io::Result<()> {
+    pub(crate) fn displace(&self, path: &str) -> io::Result<()> {
         let Ok((from, name)) = self.parent(path, false) else { return Ok(()) };
         if file_type(&from, name) == Some(FileType::RegularFile) {
             let (to, _) = self.parent(&format!("{}/replaced/{path}", self.run), true)?;

@@ -29,7 +29,7 @@ impl SalvageVersion {
     }
 
     /// Whether it belongs at `BUCKET/KEY`.
-    pub fn is_current_object(&self) -> bool {
+    pub(crate) fn is_current_object(&self) -> bool {
         self.is_latest && self.value.entry.kind == EntryKind::Put
     }
 }

@@ -14,7 +14,7 @@
 //! | `users?ldap=true` | the same, but the holder of policies is never a local user or group |
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
 //! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
-//! | `users/reset?confirm=` | replaces secret keys that cannot be decrypted; returns [`MadeKeyView`]s |
+//! | `users/reset?confirm=` | replaces secret keys that cannot be decrypted |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
 //! | `decision?any=true` | the same, but a final `*` in the resource means "at least one name" |
 //!

@@ -66,8 +66,8 @@ fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: in a run it hides the keys of its block, in the footer none, and neither keeps the drive from merging, serving
-/// and opening. Method: a block of registers, then the footer too, then only the footer; merges are due all the while.
+/// Goal: a bad sector in a run hides the keys of its block, and one in the footer hides none. The
+/// drive still merges, serves and opens. Method: a block, the footer too, then only the footer.
 #[test]
 fn a_bad_sector_in_a_run_is_a_range_of_rot() {
     let mut rig = Rig::with(patient());

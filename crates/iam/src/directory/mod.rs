@@ -106,7 +106,7 @@ impl Directory {
     /// # Errors
     /// [`DirectoryError`] says whether the bytes are damaged, of a newer release, or of another cluster secret.
     pub fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<Self, DirectoryError> {
-        stored::read(bytes, stored::SecretSource::Stored(keys), roots)
+        stored::read(bytes, stored::SecretOrigin::Stored(keys), roots)
     }
 
     /// Reads a directory whose cluster secret is lost. `create` returns the new secret key of each
@@ -119,7 +119,7 @@ impl Directory {
         roots: &[&str],
         create: &mut dyn FnMut(&str) -> Secret,
     ) -> Result<Self, DirectoryError> {
-        stored::read(bytes, stored::SecretSource::New(create), roots)
+        stored::read(bytes, stored::SecretOrigin::New(create), roots)
     }
 
     /// The stored form. `random` fills what it is given with bytes that nobody can guess.

@@ -181,7 +181,7 @@ fn write_names(out: &mut Writer, names: &SortedNames) {
 }
 
 /// Where the secret keys of a directory come from when it is read.
-pub(super) enum SecretSource<'a> {
+pub(super) enum SecretOrigin<'a> {
     /// The stored ones are decrypted.
     Stored(&'a SealingKeys),
     /// The function returns a new one for each access key.
@@ -189,7 +189,7 @@ pub(super) enum SecretSource<'a> {
 }
 
 /// Reads what [`write`] wrote.
-pub(super) fn read(bytes: &[u8], secrets: SecretSource<'_>, roots: &[&str]) -> Result<Directory> {
+pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> Result<Directory> {
     let end = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or(DirectoryError::Foreign)?;
     let (content, checksum) = bytes.split_at(end);
     let content_behind = content.strip_prefix(MAGIC).ok_or(DirectoryError::Foreign)?;
@@ -204,11 +204,11 @@ pub(super) fn read(bytes: &[u8], secrets: SecretSource<'_>, roots: &[&str]) -> R
     }
     let number = u64::from_be_bytes(from.array()?);
     let open_secret: OpenSecret<'_> = match secrets {
-        SecretSource::Stored(keys) => {
+        SecretOrigin::Stored(keys) => {
             let key = keys.find(number).ok_or(DirectoryError::OtherSecret)?;
             Box::new(move |name, sealed| KeptSecret::open(name, key, sealed))
         }
-        SecretSource::New(create) => Box::new(move |name, _| Some(KeptSecret::new(create(name)))),
+        SecretOrigin::New(create) => Box::new(move |name, _| Some(KeptSecret::new(create(name)))),
     };
 
     let mut reading =

@@ -1,4 +1,4 @@
-//! Rebuilds the fences and the filter of a run from its blocks, if its footer or fences are corrupt.
+//! Rebuilds the fences and filter of a run from its blocks, if its footer or fences are corrupt.
 //!
 //! Blocks are contiguous from offset 0, and each ends with a checksum that covers its number. A
 //! block therefore ends after the first item that is followed by the checksum of the bytes so far.

@@ -53,7 +53,7 @@ pub(super) enum Outcome {
 
 /// The shards of an entry at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SpareShards {
+pub(super) struct ShardSurplus {
     /// Intact shards beyond the needed ones, on the drives that replied.
     pub(super) spare: i32,
     /// The drives that did not reply count as holders here.
@@ -64,7 +64,7 @@ pub(super) struct SpareShards {
 pub(super) struct Checked {
     pub(super) outcome: Outcome,
     /// Before and after healing; `None` for deleted entries.
-    pub(super) shards: Option<[SpareShards; 2]>,
+    pub(super) shards: Option<[ShardSurplus; 2]>,
     /// Whether a drive lacked the entry although it was recorded as a holder.
     pub(super) was_unrecorded: bool,
     /// The drives that did not reply, or do not count.
@@ -247,12 +247,12 @@ impl RegisterCheck<'_> {
     }
 }
 
-fn shards(register: &RegisterAt, census: &Census) -> SpareShards {
+fn shards(register: &RegisterAt, census: &Census) -> ShardSurplus {
     let need = census.need.max(1);
     let all = HolderMask::full(register.drives.n());
     let holders = all.iter().filter(|shard| census.whole.has(*shard) || !census.heard.has(*shard));
     let slots = holders.fold(0, |mask, shard| mask | (1 << register.route.slot_of(shard)));
-    SpareShards {
+    ShardSurplus {
         spare: i32::from(census.good) - i32::from(need),
         shortfall: Shortfall { slots, need },
     }
