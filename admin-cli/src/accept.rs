@@ -33,6 +33,10 @@ new objects can disappear, and deleted objects, users and permissions can return
 This cannot be undone. If these drives are your only copy, first copy them or run
 `holdfastd salvage`, which can still read some of what is given up here.";
 
+const RANGE_CONSEQUENCES: &str = "\
+A drive gives up everything in a corrupt key range, including intact objects and records. That can
+be most of its data. To keep the intact objects, stop the nodes and run `holdfastd salvage` first.";
+
 const FINISHED: &str = "\
 The drives are accepted. Their shards are now verified and healed: follow that with
 `adminctl scrub status` and `adminctl heal status`. Afterwards, `adminctl quarantine list` names
@@ -229,6 +233,9 @@ fn describe_plan(plan: &AcceptPlan) -> String {
     let rebuilt = |place| format!("Drive {place} is left alone, because its set can rebuild it.");
     lines.extend(plan.rebuilt.iter().map(rebuilt));
     lines.extend(plan.obstacles.iter().cloned());
+    if plan.sets.iter().any(|set| !set.ranges.is_empty()) {
+        lines.push(RANGE_CONSEQUENCES.to_owned());
+    }
     if !plan.sets.is_empty() {
         lines.push(CONSEQUENCES.to_owned());
     } else if plan.obstacles.is_empty() {

@@ -394,6 +394,38 @@ def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives,
     nodes.assert_contents(expected)
 
 
+def test_intact_objects_in_a_lost_range_can_be_salvaged_until_it_is_accepted(form, folder):
+    nodes = form(1, 1)
+    intact = {}
+    for number in range(20):
+        intact |= nodes.put(f"intact-{number}", 300_000 if number % 2 else 20_000)
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+    # The next run has one block, which spans all older objects and most shard locations.
+    for number in range(8):
+        nodes.put(f"damaged-{number}", 20_000)
+    nodes.stop()
+    damage_first(nodes.data(0).glob("0/runs/*.run"), b"damaged-0")
+    nodes.start()
+    assert_command_is_named(nodes)
+    plan = nodes.admin("drive", "accept", "--dry-run").stdout
+    daemon = nodes.running[0]
+    nodes.stop()
+    assert "blocks are freed" not in daemon.output()
+
+    target = folder / "salvaged"
+    run(BIN / "holdfastd", "salvage", nodes.data(0) / "0", "--to", target, check=False)
+
+    saved = {path.name: path.read_bytes() for path in target.glob("data/*")}
+    assert [key for key, body in intact.items() if saved.get(key) != body] == []
+    assert "including intact objects" in plan
+    nodes.start()
+    nodes.accept()
+    nodes.s3().create_bucket(Bucket="again")
+    nodes.assert_contents(nodes.put("new", 300_000, "again"), "again")
+
+
 def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):
     nodes = form(1, 1)
     # Two large records give the second one a block of its own.

@@ -58,6 +58,8 @@ pub struct DriveOptions {
     pub volumes: VolumeSizes,
     /// Whether an operator has accepted that the drive is outdated or that its log has a gap.
     pub accepts_loss: bool,
+    /// Whether its set has no other drive, so that nothing can heal a shard that it gives up.
+    pub is_only_drive: bool,
 }
 
 impl Default for DriveOptions {
@@ -89,6 +91,7 @@ impl Default for DriveOptions {
             index: IndexBackend::Off,
             volumes: VolumeSizes { first: 64 << 20, max: 1 << 30, reserve: 256 << 20 },
             accepts_loss: false,
+            is_only_drive: false,
         }
     }
 }

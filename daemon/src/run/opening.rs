@@ -44,7 +44,10 @@ fn open(
             let sizes = sizes.clone();
             let level = level.clone();
             let platform = platform.clone();
+            let slot = layout.slot_at(me, &surveyed.path);
+            let is_only_drive = slot.is_some_and(|(set, _)| set.drives.len() == 1);
             move || DriveOptions {
+                is_only_drive,
                 level: level.clone(),
                 ..platform.drive_options(sizes.opening(at))
             }

@@ -257,9 +257,13 @@ impl Recount {
     }
 }
 
-/// Whether this is the only drive of its set, and an entry lacks its shard (INV-FILL-2).
+/// Whether this is the only drive of its set, and an entry may lack its shard (INV-FILL-2).
 fn lacks_only_copy(core: &Core) -> Result<bool, Rejection> {
     let layers = &core.table.layers;
+    // Intact entries in a corrupt range have no repair records, but may need these shards too.
+    if core.options.is_only_drive && layers.rot().all().iter().any(RotRange::is_unfilled) {
+        return Ok(true);
+    }
     let mut next = Some(Bytes::from_static(&[REPAIR_SPACE]));
     while let Some(start) = next {
         let page = layers.scan(&start, Some(&[REPAIR_SPACE + 1]), PAGE)?;
