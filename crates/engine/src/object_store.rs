@@ -34,7 +34,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// choose between two formats that both work.
     fn level(&self) -> ClusterLevel;
 
-    /// How often erasure sets were abandoned, as far as this node knows.
+    /// How often erasure sets were abandoned or accepted with a loss, as far as this node knows.
     fn losses(&self) -> usize;
 
     /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
