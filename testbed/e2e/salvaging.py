@@ -77,7 +77,7 @@ class Salvage:
         return [json.loads(line) for line in lines]
 
     def body(self, line: dict[str, Any]) -> bytes:
-        return (self.to / line["path"]).read_bytes()
+        return (self.to / str(line["path"])).read_bytes()
 
     def current(self) -> dict[str, bytes]:
         """The content of the latest versions by key."""

@@ -93,7 +93,7 @@ impl<'a> Injection<'a> {
         match kind {
             FaultKind::Rolling => self.roll().await?,
             FaultKind::Kill | FaultKind::Rollback => {
-                self.restart(node..=node, NodeAction::Kill).await?
+                self.restart(node..=node, NodeAction::Kill).await?;
             }
             FaultKind::Stop => self.restart(node..=node, NodeAction::Stop).await?,
             FaultKind::PowerCut => self.restart(node..=node, NodeAction::PowerCut).await?,

@@ -208,7 +208,7 @@ impl<'a> UnmatchedRepair<'a> {
                 outcome => {
                     outcomes.push(outcome.map_err(|error| {
                         format!("cannot fetch {}: {error}", self.name(key, version))
-                    }))
+                    }));
                 }
             }
         }
