@@ -259,9 +259,12 @@ impl Recount {
 
 /// Whether this is the only drive of its set, and an entry may lack its shard (INV-FILL-2).
 fn lacks_only_copy(core: &Core) -> Result<bool, Rejection> {
+    if !core.options.is_only_drive {
+        return Ok(false);
+    }
     let layers = &core.table.layers;
     // Intact entries in a corrupt range have no repair records, but may need these shards too.
-    if core.options.is_only_drive && layers.rot().all().iter().any(RotRange::is_unfilled) {
+    if layers.rot().all().iter().any(RotRange::is_unfilled) {
         return Ok(true);
     }
     let mut next = Some(Bytes::from_static(&[REPAIR_SPACE]));
@@ -270,8 +273,8 @@ fn lacks_only_copy(core: &Core) -> Result<bool, Rejection> {
         let registers = page.items.iter().map(|(key, _)| &key[1..]);
         for register in registers.filter(|register| layers.rot().of(register).is_none()) {
             let (record, _) = core.table.register(register)?;
-            if let Some(size) = record.notes.iter().map(|note| note.set_size).max() {
-                return Ok(size == 1);
+            if !record.notes.is_empty() {
+                return Ok(true);
             }
         }
         next = page.next;
