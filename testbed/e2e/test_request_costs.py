@@ -40,6 +40,7 @@ def test_small_requests_stay_within_their_budget_of_allocations(nodes):
     check_budgets(nodes, "serial", DAEMON_BUDGETS)
 
 
+@pytest.mark.alone
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("perf"), reason="tracepoints need root and perf")
 def test_small_requests_stay_within_their_budget_of_system_calls_timers_and_releases(nodes):
     check_budgets(nodes, "events", PERF_BUDGETS)
