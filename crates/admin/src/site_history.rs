@@ -4,6 +4,7 @@
 //! reported. A site whose position is below the one that the other has seen went back in time. The
 //! position rises only once the other site has seen it, so a restored site cannot catch up alone.
 
+use holdfast_types::sabotage::{Bug, planted};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const DOCUMENT: &str = "site-history";
@@ -73,7 +74,7 @@ impl SiteHistory {
         if self.peer_cluster != peer_cluster {
             let peer_cluster = peer_cluster.to_owned();
             *self = Self { position: self.position, peer_cluster, drive_losses, ..Self::default() };
-        } else if drive_losses > self.drive_losses {
+        } else if drive_losses > self.drive_losses && !planted(Bug::LostSetUnreported) {
             self.drive_losses = drive_losses;
             self.add_loss(if self.went_back() { LossCause::Restore } else { LossCause::Drives });
         }
@@ -88,7 +89,9 @@ impl SiteHistory {
     pub(crate) fn observe(&mut self, report: &SiteReport) {
         if report.seen > self.position {
             self.position = report.seen;
-            self.add_loss(LossCause::Restore);
+            if !planted(Bug::RestoreUnnoticed) {
+                self.add_loss(LossCause::Restore);
+            }
         } else if report.seen == self.position {
             self.advance();
         }

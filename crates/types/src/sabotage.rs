@@ -53,10 +53,20 @@ pub enum Bug {
     ReplicaDeleteAnyNull,
     /// A replica delete that removed a version is not sent back.
     ReplicaDeleteNotEchoed,
+    /// A delete is sent before earlier writes have arrived.
+    DeleteOvertakesWrite,
+    /// Lifecycle rules delete versions that a destination lacks.
+    UnsentVersionExpires,
+    /// A site does not notice that it went back in time.
+    RestoreUnnoticed,
+    /// A site does not tell the other one that it has abandoned a set.
+    LostSetUnreported,
+    /// A repair removes the versions that its source has lost.
+    RepairRemovesLost,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 23] = [
+pub const BUGS: [(Bug, &str, &str); 28] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -80,6 +90,11 @@ pub const BUGS: [(Bug, &str, &str); 23] = [
     (Bug::ReplicaDeleteKeepsLock, "replica-delete-keeps-lock", "ignore the lock in a delete"),
     (Bug::ReplicaDeleteAnyNull, "replica-delete-any-null", "delete a later null version too"),
     (Bug::ReplicaDeleteNotEchoed, "replica-delete-not-echoed", "send no replica delete back"),
+    (Bug::DeleteOvertakesWrite, "delete-overtakes-write", "send deletes ahead of earlier writes"),
+    (Bug::UnsentVersionExpires, "unsent-version-expires", "expire what a destination lacks"),
+    (Bug::RestoreUnnoticed, "restore-unnoticed", "ignore that a site went back in time"),
+    (Bug::LostSetUnreported, "lost-set-unreported", "hide an abandoned set from the other site"),
+    (Bug::RepairRemovesLost, "repair-removes-lost", "remove the copies of lost versions"),
 ];
 
 /// The bug called `name`.

@@ -9,7 +9,11 @@ use std::{
 };
 
 use holdfast_macros::dyn_async;
-use holdfast_types::{Entry, OperationId, seam::Clock};
+use holdfast_types::{
+    Entry, OperationId,
+    sabotage::{Bug, planted},
+    seam::Clock,
+};
 
 use crate::meta::ObjectMeta;
 
@@ -59,7 +63,7 @@ impl ExpiryGuard {
         policy: Option<&'a ReplicationPolicy>,
     ) -> ExpiryCheck<'a> {
         let mut check = ExpiryCheck { guard: self, bucket, destinations: None };
-        if let Some(policy) = policy {
+        if let Some(policy) = policy.filter(|_| !planted(Bug::UnsentVersionExpires)) {
             check.destinations = Some((policy, self.read_progress(settings, policy).await));
         }
         check

@@ -12,7 +12,12 @@ use holdfast_engine::{
 };
 use holdfast_jobs::{JobError, JobRun};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX, view::JobView};
+use holdfast_types::{
+    HybridTime,
+    limits::CLOCK_SKEW_MICROS_MAX,
+    sabotage::{Bug, planted},
+    view::JobView,
+};
 
 use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
@@ -79,6 +84,7 @@ pub(super) struct UnmatchedRepair<'a> {
 impl<'a> UnmatchedRepair<'a> {
     pub(super) fn new(pair: &'a BucketPair, job: &JobView) -> Self {
         let choice = Unmatched::named(job.argument(UNMATCHED)).unwrap_or(Unmatched::Report);
+        let choice = if planted(Bug::RepairRemovesLost) { Unmatched::Remove } else { choice };
         Self { pair, choice, is_repeated: job.argument(REPEATED) == "true" }
     }
 

@@ -13,7 +13,10 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
+use holdfast_types::{
+    limits::CLOCK_SKEW_MICROS_MAX,
+    sabotage::{Bug, planted},
+};
 use parking_lot::Mutex;
 
 use crate::{
@@ -151,6 +154,9 @@ pub(super) async fn unsent_span(
     destination: &str,
     ignored: &BTreeSet<String>,
 ) -> Result<(u64, u64), StoreError> {
+    if planted(Bug::DeleteOvertakesWrite) {
+        return Ok((u64::MAX, 0));
+    }
     let began_micros = sets.now_micros();
     let mut all = UnsentWrites::default();
     for queue in scan_order(sets).await? {
