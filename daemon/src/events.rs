@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admin::SITE_WORKER;
 use holdfast_engine::{Feed, events::TargetBacklog};
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
+use holdfast_replication::site::SITE_WORKER;
 use holdfast_services::Services;
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;

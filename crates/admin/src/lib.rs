@@ -29,9 +29,6 @@
 //! | `job_verdict` | the result of a bucket job in one sentence |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
-//! | `site` | the standby site: pairing, its users and buckets, and failover |
-//! | `site_history` | the counters by which two sites notice a loss of data |
-//! | `site_progress` | the site's stored recovery point, problem and notes |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -64,9 +61,6 @@ mod restart;
 mod routes;
 mod sealed;
 mod service;
-mod site;
-mod site_history;
-mod site_progress;
 mod users;
 
 pub use cluster::{AdminAction, AdminView};
@@ -78,4 +72,3 @@ pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use replication::watch_destinations;
 pub use service::install;
-pub use site::{SITE_WORKER, is_primary, start_site_watch, start_site_worker};

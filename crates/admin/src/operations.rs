@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{Feed, ObjectStore, StoreError, keys::KeyRing};
-use holdfast_jobs::{Jobs, JsonDocument};
-use holdfast_replication::verify::Verifier;
+use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
+use holdfast_jobs::Jobs;
+use holdfast_replication::{site::LocalSite, verify::Verifier};
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     admin::{
@@ -14,15 +14,12 @@ use holdfast_s3_gateway::{
     },
 };
 use holdfast_services::{
-    Services,
-    destinations::{DestinationKind, DestinationRegistry},
-    events::Notifier,
-    site::SiteDocument,
+    Services, destinations::DestinationRegistry, events::Notifier, site::SiteDocument,
     usage::UsageCounter,
 };
 use holdfast_types::{
     seam::{Clock, Random},
-    view::{ClusterView, NodeQuestion, RequestFilter, SiteView, SizesView, is_status},
+    view::{ClusterView, NodeQuestion, RequestFilter, SizesView, is_status},
 };
 
 use crate::{
@@ -34,8 +31,6 @@ use crate::{
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
     sealed::SealedBodies,
-    site_history::{self, SiteHistory},
-    site_progress::ProgressDocument,
     users::UserAdmin,
 };
 
@@ -52,8 +47,6 @@ pub struct AdminConfig {
     pub random: Arc<dyn Random>,
     /// The cluster's region.
     pub region: String,
-    /// The cluster's ID as a UUID, by which another site knows it.
-    pub deployment_id: String,
     /// The drives and sets. Without it, requests about them get `NotImplemented`.
     pub view: Option<Arc<dyn AdminView>>,
     /// The cluster level. Without it, requests about it get `NotImplemented`.
@@ -62,8 +55,8 @@ pub struct AdminConfig {
     pub pools: Option<Arc<dyn PoolControl>>,
     /// The reports of the nodes. Without it, there are none.
     pub reports: Option<Arc<dyn NodeReports>>,
-    /// Verification and repair of replication. Without it, they get `NotImplemented`.
-    pub verifier: Option<Arc<Verifier>>,
+    /// The site and its verifier. Without it, requests about replication get `NotImplemented`.
+    pub local_site: Option<Arc<LocalSite>>,
     /// The key ring. Without it, there is no key management.
     pub keys: Option<Arc<KeyRing>>,
     /// The stored events. Without it, requests about their backlog get `NotImplemented`.
@@ -87,11 +80,10 @@ impl AdminConfig {
             clock: gateway.clock.clone(),
             random: gateway.random.clone(),
             region: gateway.region.clone(),
-            deployment_id: gateway.deployment_id.clone(),
             view: None,
             level: None,
             pools: None,
-            verifier: None,
+            local_site: None,
             reports: None,
             feed: None,
             keys: gateway.encryption.keys.clone(),
@@ -114,7 +106,7 @@ pub struct Admin {
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,
-    verifier: Option<Arc<Verifier>>,
+    local_site: Option<Arc<LocalSite>>,
     pub(crate) pools: Option<Arc<dyn PoolControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) keys: Option<Arc<KeyRing>>,
@@ -128,9 +120,6 @@ pub struct Admin {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) region: String,
-    pub(crate) deployment_id: String,
-    pub(crate) site_progress: ProgressDocument,
-    pub(crate) site_history: JsonDocument<SiteHistory>,
     /// This node's URL.
     pub(crate) node: String,
     pub(crate) restart_turn: RestartTurn,
@@ -155,9 +144,6 @@ impl Admin {
             clock: config.clock.clone(),
             random: config.random.clone(),
         };
-        let site_progress = ProgressDocument::new(config.store.clone(), config.clock.clone());
-        let site_history =
-            JsonDocument::new(site_history::DOCUMENT, config.store.clone(), config.clock.clone());
         let node = (config.sizes)().node;
         Self {
             health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
@@ -167,7 +153,7 @@ impl Admin {
             store: config.store,
             view: config.view,
             level: config.level,
-            verifier: config.verifier,
+            local_site: config.local_site,
             pools: config.pools,
             reports: config.reports,
             keys: config.keys,
@@ -181,9 +167,6 @@ impl Admin {
             clock: config.clock,
             random: config.random,
             region: config.region,
-            deployment_id: config.deployment_id,
-            site_progress,
-            site_history,
             node,
             restart_turn: RestartTurn::default(),
             sealed: SealedBodies::new(),
@@ -201,41 +184,21 @@ impl Admin {
     }
 
     pub(crate) fn verifier(&self) -> AdminResult<&Arc<Verifier>> {
-        self.verifier.as_ref().ok_or_else(|| not_implemented("replication on this node"))
+        Ok(&self.local_site()?.verifier)
+    }
+
+    pub(crate) fn local_site(&self) -> AdminResult<&LocalSite> {
+        self.local_site.as_deref().ok_or_else(|| not_implemented("replication on this node"))
+    }
+
+    /// Whether a load balancer in front of two sites should send clients here.
+    pub async fn is_primary_site(&self) -> bool {
+        self.site().serves_as_primary().await
     }
 
     /// The cluster's role in a pair of sites.
     pub(crate) fn site(&self) -> &SiteDocument {
         self.services.site()
-    }
-
-    /// The role with its recovery point.
-    pub(crate) async fn site_status(&self) -> Result<SiteView, StoreError> {
-        let state = self.site().read().await?;
-        let mut history = SiteHistory::default();
-        if state.is_paired() {
-            history.clone_from(&*Box::pin(self.site_history.read()).await?);
-            history.refresh(&state.peer_cluster, self.drive_losses());
-        }
-        Box::pin(self.site_progress.view(&state, &history, &self.bucket_destinations())).await
-    }
-
-    /// How often the cluster has given up data with its drives.
-    pub(crate) fn drive_losses(&self) -> usize {
-        self.feed.as_ref().map_or(0, |feed| feed.changes().losses())
-    }
-
-    /// This cluster's mirrors and bucket destinations, in words.
-    pub(crate) fn bucket_destinations(&self) -> Vec<String> {
-        let all = self.destinations.all().into_iter().filter_map(|destination| {
-            let kind = match destination.kind {
-                DestinationKind::Site => return None,
-                DestinationKind::Mirror => "mirror",
-                DestinationKind::Holdfast | DestinationKind::Minio => "replication",
-            };
-            Some(format!("{kind} of bucket {} to {}", destination.bucket, destination.url()))
-        });
-        all.collect()
     }
 
     /// The pools.

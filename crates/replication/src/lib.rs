@@ -7,6 +7,8 @@
 //! | module | holds |
 //! |---|---|
 //! | [`verify`] | comparison, repair and the recovery point |
+//! | [`site`] | the standby site: pairing, its users and buckets, and failover |
+//! | `removal` | removing a destination with its backlog |
 //! | `send` | the sender |
 //! | `client` | the S3 client of a destination |
 //! | `mirror_state` | the metadata by which a mirror's object names its original |
@@ -15,10 +17,13 @@
 mod client;
 mod mirror_state;
 mod refused_keys;
+mod removal;
 mod send;
+pub mod site;
 pub mod verify;
 
 pub use self::{
     client::connect,
+    removal::discard_destination,
     send::{Replicator, SendCounters},
 };

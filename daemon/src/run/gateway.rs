@@ -7,6 +7,7 @@ use holdfast_admin::{
     reports::{
         cluster::{ClusterReports, PeerList},
         documents::Secrets,
+        first_documents,
     },
 };
 use holdfast_console::ConsoleConfig;
@@ -15,7 +16,10 @@ use holdfast_engine::{Engine, ObjectStore};
 use holdfast_hub::Hub;
 use holdfast_notify::event::EventSite;
 use holdfast_placement::endpoint::authority_of;
-use holdfast_replication::{Replicator, verify::Verifier};
+use holdfast_replication::{
+    Replicator,
+    site::{self, LocalSite, SiteConfig},
+};
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     activity::Activity,
@@ -24,6 +28,7 @@ use holdfast_s3_gateway::{
     service,
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
+use holdfast_types::view::NodeQuestion;
 
 use super::Process;
 use crate::{
@@ -138,26 +143,42 @@ impl Process {
         }
     }
 
-    /// Starts to send changes to the destinations, and to repair them.
+    /// Starts to send changes to the destinations.
     fn start_replication(
         &self,
-        config: &GatewayConfig,
         engine: &Engine,
         services: &Services,
-    ) -> (Arc<DestinationMonitor>, Arc<Verifier>) {
-        let Services { store, destinations, jobs, .. } = services;
+    ) -> (Arc<DestinationMonitor>, Arc<Replicator>) {
+        let Services { store, destinations, .. } = services;
         let changes = engine.feed.changes();
         let replicator =
             Replicator::start(store.clone(), changes, destinations.clone(), self.clock.clone());
-        let verifier = Verifier::new(
-            jobs.clone(),
-            changes.clone(),
-            destinations.clone(),
-            replicator.clone(),
-            config.lifecycle_day,
-        );
-        verifier.keep_repairing();
-        (DestinationMonitor::new(destinations.clone(), replicator, self.clock.clone()), verifier)
+        let monitor =
+            DestinationMonitor::new(destinations.clone(), replicator.clone(), self.clock.clone());
+        (monitor, replicator)
+    }
+
+    /// Starts the work for a standby site, and the repair of destinations.
+    fn start_site(
+        &self,
+        gateway: &GatewayConfig,
+        sources: &MetricSources,
+        replicator: Arc<Replicator>,
+        reports: Arc<ClusterReports>,
+    ) -> Arc<LocalSite> {
+        let config = SiteConfig {
+            cluster: gateway.deployment_id.clone(),
+            region: gateway.region.clone(),
+            lifecycle_day: gateway.lifecycle_day,
+            provisioning: holdfast_admin::provision::shared_ledger(),
+            announce_destinations: Box::new(move || {
+                let reports = reports.clone();
+                Box::pin(async move {
+                    first_documents(&*reports, &NodeQuestion::Destinations).await;
+                })
+            }),
+        };
+        site::start(&sources.services, &sources.engine, replicator, self.random.clone(), config)
     }
 
     /// Starts the workers that need the administration.
@@ -165,8 +186,6 @@ impl Process {
         let ring = sources.engine.keys.clone();
         crate::kms::leave_old_secret(&self.config, ring, admin.clone(), &self.workers);
         sources.destinations.start(&self.workers, admin.clone());
-        holdfast_admin::start_site_watch(admin);
-        holdfast_admin::start_site_worker(admin);
     }
 
     /// Lets this process share the cluster's work with the other nodes.
@@ -235,7 +254,7 @@ impl Process {
         self.join_cluster(&node, pools);
         let services = self.start_services(&config, engine, &node);
         let gateway = service(services.clone(), config.clone());
-        let (destinations, verifier) = self.start_replication(&config, engine, &services);
+        let (destinations, replicator) = self.start_replication(engine, &services);
         let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
             began_at: MetricSources::began_at(self.clock.as_ref()),
@@ -270,7 +289,7 @@ impl Process {
         let mut admin =
             self.admin_config(AdminConfig::new(engine.store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());
-        admin.verifier = Some(verifier);
+        admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
             let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use holdfast_admin::{
     Admin,
     health::{ClusterHealth, HealthQuestion},
-    is_primary,
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -88,7 +87,7 @@ impl HealthCheck {
         rollout: &RolloutState,
     ) -> Response<Full<Bytes>> {
         if let (Self::Primary, Some(admin)) = (self, admin)
-            && !is_primary(admin).await
+            && !admin.is_primary_site().await
         {
             let why = "not the primary site; run `adminctl site status`\n";
             return plain(StatusCode::SERVICE_UNAVAILABLE, why);

@@ -76,7 +76,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "crates/replication",
-        &["services", "jobs", "types", "hashes", "sigv4", "remote", "engine", "s3-gateway"],
+        &["services", "jobs", "types", "hashes", "sigv4", "iam", "remote", "engine", "s3-gateway"],
     ),
     (
         "crates/admin",

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use holdfast_engine::{StoreError, api::Document};
-use holdfast_iam::directory::SealingKeys;
+use holdfast_replication::site::SealedDocument;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
 use holdfast_services::users::fill;
 use holdfast_types::{OperationId, view::SecretText};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::Admin;
 
-pub(crate) const DOCUMENT: &str = "provisioning";
+const DOCUMENT: &str = "provisioning";
 
 /// The oldest digests are dropped beyond this number, which takes 350 kB.
 const DIGESTS_MAX: usize = 10_000;
@@ -35,10 +35,10 @@ struct LedgerContent {
     has_old_key: bool,
 }
 
-/// The JSON of a stored ledger. One that is missing or cannot be decrypted counts as empty.
-pub(crate) fn decrypt(stored: Option<&[u8]>, keys: &SealingKeys) -> Vec<u8> {
-    let empty = || serde_json::to_vec(&LedgerContent::default()).expect("it is empty");
-    stored.and_then(|sealed| keys.open_value(DOCUMENT, sealed)).map_or_else(empty, |(json, _)| json)
+/// The record of the applied files, as a standby site gets it.
+#[must_use]
+pub fn shared_ledger() -> SealedDocument {
+    SealedDocument { name: DOCUMENT, empty: br#"{"applied":[]}"#.to_vec() }
 }
 
 pub(super) struct ProvisionLedger<'a>(pub(super) &'a Admin);

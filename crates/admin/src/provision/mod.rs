@@ -14,7 +14,7 @@
 mod buckets;
 mod error;
 mod identities;
-pub(crate) mod ledger;
+mod ledger;
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifes
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::ClusterLevel;
 
-pub use self::error::ProvisionError;
 use self::{buckets::BucketPlan, ledger::ProvisionLedger};
+pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
 
 /// Applies a manifest, even if it was applied before.

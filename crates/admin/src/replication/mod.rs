@@ -18,12 +18,12 @@ mod probe;
 mod status;
 pub(crate) mod writers;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
+use holdfast_engine::{ChangeFeed, StoreError};
 use holdfast_macros::dyn_async;
-use holdfast_replication::verify::IDENTITY_CHECK_EVERY;
+use holdfast_replication::{discard_destination, verify::IDENTITY_CHECK_EVERY};
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::view::{DestinationView, NodeQuestion};
@@ -72,30 +72,12 @@ pub(crate) async fn select(
     Ok(found)
 }
 
-/// Removes a destination with its rules, and returns how many waiting changes were discarded. It
-/// sends nothing to the destination, which may be gone.
+/// Removes a destination with its rules, and returns how many waiting changes were discarded.
 pub(crate) async fn discard(admin: &Admin, destination: &RemoteDestination) -> AdminResult<u64> {
-    let RemoteDestination { id, bucket, .. } = destination;
-    if destination.kind != DestinationKind::Site {
-        let edit = |texts: &mut BTreeMap<String, String>| {
-            let mut config = ReplicationConfig::of(texts);
-            config.remove_destination(id);
-            config.store(texts);
-            Ok(())
-        };
-        match admin.store.configure(bucket, &edit).await {
-            Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let mut discarded = changes(admin)?.drop_backlog(id).await?;
-    admin.destinations.remove(id).await?;
-    admin.said_by_all(&NodeQuestion::Destinations).await;
-    // Retries and a resync may have stored more until their nodes learned of the removal.
-    discarded += changes(admin)?.drop_backlog(id).await?;
-    let url = destination.url();
-    tracing::info!(%bucket, %url, discarded, "removed a replication destination");
-    Ok(discarded)
+    let announce = Box::pin(async {
+        admin.said_by_all(&NodeQuestion::Destinations).await;
+    });
+    Ok(discard_destination(&admin.services, changes(admin)?, destination, announce).await?)
 }
 
 /// The feed of changes.

@@ -116,7 +116,7 @@ async fn measure(
     let mut point = verifier.recovery_point(id).await;
     if destination.kind == DestinationKind::Site && point.micros().is_some() {
         let unsent = RecoveryPoint::Unknown("users and settings have not been sent yet".to_owned());
-        let with_settings = admin.site_status().await?.recovery_point_micros;
+        let with_settings = admin.local_site()?.status().await?.recovery_point_micros;
         point = with_settings.map_or(unsent, RecoveryPoint::At);
     }
     match point {

@@ -77,10 +77,7 @@ pub(crate) fn body(reports: Vec<NodeReport>) -> AdminBody {
 }
 
 /// The first document of each node that has one.
-pub(crate) async fn first_documents(
-    nodes: &dyn NodeReports,
-    question: &NodeQuestion,
-) -> Vec<Bytes> {
+pub async fn first_documents(nodes: &dyn NodeReports, question: &NodeQuestion) -> Vec<Bytes> {
     let first = |node: NodeReport| async move { node.report.ok()?.next().await?.ok() };
     let said = join_all(nodes.ask_all(question).await.into_iter().map(first)).await;
     said.into_iter().flatten().collect()

@@ -9,6 +9,7 @@
 //! | `POST /minio/admin/holdfast/v1/site/link` | the other site, with the link key |
 
 use futures::FutureExt as _;
+use holdfast_replication::site::{LocalSite, commands, pairing, receiving};
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
@@ -16,11 +17,7 @@ use holdfast_s3_gateway::admin::{
 use holdfast_types::view::ClusterRole;
 use http::{Method, Response};
 
-use crate::{
-    operations::Admin,
-    response::json,
-    site::{commands, pairing, receiving},
-};
+use crate::{operations::Admin, response::json};
 
 /// Answers an authorized request.
 pub(crate) async fn answer(
@@ -29,11 +26,12 @@ pub(crate) async fn answer(
     path: &str,
     body: &[u8],
 ) -> AdminResult<Response<AdminBody>> {
+    let site = admin.local_site()?;
     let unknown = || not_implemented("this method on an admin API path");
     match *request.method {
-        Method::GET if path == "site" => return status(admin).await,
+        Method::GET if path == "site" => return status(site).await,
         Method::POST if path == "site/link" => {
-            let reply = receiving::answer(admin, body).boxed().await?;
+            let reply = receiving::answer(site, body).await?;
             return Ok(Response::new(AdminBody::whole(reply)));
         }
         Method::POST => {}
@@ -44,22 +42,22 @@ pub(crate) async fn answer(
     let command = match path {
         "site/pair" => {
             let asked = serde_json::from_slice(body).map_err(wrong)?;
-            return Ok(json(&pairing::accept(admin, asked).boxed().await?));
+            return Ok(json(&pairing::accept(site, asked).await?));
         }
-        "site/add" => pairing::add(admin, serde_json::from_slice(body).map_err(wrong)?).boxed(),
-        "site/switch" if request.is_true("cancel") => commands::cancel_switch(admin).boxed(),
-        "site/switch" => commands::switch(admin).boxed(),
-        "site/promote" => commands::promote(admin).boxed(),
-        "site/rejoin" => commands::rejoin(admin).boxed(),
-        "site/remove" => commands::remove(admin).boxed(),
+        "site/add" => pairing::add(site, serde_json::from_slice(body).map_err(wrong)?).boxed(),
+        "site/switch" if request.is_true("cancel") => commands::cancel_switch(site).boxed(),
+        "site/switch" => commands::switch(site).boxed(),
+        "site/promote" => commands::promote(site).boxed(),
+        "site/rejoin" => commands::rejoin(site).boxed(),
+        "site/remove" => commands::remove(site).boxed(),
         _ => return Err(unknown()),
     };
     command.await?;
-    status(admin).await
+    status(site).await
 }
 
-async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
-    let mut view = admin.site_status().await?;
+async fn status(site: &LocalSite) -> AdminResult<Response<AdminBody>> {
+    let mut view = site.status().await?;
     if view.is_comparing {
         // Clients wait for a switch as long as they see this role.
         view.role = ClusterRole::Draining;

@@ -33,10 +33,7 @@ mod scope;
 mod unmatched;
 mod verify_job;
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::{ChangeFeed, StoreError, replication::UNDATED_MICROS};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
@@ -44,9 +41,8 @@ use holdfast_macros::dyn_async;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
 
-pub use self::{
-    identity::IDENTITY_CHECK_EVERY, pair::REPAIR, unmatched::Unmatched, verify_job::SiteCheck,
-};
+pub(crate) use self::verify_job::SiteCheck;
+pub use self::{identity::IDENTITY_CHECK_EVERY, pair::REPAIR, unmatched::Unmatched};
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION},
@@ -90,45 +86,37 @@ pub struct Verifier {
     jobs: Arc<Jobs>,
     context: Arc<ComparisonContext>,
     ledger: Arc<JsonDocument<RepairLedger>>,
-    verify: Arc<VerifyWork>,
     identities: identity::KnownIdentities,
 }
 
 impl Verifier {
     /// Lets this node run verify and repair jobs. `day` is the day of lifecycle rules.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         jobs: Arc<Jobs>,
         feed: Arc<ChangeFeed>,
         registry: Arc<DestinationRegistry>,
         replicator: Arc<Replicator>,
         day: Duration,
+        site_check: Box<dyn SiteCheck>,
     ) -> Arc<Self> {
         let store = jobs.store.clone();
         let clock = jobs.clock.clone();
         let ledger = Arc::new(JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone()));
         let context = Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day });
-        let verify = Arc::new(VerifyWork {
-            context: context.clone(),
-            ledger: ledger.clone(),
-            site_check: OnceLock::new(),
-        });
+        let verify =
+            Arc::new(VerifyWork { context: context.clone(), ledger: ledger.clone(), site_check });
         let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
-        jobs.register(VERIFY, verify.clone());
+        jobs.register(VERIFY, verify);
         jobs.register(REPAIR, Arc::new(repair));
         let identities = identity::KnownIdentities::new(&jobs);
-        let verifier = Arc::new(Self { jobs, context, ledger, verify, identities });
+        let verifier = Arc::new(Self { jobs, context, ledger, identities });
         verifier.context.feed.set_progress(Arc::<Self>::downgrade(&verifier));
         verifier
     }
 
-    /// Makes the verification of a site include its users and settings.
-    pub fn set_site_check(&self, check: Arc<dyn SiteCheck>) {
-        self.verify.site_check.get_or_init(|| check);
-    }
-
     /// From now on, starts the repairs that are due. Needs a tokio runtime.
-    pub fn keep_repairing(self: &Arc<Self>) {
+    pub(crate) fn keep_repairing(self: &Arc<Self>) {
         self.jobs.workers.start_after_pause(RepairScheduler(self.clone()));
     }
 

@@ -1,6 +1,6 @@
 //! The job that reports the differences between a bucket and its copy.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use holdfast_engine::StoreError;
 use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
@@ -29,7 +29,7 @@ const SITE_RECHECKS: u32 = 5;
 
 /// Compares what a standby has beside objects.
 #[dyn_async]
-pub trait SiteCheck: Send + Sync + 'static {
+pub(crate) trait SiteCheck: Send + Sync + 'static {
     /// The differences in users, buckets and settings, one line each.
     async fn differences(&self) -> Result<Vec<String>, StoreError>;
 }
@@ -37,7 +37,7 @@ pub trait SiteCheck: Send + Sync + 'static {
 pub(super) struct VerifyWork {
     pub(super) context: Arc<ComparisonContext>,
     pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
-    pub(super) site_check: OnceLock<Arc<dyn SiteCheck>>,
+    pub(super) site_check: Box<dyn SiteCheck>,
 }
 
 #[dyn_async]
@@ -73,15 +73,13 @@ impl JobWork for VerifyWork {
         if !run.job.bucket.is_empty() {
             return Ok(());
         }
-        let unable = || JobError::Other("this node cannot compare users and settings".to_owned());
-        let check = self.site_check.get().ok_or_else(unable)?;
-        let mut lasting = check.differences().await?;
+        let mut lasting = self.site_check.differences().await?;
         for _ in 0..SITE_RECHECKS {
             if lasting.is_empty() {
                 break;
             }
             sleep(SETTLE_TIME).await;
-            let present = check.differences().await?;
+            let present = self.site_check.differences().await?;
             lasting.retain(|difference| present.contains(difference));
         }
         for difference in lasting {

@@ -1,5 +1,5 @@
 //! This cluster's role in a pair of sites (`docs/standby.md`), as far as requests depend on it.
-//! `holdfast-admin` changes the role.
+//! `holdfast-replication` changes the role.
 
 mod state;
 
@@ -145,6 +145,14 @@ impl SiteDocument {
     pub async fn recent(&self) -> Result<Arc<SiteState>, StoreError> {
         let since = self.clock.boottime_micros().saturating_sub(RECENT_MICROS);
         Ok(self.document.read_since(self, since).await?.content)
+    }
+
+    /// Whether a load balancer in front of both sites should send clients here. A cluster that was
+    /// never paired may be an empty reinstallation, so it does not count.
+    #[dyn_async]
+    pub async fn serves_as_primary(&self) -> bool {
+        !self.holds_clients()
+            && self.recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
     }
 
     /// The secret of the link key, if `cluster` is the other site.

@@ -11,42 +11,42 @@ use holdfast_engine::StoreError;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
-use super::refused;
-use crate::{
-    operations::Admin,
-    site_history::{SiteHistory, SiteLoss, SiteReport},
+use super::{
+    history::{SiteHistory, SiteLoss, SiteReport},
+    local::LocalSite,
+    refused,
 };
 
 /// Changes the history, after adding this cluster's new losses to it.
 pub(super) async fn update(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     edit: &(dyn Fn(&mut SiteHistory) + Send + Sync),
 ) -> Result<Arc<SiteHistory>, StoreError> {
-    let drive_losses = admin.drive_losses();
+    let drive_losses = site.drive_losses();
     let change = |history: &mut SiteHistory| {
         if state.is_paired() {
             history.refresh(&state.peer_cluster, drive_losses);
         }
         edit(history);
     };
-    Box::pin(admin.site_history.change(&change)).await
+    Box::pin(site.history.change(&change)).await
 }
 
 pub(super) async fn current(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
 ) -> Result<Arc<SiteHistory>, StoreError> {
-    update(admin, state, &|_| {}).await
+    update(site, state, &|_| {}).await
 }
 
-pub(super) async fn report(admin: &Admin, state: &SiteState) -> Result<SiteReport, StoreError> {
-    Ok(current(admin, state).await?.report(admin.bucket_destinations()))
+pub(super) async fn report(site: &LocalSite, state: &SiteState) -> Result<SiteReport, StoreError> {
+    Ok(current(site, state).await?.report(site.bucket_destinations()))
 }
 
 /// Follows the report of a site with this role and term, and returns the new state.
 pub(super) async fn observe(
-    admin: &Admin,
+    site: &LocalSite,
     before: &SiteState,
     (role, term): (ClusterRole, u64),
     report: &SiteReport,
@@ -59,7 +59,7 @@ pub(super) async fn observe(
             history.clear_loss(u64::MAX);
         }
     };
-    let history = update(admin, before, &record).await?;
+    let history = update(site, before, &record).await?;
     let follow = |state: &mut SiteState| {
         if state.revision != before.revision || !state.is_paired() {
             return Ok(());
@@ -71,7 +71,7 @@ pub(super) async fn observe(
         state.refuses_primary = state.role == ClusterRole::Standby && history.peer.loss.is_some();
         Ok(())
     };
-    admin.site().change(&follow).await
+    site.state().change(&follow).await
 }
 
 /// Fails with the operator's choices if the primary has this loss.

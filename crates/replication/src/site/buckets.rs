@@ -16,8 +16,7 @@ use holdfast_s3_gateway::bucket_names;
 use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, view::ClusterRole};
 
-use super::refused;
-use crate::operations::Admin;
+use super::{local::LocalSite, refused};
 
 /// A failover lasts until the last bucket has its role.
 const CHANGES_AT_ONCE: usize = 16;
@@ -28,11 +27,11 @@ pub(super) type BucketTexts = BTreeMap<String, String>;
 pub(super) type SiteBuckets = BTreeMap<String, Arc<BucketSettings>>;
 
 /// All buckets except the local ones.
-pub(super) async fn list(admin: &Admin) -> Result<SiteBuckets, StoreError> {
+pub(super) async fn list(site: &LocalSite) -> Result<SiteBuckets, StoreError> {
     let mut buckets = SiteBuckets::new();
     // The listing renews the settings that this node knows.
-    for name in bucket_names(&*admin.store).await? {
-        let settings = unless_deleted(admin.store.known_settings(&name).await)?;
+    for name in bucket_names(&*site.store).await? {
+        let settings = unless_deleted(site.store.known_settings(&name).await)?;
         let shared = settings.filter(|settings| settings.get(SITE_LOCAL).is_none());
         buckets.extend(shared.map(|settings| (name, settings)));
     }
@@ -47,30 +46,30 @@ pub(super) fn unless_deleted<T>(outcome: Result<T, StoreError>) -> Result<Option
 }
 
 /// Brings all buckets to the current role, and returns the state that they follow.
-pub(super) async fn assign_roles(admin: &Admin) -> Result<Arc<SiteState>, StoreError> {
+pub(super) async fn assign_roles(site: &LocalSite) -> Result<Arc<SiteState>, StoreError> {
     loop {
-        let mut buckets = list(admin).await?;
+        let mut buckets = list(site).await?;
         let has_new = buckets.values().any(|settings| settings.get(SITE).is_none());
         // The objects of a bucket without a role have no events.
         let request_resync = |state: &mut SiteState| {
             state.needs_resync |= has_new && state.role.sends();
             Ok(())
         };
-        let state = admin.site().change(&request_resync).await?;
+        let state = site.state().change(&request_resync).await?;
         buckets.retain(|_, settings| is_outdated(&settings.texts, &state));
         if buckets.is_empty() {
             return Ok(state);
         }
         let changes: Vec<_> =
-            buckets.iter().map(|(name, it)| store_role(admin, &state, name, it)).collect();
+            buckets.iter().map(|(name, it)| store_role(site, &state, name, it)).collect();
         stream::iter(changes).buffer_unordered(CHANGES_AT_ONCE).try_collect::<()>().await?;
         // Another node may have started the resync before these buckets had their role.
-        admin.site().change(&request_resync).await?;
+        site.state().change(&request_resync).await?;
     }
 }
 
 async fn store_role(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     name: &str,
     settings: &BucketSettings,
@@ -80,14 +79,14 @@ async fn store_role(
             "bucket {name} was created while this cluster became the standby, and is not \
              replicated"
         );
-        admin.site_progress.add_notes(state.term, vec![note]).await?;
+        site.progress.add_notes(state.term, vec![note]).await?;
     }
-    let identity = OperationId::draw(&*admin.random);
+    let identity = OperationId::draw(&*site.random);
     let edit = |texts: &mut BucketTexts| {
         assign_role(texts, state, identity);
         Ok(())
     };
-    match admin.store.configure(name, &edit).await {
+    match site.store.configure(name, &edit).await {
         // Another node may be doing the same, and the next listing shows the result.
         Err(StoreError::ConditionalConflict | StoreError::NoSuchBucket { .. }) => Ok(()),
         outcome => outcome,
@@ -122,8 +121,8 @@ fn assign_role(texts: &mut BucketTexts, state: &SiteState, identity: OperationId
 }
 
 /// A store whose requests fail once the bucket has other settings than these, such as another role.
-pub(super) fn while_unchanged(admin: &Admin, settings: &BucketSettings) -> Arc<dyn ObjectStore> {
-    admin.store.under(Arc::new(UnchangedSettings(settings.id)))
+pub(super) fn while_unchanged(site: &LocalSite, settings: &BucketSettings) -> Arc<dyn ObjectStore> {
+    site.store.under(Arc::new(UnchangedSettings(settings.id)))
 }
 
 struct UnchangedSettings(OperationId);

@@ -16,9 +16,9 @@ use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
 use super::{
     buckets::{BucketTexts, unless_deleted, while_unchanged},
     link::BucketUpdate,
+    local::LocalSite,
     refused,
 };
-use crate::operations::Admin;
 
 /// A large bucket is emptied over many requests, so that it delays no change of the users.
 const EMPTYING_MICROS_MAX: u64 = 2_000_000;
@@ -27,44 +27,44 @@ const DELETES_AT_ONCE: usize = 32;
 
 /// Creates a bucket, or replaces its shared settings if they are still the expected ones.
 pub(super) async fn put(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     update: BucketUpdate,
 ) -> Result<(), StoreError> {
     let BucketUpdate { name, expected, revision, location, mut settings } = update;
     settings.insert(SITE_SOURCE.to_owned(), revision.to_string());
-    let Some(old) = find(admin, state, &name, expected).await? else {
+    let Some(old) = find(site, state, &name, expected).await? else {
         state.bucket_role().expect("a standby's buckets have a role").store(&mut settings);
-        return admin.store.create_bucket_with(&name, &location, settings).await.map(drop);
+        return site.store.create_bucket_with(&name, &location, settings).await.map(drop);
     };
     let edit = |texts: &mut BucketTexts| {
         texts.retain(|name, _| !is_shared(name));
         texts.extend(settings.clone());
         Ok(())
     };
-    while_unchanged(admin, &old).configure(&name, &edit).await
+    while_unchanged(site, &old).configure(&name, &edit).await
 }
 
 /// Empties and deletes a bucket. One in which a rejoin had to leave versions becomes local, so that
 /// an operator can deal with them.
 pub(super) async fn remove(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     name: &str,
     expected: OperationId,
 ) -> Result<(), StoreError> {
-    let Some(settings) = find(admin, state, name, Some(expected)).await? else { return Ok(()) };
-    let store = while_unchanged(admin, &settings);
+    let Some(settings) = find(site, state, name, Some(expected)).await? else { return Ok(()) };
+    let store = while_unchanged(site, &settings);
     // Only a bucket with an identity was at the primary, which emptied it before it deleted it.
     let is_empty = match settings.get(SITE_BUCKET) {
-        Some(_) => empty(admin, &*store, name).await?,
+        Some(_) => empty(site, &*store, name).await?,
         None => store.list_versions(first_page(name, 1)).await?.versions.is_empty(),
     };
     if is_empty {
         return store.delete_bucket(name).await;
     }
     let note = format!("bucket {name} has locked or SSE-C versions, so it stays as a local bucket");
-    admin.site_progress.add_notes(state.term, vec![note]).await?;
+    site.progress.add_notes(state.term, vec![note]).await?;
     let make_local = |texts: &mut BucketTexts| {
         texts.remove(SITE);
         texts.extend(local_bucket_settings());
@@ -82,12 +82,12 @@ pub(super) fn first_page(bucket: &str, limit: usize) -> ListVersions {
 
 /// The settings of a bucket, which must be as the primary last saw them.
 async fn find(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     name: &str,
     expected: Option<OperationId>,
 ) -> Result<Option<Arc<BucketSettings>>, StoreError> {
-    let found = unless_deleted(admin.store.newest_settings(name).await)?;
+    let found = unless_deleted(site.store.newest_settings(name).await)?;
     let role = found.as_ref().map(|settings| SiteSetting::of(&settings.texts));
     if role == Some(None) {
         return Err(refused(format!("it has a local bucket {name}; delete that bucket there")));
@@ -100,11 +100,15 @@ async fn find(
 }
 
 /// Returns `false` if versions remain that the primary never had: in compliance mode, or SSE-C.
-async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<bool, StoreError> {
+async fn empty(
+    site: &LocalSite,
+    store: &dyn ObjectStore,
+    bucket: &str,
+) -> Result<bool, StoreError> {
     let mut is_empty = true;
-    let mut deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
+    let mut deadline = site.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
     let mut request = first_page(bucket, PAGE_KEYS_MAX);
-    while admin.clock.monotonic_micros() < deadline {
+    while site.clock.monotonic_micros() < deadline {
         let page = store.list_versions(request.clone()).await?;
         let deletes: Vec<_> =
             page.versions.iter().map(|version| delete(store, bucket, &version.object)).collect();
@@ -113,7 +117,7 @@ async fn empty(admin: &Admin, store: &dyn ObjectStore, bucket: &str) -> Result<b
         is_empty &= !deleted.contains(&false);
         if !deleted.contains(&true) {
             // The next request would stop at the same versions.
-            deadline = admin.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
+            deadline = site.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
         }
         let Some(next) = page.next else { return Ok(is_empty) };
         (request.list.after, request.after_version) = next;

@@ -5,10 +5,13 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `local`, `startup` | [`LocalSite`], which all others work with |
 //! | `commands`, `pairing` | what operators ask for |
 //! | `worker` | the work of each role |
 //! | `watch` | each node's check of the role, from its start on |
 //! | `switch_check` | the comparison before a switch |
+//! | `history` | the counters by which two sites notice a loss of data |
+//! | `progress` | the stored recovery point, problem and notes |
 //! | `losses` | the consequences of a restore or of lost drives |
 //! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
 //! | `removals` | when the standby may delete a bucket |
@@ -20,19 +23,23 @@
 //! | `buckets`, `standby_buckets` | the roles of buckets, and the standby's copies |
 
 mod buckets;
-pub(crate) mod commands;
+pub mod commands;
 mod compare;
 mod destination;
 mod documents;
+mod history;
 mod link;
+mod local;
 mod losses;
-pub(crate) mod pairing;
-pub(crate) mod receiving;
+pub mod pairing;
+mod progress;
+pub mod receiving;
 mod removals;
 mod rescue;
 mod rescue_bucket;
 mod sending;
 mod standby_buckets;
+mod startup;
 mod switch_check;
 mod watch;
 mod worker;
@@ -42,9 +49,9 @@ use holdfast_services::site::SiteState;
 use sha2::{Digest as _, Sha256};
 
 pub use self::{
-    commands::is_primary,
-    watch::start_site_watch,
-    worker::{SITE_WORKER, start_site_worker},
+    local::{LocalSite, SealedDocument, SiteConfig},
+    startup::start,
+    worker::SITE_WORKER,
 };
 
 /// The error of a step that the state of the sites does not allow.

@@ -5,20 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine::{ChangeFeed, StoreError, shared_settings::SITE_BUCKET};
+use holdfast_engine::{StoreError, shared_settings::SITE_BUCKET};
 use holdfast_services::site::SiteState;
 use holdfast_types::ClusterLevel;
 
-use super::{buckets::SiteBuckets, link::StandbyBucket, losses, refused};
-use crate::{
-    operations::Admin,
-    site_history::{LossCause, SiteHistory},
+use super::{
+    buckets::SiteBuckets,
+    history::{LossCause, SiteHistory},
+    link::StandbyBucket,
+    local::LocalSite,
+    losses,
 };
 
 /// The standby's buckets that can be deleted now. The writes for which the others wait also hold
 /// the recovery point back. A bucket that nobody deleted is recorded as a loss.
 pub(super) async fn find_due(
-    admin: &Admin,
+    site: &LocalSite,
     state: &SiteState,
     there: &BTreeMap<String, StandbyBucket>,
     here: &SiteBuckets,
@@ -34,9 +36,9 @@ pub(super) async fn find_due(
         if here.get(name).is_some_and(|own| own.texts.get(SITE_BUCKET) == Some(identity)) {
             continue;
         }
-        if let Some(micros) = admin.site().deletion_time(identity).await? {
+        if let Some(micros) = site.state().deletion_time(identity).await? {
             deleted.insert(name.clone(), micros);
-        } else if admin.store.level() < ClusterLevel::INTEGRITY {
+        } else if site.store.level() < ClusterLevel::INTEGRITY {
             // Nodes of the previous release record no deletions.
             due.insert(name.clone());
         } else {
@@ -45,18 +47,14 @@ pub(super) async fn find_due(
                     history.add_loss(LossCause::Bucket(name.clone()));
                 }
             };
-            losses::check_primary(losses::update(admin, state, &record).await?.loss.as_ref())?;
+            losses::check_primary(losses::update(site, state, &record).await?.loss.as_ref())?;
         }
     }
     if !deleted.is_empty() {
         // The writes to a recreated bucket wait for the deletion, so they must not delay it.
         let ignored = deleted.keys().cloned().collect();
-        let arrived = feed(admin)?.written_before(&state.destination_id(), &ignored).await?;
+        let arrived = site.changes().written_before(&state.destination_id(), &ignored).await?;
         due.extend(deleted.into_iter().filter(|(_, at)| *at < arrived).map(|(name, _)| name));
     }
     Ok(due)
-}
-
-fn feed(admin: &Admin) -> Result<&ChangeFeed, StoreError> {
-    Ok(admin.feed.as_ref().ok_or_else(|| refused("this node has no feed"))?.changes())
 }

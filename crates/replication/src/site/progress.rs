@@ -16,7 +16,7 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::site_history::SiteHistory;
+use super::history::SiteHistory;
 
 const DOCUMENT: &str = "site-progress";
 
@@ -25,29 +25,29 @@ const NOTES_MAX: usize = 500;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SiteProgress {
+pub(super) struct SiteProgress {
     term: u64,
-    pub(crate) recovery_point_micros: Option<u64>,
+    pub(super) recovery_point_micros: Option<u64>,
     /// At the standby: the primary's revision of each document that has arrived.
-    pub(crate) documents: BTreeMap<String, OperationId>,
+    pub(super) documents: BTreeMap<String, OperationId>,
     /// Why the worker's last round failed.
-    pub(crate) problem: String,
-    pub(crate) notes: BTreeSet<String>,
-    pub(crate) rescue_bucket: String,
+    pub(super) problem: String,
+    pub(super) notes: BTreeSet<String>,
+    pub(super) rescue_bucket: String,
 }
 
-pub(crate) struct ProgressDocument {
+pub(super) struct ProgressDocument {
     document: JsonDocument<SiteProgress>,
     clock: Arc<dyn Clock>,
 }
 
 impl ProgressDocument {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
         Self { document: JsonDocument::new(DOCUMENT, store, clock.clone()), clock }
     }
 
     /// What operators see of a site that has these mirrors and bucket destinations.
-    pub(crate) async fn view(
+    pub(super) async fn view(
         &self,
         state: &SiteState,
         history: &SiteHistory,
@@ -85,13 +85,13 @@ impl ProgressDocument {
         })
     }
 
-    pub(crate) async fn read(&self, term: u64) -> Result<SiteProgress, StoreError> {
+    pub(super) async fn read(&self, term: u64) -> Result<SiteProgress, StoreError> {
         let stored = self.document.read().await?;
         Ok(if stored.term == term { SiteProgress::clone(&stored) } else { SiteProgress::default() })
     }
 
     /// Applies `edit`, unless a later term has begun.
-    pub(crate) async fn update(
+    pub(super) async fn update(
         &self,
         term: u64,
         edit: &(dyn Fn(&mut SiteProgress) + Send + Sync),
@@ -108,7 +108,7 @@ impl ProgressDocument {
     }
 
     /// Logs notes for the operator, and keeps them for `adminctl site status`.
-    pub(crate) async fn add_notes(
+    pub(super) async fn add_notes(
         &self,
         term: u64,
         mut notes: Vec<String>,

@@ -10,15 +10,15 @@ use holdfast_engine::{
     shared_settings::{SITE_BUCKET, shared_settings},
 };
 use holdfast_macros::dyn_async;
-use holdfast_replication::verify::SiteCheck;
 use holdfast_services::events::targets;
 
 use super::{
     buckets, digest, documents,
     link::{LinkRequest, SitePeer},
+    local::LocalSite,
     refused,
 };
-use crate::operations::Admin;
+use crate::verify::SiteCheck;
 
 pub(super) const KMS_KEY: &str = "KMS key";
 
@@ -26,21 +26,24 @@ pub(super) const KMS_KEY: &str = "KMS key";
 type SiteDescription = BTreeMap<String, String>;
 
 /// The part of `adminctl replicate verify` that is not about objects.
-pub(super) struct SettingsCheck(pub(super) Weak<Admin>);
+pub(super) struct SettingsCheck(pub(super) Weak<LocalSite>);
 
 #[dyn_async]
 impl SiteCheck for SettingsCheck {
     async fn differences(&self) -> Result<Vec<String>, StoreError> {
-        let admin = self.0.upgrade().ok_or_else(|| refused("the node is stopping"))?;
-        let peer = SitePeer::new(&admin, admin.site().read().await?).await?;
-        differences(&admin, &peer).await
+        let site = self.0.upgrade().ok_or_else(|| refused("the node is stopping"))?;
+        let peer = SitePeer::new(&site, site.state().read().await?).await?;
+        differences(&site, &peer).await
     }
 }
 
 /// One sentence for each difference between the sites.
-pub(super) async fn differences(admin: &Admin, peer: &SitePeer) -> Result<Vec<String>, StoreError> {
-    let there: SiteDescription = peer.call(admin, LinkRequest::Describe).await?;
-    let here = describe(admin).await?;
+pub(super) async fn differences(
+    site: &LocalSite,
+    peer: &SitePeer,
+) -> Result<Vec<String>, StoreError> {
+    let there: SiteDescription = peer.call(site, LinkRequest::Describe).await?;
+    let here = describe(site).await?;
     let (primary, standby) = if peer.state.role.sends() { (here, there) } else { (there, here) };
     let names: BTreeSet<&String> = primary.keys().chain(standby.keys()).collect();
     let difference = |name: &String| match (primary.get(name), standby.get(name)) {
@@ -54,18 +57,18 @@ pub(super) async fn differences(admin: &Admin, peer: &SitePeer) -> Result<Vec<St
     Ok(names.into_iter().filter_map(difference).collect())
 }
 
-pub(super) async fn describe(admin: &Admin) -> Result<SiteDescription, StoreError> {
-    let users = &admin.users.users;
+pub(super) async fn describe(site: &LocalSite) -> Result<SiteDescription, StoreError> {
+    let users = &site.services.users;
     let mut records = users.newest().await?.records();
-    let (_, stored) = documents::read(admin, targets::DOCUMENT).await?;
+    let (_, stored) = documents::read(site, targets::DOCUMENT).await?;
     for (name, settings) in targets::decrypt_all(stored.as_deref(), users.keys().await?)? {
         let json = serde_json::to_vec(&settings).expect("texts are JSON");
         records.push((format!("notification target {name}"), json));
     }
-    for name in kms_keys(admin).await? {
+    for name in kms_keys(site).await? {
         records.push((format!("{KMS_KEY} {name}"), Vec::new()));
     }
-    for (bucket, settings) in buckets::list(admin).await? {
+    for (bucket, settings) in buckets::list(site).await? {
         let mut shared = shared_settings(&settings.texts);
         let identity = shared.remove(SITE_BUCKET).unwrap_or_default();
         records.push((format!("bucket {bucket}"), identity.into()));
@@ -76,7 +79,6 @@ pub(super) async fn describe(admin: &Admin) -> Result<SiteDescription, StoreErro
     Ok(records.into_iter().map(|(name, bytes)| (name, digest(&bytes))).collect())
 }
 
-pub(super) async fn kms_keys(admin: &Admin) -> Result<Vec<String>, StoreError> {
-    let Some(ring) = &admin.keys else { return Ok(Vec::new()) };
-    Ok(ring.status().await?.keys.into_iter().map(|key| key.name).collect())
+pub(super) async fn kms_keys(site: &LocalSite) -> Result<Vec<String>, StoreError> {
+    Ok(site.engine.keys.status().await?.keys.into_iter().map(|key| key.name).collect())
 }

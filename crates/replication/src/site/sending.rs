@@ -14,70 +14,73 @@ use holdfast_types::OperationId;
 
 use super::{
     buckets::{self, unless_deleted},
-    compare,
-    documents::{self, SHARED_DOCUMENTS},
+    compare, documents,
     link::{
         self, BucketUpdate, DocumentUpdate, LinkRequest::Standby, SitePeer, StandbyBucket,
         StandbyRequest, StandbySummary,
     },
+    local::LocalSite,
     message_of, refused, removals,
 };
-use crate::operations::Admin;
 
 /// Sends all that differs. One item that fails does not hold back the others.
-pub(super) async fn send_all(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
-    let summary: StandbySummary = peer.call(admin, Standby(StandbyRequest::Summary)).await?;
+pub(super) async fn send_all(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+    let summary: StandbySummary = peer.call(site, Standby(StandbyRequest::Summary)).await?;
     let mut outcome = Ok(());
-    for name in SHARED_DOCUMENTS {
+    for name in documents::shared(site) {
         let sent = summary.documents.get(name).copied();
-        outcome = outcome.and(send_document(admin, peer, name, sent).await);
+        outcome = outcome.and(send_document(site, peer, name, sent).await);
     }
-    outcome = outcome.and(send_kms_keys(admin, peer, &summary.kms_keys).await);
-    outcome.and(send_buckets(admin, peer, &summary.buckets).await)
+    outcome = outcome.and(send_kms_keys(site, peer, &summary.kms_keys).await);
+    outcome.and(send_buckets(site, peer, &summary.buckets).await)
 }
 
 async fn send_document(
-    admin: &Admin,
+    site: &LocalSite,
     peer: &SitePeer,
     name: &str,
     sent: Option<OperationId>,
 ) -> Result<(), StoreError> {
     if let Some(sent) = sent
-        && !matches!(admin.store.document(name, sent).await?, Document::Changed(..))
+        && !matches!(site.store.document(name, sent).await?, Document::Changed(..))
     {
         return Ok(());
     }
     let request = StandbyRequest::DocumentRevision(name.to_owned());
-    let expected = peer.call(admin, Standby(request)).await?;
-    let (revision, stored) = documents::read(admin, name).await?;
-    let own_keys = admin.users.users.keys().await?;
-    let content = documents::reencrypt(admin, name, stored.as_deref(), own_keys, &peer.keys)?;
+    let expected = peer.call(site, Standby(request)).await?;
+    let (revision, stored) = documents::read(site, name).await?;
+    let own_keys = site.services.users.keys().await?;
+    let content = documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys)?;
     let content_hex = hex::encode(content);
     let update = DocumentUpdate { name: name.to_owned(), expected, revision, content_hex };
-    peer.call(admin, Standby(StandbyRequest::PutDocument(update))).await
+    peer.call(site, Standby(StandbyRequest::PutDocument(update))).await
 }
 
-async fn send_kms_keys(admin: &Admin, peer: &SitePeer, there: &[String]) -> Result<(), StoreError> {
+async fn send_kms_keys(
+    site: &LocalSite,
+    peer: &SitePeer,
+    there: &[String],
+) -> Result<(), StoreError> {
     let mut outcome = Ok(());
-    for name in compare::kms_keys(admin).await? {
+    for name in compare::kms_keys(site).await? {
         if !there.contains(&name) {
-            outcome = outcome.and(peer.call(admin, Standby(StandbyRequest::CreateKey(name))).await);
+            outcome = outcome.and(peer.call(site, Standby(StandbyRequest::CreateKey(name))).await);
         }
     }
     outcome
 }
 
-async fn send_buckets(admin: &Admin, peer: &SitePeer, digest: &str) -> Result<(), StoreError> {
-    let here = buckets::list(admin).await?;
+async fn send_buckets(site: &LocalSite, peer: &SitePeer, digest: &str) -> Result<(), StoreError> {
+    let here = buckets::list(site).await?;
     let revisions: Vec<_> = here.iter().map(|(name, it)| (name, it.id.to_string())).collect();
     if link::revisions_digest(&revisions) == digest {
         return Ok(());
     }
     let there: BTreeMap<String, StandbyBucket> =
-        peer.call(admin, Standby(StandbyRequest::Buckets)).await?;
+        peer.call(site, Standby(StandbyRequest::Buckets)).await?;
     // Another node may have sent a bucket that was created after the first listing.
-    let here = buckets::list(admin).await?;
-    let (due, mut outcome) = match removals::find_due(admin, &peer.state, &there, &here).await {
+    let here = buckets::list(site).await?;
+    let (due, mut outcome) = match removals::find_due(site, &peer.state, &there, &here).await {
         Ok(due) => (due, Ok(())),
         Err(error) => (BTreeSet::new(), Err(error)),
     };
@@ -87,9 +90,9 @@ async fn send_buckets(admin: &Admin, peer: &SitePeer, digest: &str) -> Result<()
         if both.is_some_and(|(own, copy)| own.id.to_string() == copy.source) {
             continue;
         }
-        if let Err(error) = send_bucket(admin, peer, name, copy, due.contains(name)).await {
+        if let Err(error) = send_bucket(site, peer, name, copy, due.contains(name)).await {
             // A standby that has gone would make every further bucket wait for a timeout.
-            peer.hello(admin).await?;
+            peer.hello(site).await?;
             outcome = outcome.and(Err(refused(format!("bucket {name}: {}", message_of(error)))));
         }
     }
@@ -97,13 +100,13 @@ async fn send_buckets(admin: &Admin, peer: &SitePeer, digest: &str) -> Result<()
 }
 
 async fn send_bucket(
-    admin: &Admin,
+    site: &LocalSite,
     peer: &SitePeer,
     name: &str,
     mut copy: Option<&StandbyBucket>,
     may_remove: bool,
 ) -> Result<(), StoreError> {
-    let own = unless_deleted(admin.store.newest_settings(name).await)?;
+    let own = unless_deleted(site.store.newest_settings(name).await)?;
     let own = own.filter(|settings| settings.get(SITE_LOCAL).is_none());
     let identity = own.as_ref().and_then(|settings| settings.get(SITE_BUCKET));
     if own.is_some() && identity.is_none() {
@@ -114,15 +117,15 @@ async fn send_bucket(
             return Ok(());
         }
         let request = StandbyRequest::RemoveBucket(name.to_owned(), old.revision);
-        peer.call::<()>(admin, Standby(request)).await?;
+        peer.call::<()>(site, Standby(request)).await?;
     }
     let Some(own) = own else { return Ok(()) };
     let update = BucketUpdate {
         name: name.to_owned(),
         expected: copy.map(|copy| copy.revision),
         revision: own.id,
-        location: admin.store.bucket(name).await?.location,
+        location: site.store.bucket(name).await?.location,
         settings: shared_settings(&own.texts),
     };
-    peer.call(admin, Standby(StandbyRequest::PutBucket(update))).await
+    peer.call(site, Standby(StandbyRequest::PutBucket(update))).await
 }

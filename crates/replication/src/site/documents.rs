@@ -10,19 +10,19 @@ use holdfast_services::{
 };
 use holdfast_types::OperationId;
 
-use super::refused;
-use crate::{operations::Admin, provision::ledger};
+use super::{local::LocalSite, refused};
 
 /// Without the provisioning record, a restart after a failover would restore removed users.
-pub(super) const SHARED_DOCUMENTS: [&str; 3] =
-    [users::DOCUMENT, targets::DOCUMENT, ledger::DOCUMENT];
+pub(super) const fn shared(site: &LocalSite) -> [&'static str; 3] {
+    [users::DOCUMENT, targets::DOCUMENT, site.config.provisioning.name]
+}
 
 /// A document's revision and content; nil and `None` if it was never written.
 pub(super) async fn read(
-    admin: &Admin,
+    site: &LocalSite,
     name: &str,
 ) -> Result<(OperationId, Option<Bytes>), StoreError> {
-    Ok(match admin.store.document(name, OperationId::NIL).await? {
+    Ok(match site.store.document(name, OperationId::NIL).await? {
         Document::Changed(revision, bytes) => (revision, Some(bytes)),
         Document::Absent | Document::Unchanged => (OperationId::NIL, None),
     })
@@ -30,13 +30,13 @@ pub(super) async fn read(
 
 /// A document under other keys. One that was never written becomes an empty one.
 pub(super) fn reencrypt(
-    admin: &Admin,
+    site: &LocalSite,
     name: &str,
     stored: Option<&[u8]>,
     from: &SealingKeys,
     to: &SealingKeys,
 ) -> Result<Vec<u8>, StoreError> {
-    let random = &mut |buffer: &mut [u8]| fill(&*admin.random, buffer);
+    let random = &mut |buffer: &mut [u8]| fill(&*site.random, buffer);
     match name {
         users::DOCUMENT => {
             let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
@@ -44,9 +44,13 @@ pub(super) fn reencrypt(
             Ok(directory.unwrap_or_else(|| Directory::new(&[])).to_bytes(to, random))
         }
         targets::DOCUMENT => {
-            Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*admin.random))
+            Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*site.random))
         }
-        ledger::DOCUMENT => Ok(to.seal_value(name, &ledger::decrypt(stored, from), random)),
+        _ if name == site.config.provisioning.name => {
+            let opened = stored.and_then(|sealed| from.open_value(name, sealed));
+            let plain = opened.as_ref().map_or(&site.config.provisioning.empty, |(plain, _)| plain);
+            Ok(to.seal_value(name, plain, random))
+        }
         _ => Err(refused(format!("the document {name} is unknown; upgrade this site"))),
     }
 }

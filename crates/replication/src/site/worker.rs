@@ -5,18 +5,16 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use holdfast_engine::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
-use holdfast_replication::verify::Verifier;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
 use super::{
-    buckets,
-    compare::SettingsCheck,
-    destination,
+    buckets, destination,
+    history::SiteReport,
     link::{self, LinkRequest, SitePeer, StandbyRequest},
+    local::LocalSite,
     losses, message_of, refused, rescue, sending, switch_check, wrong_role,
 };
-use crate::{operations::Admin, site_history::SiteReport};
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
@@ -27,12 +25,9 @@ const ROUNDS_PER_CLEANUP: u64 = 60;
 pub const SITE_WORKER: &str = "site";
 
 /// Lets this node work for the site. Needs a tokio runtime.
-pub fn start_site_worker(admin: &Arc<Admin>) {
-    let Ok(verifier) = admin.verifier() else { return };
-    verifier.set_site_check(Arc::new(SettingsCheck(Arc::downgrade(admin))));
-    admin.services.workers.start_after_pause(SiteWorker {
-        admin: admin.clone(),
-        verifier: verifier.clone(),
+pub(super) fn start(site: &Arc<LocalSite>) {
+    site.services.workers.start_after_pause(SiteWorker {
+        site: site.clone(),
         rounds: 0,
         peer: None,
         quiet_since: None,
@@ -40,8 +35,7 @@ pub fn start_site_worker(admin: &Arc<Admin>) {
 }
 
 struct SiteWorker {
-    admin: Arc<Admin>,
-    verifier: Arc<Verifier>,
+    site: Arc<LocalSite>,
     rounds: u64,
     /// Kept for its connections while the state stays the same.
     peer: Option<Arc<SitePeer>>,
@@ -67,12 +61,12 @@ impl Worker for SiteWorker {
         let is_cleanup_due = self.rounds.is_multiple_of(ROUNDS_PER_CLEANUP);
         self.rounds += 1;
         // An unpaired cluster reads too, because `site add` may have reached another node.
-        let state = self.admin.site().read().await?;
+        let state = self.site.state().read().await?;
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
             return Ok(());
         }
         let problem = Box::pin(self.work(&state)).await.err().map(message_of).unwrap_or_default();
-        let view = self.admin.site_status().await?;
+        let view = self.site.status().await?;
         if view.role == ClusterRole::None || (view.role != state.role && !problem.is_empty()) {
             return Ok(());
         }
@@ -94,25 +88,25 @@ impl Worker for SiteWorker {
 impl SiteWorker {
     /// One node's failure is not the site's problem while another node does the work.
     async fn store_problem(&self, term: u64, problem: &str) -> Result<(), StoreError> {
-        if !problem.is_empty() && self.admin.services.workers.works_elsewhere(SITE_WORKER).await {
+        if !problem.is_empty() && self.site.services.workers.works_elsewhere(SITE_WORKER).await {
             return Ok(());
         }
-        self.admin.site_progress.update(term, &|it| problem.clone_into(&mut it.problem)).await
+        self.site.progress.update(term, &|it| problem.clone_into(&mut it.problem)).await
     }
 
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
-        let admin = &*self.admin.clone();
+        let site = &*self.site.clone();
         // The point accounts only for the resyncs that had started before it was taken.
-        let report = losses::report(admin, before).await?;
+        let report = losses::report(site, before).await?;
         // Taken first, because it counts only once the settings of that time are sent too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();
-                self.verifier.read_recovery_point(&id).await.map(|it| it.micros())
+                site.verifier.read_recovery_point(&id).await.map(|it| it.micros())
             }
             false => Ok(None),
         };
-        let state = Box::pin(apply_role(admin)).await?;
+        let state = Box::pin(apply_role(site)).await?;
         if !state.is_paired() || *state != *before {
             self.peer = None;
             return Ok(());
@@ -121,18 +115,18 @@ impl SiteWorker {
             return Box::pin(self.explain_demotion(&state)).await;
         }
         let peer = self.connect(&state).await?;
-        let other = peer.hello(admin).await?;
-        if admin.site().recent().await?.revision != state.revision {
-            return Box::pin(apply_role(admin)).await.map(drop);
+        let other = peer.hello(site).await?;
+        if site.state().recent().await?.revision != state.revision {
+            return Box::pin(apply_role(site)).await.map(drop);
         }
         if state.role.sends() {
             expect_standby(other)?;
             Box::pin(self.send(&peer, point, report)).await?;
         } else if state.role == ClusterRole::Rejoining {
-            Box::pin(rescue::rescue_all(admin, &peer)).await?;
-            advance(admin, &state, ClusterRole::Standby, state.term).await?;
+            Box::pin(rescue::rescue_all(site, &peer)).await?;
+            advance(site, &state, ClusterRole::Standby, state.term).await?;
         } else if state.role == ClusterRole::Standby {
-            let history = losses::current(admin, &state).await?;
+            let history = losses::current(site, &state).await?;
             losses::check_primary(history.peer.loss.as_ref())?;
             losses::check_standby(history.loss.as_ref())?;
         }
@@ -141,10 +135,10 @@ impl SiteWorker {
 
     /// Fails with the operator's next step.
     async fn explain_demotion(&mut self, state: &Arc<SiteState>) -> Result<(), StoreError> {
-        let admin = &*self.admin.clone();
-        let fix = match self.connect(state).await?.hello(admin).await {
+        let site = &*self.site.clone();
+        let fix = match self.connect(state).await?.hello(site).await {
             Ok(ClusterRole::Standby) => {
-                return losses::check_primary(losses::current(admin, state).await?.loss.as_ref());
+                return losses::check_primary(losses::current(site, state).await?.loss.as_ref());
             }
             Ok(_) => "the other site was promoted, so run `adminctl site rejoin` here".to_owned(),
             Err(error) => format!(
@@ -161,7 +155,7 @@ impl SiteWorker {
             return Ok(peer.clone());
         }
         self.quiet_since = None;
-        let peer = SitePeer::new(&self.admin, state.clone()).await?;
+        let peer = SitePeer::new(&self.site, state.clone()).await?;
         Ok(self.peer.insert(Arc::new(peer)).clone())
     }
 
@@ -172,40 +166,40 @@ impl SiteWorker {
         point: Result<Option<u64>, StoreError>,
         report: SiteReport,
     ) -> Result<(), StoreError> {
-        let admin = &*self.admin.clone();
+        let site = &*self.site.clone();
         let state = &peer.state;
-        let history = losses::current(admin, state).await?;
+        let history = losses::current(site, state).await?;
         losses::check_primary(history.loss.as_ref())?;
         let Ok(point) = point else {
             // The stored point is still true, and a failing primary is when it is needed.
-            return sending::send_all(admin, peer).await.and(point.map(drop));
+            return sending::send_all(site, peer).await.and(point.map(drop));
         };
         let lost_at = history.peer.loss.as_ref().map_or(0, |loss| loss.position);
         let point = point.filter(|_| lost_at <= report.resynced);
         let is_drained =
             state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
-        sending::send_all(admin, peer).await?;
+        sending::send_all(site, peer).await?;
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
-        let reply = Box::pin(peer.exchange(admin, request, Some(report))).await?;
+        let reply = Box::pin(peer.exchange(site, request, Some(report))).await?;
         if lost_at > 0 {
             // The reply may say that the loss has ended.
-            Box::pin(link::observe(admin, state, &reply)).await?;
+            Box::pin(link::observe(site, state, &reply)).await?;
         }
-        admin.site_progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
+        site.progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
         if state.needs_resync || lost_at > history.resynced {
-            self.verifier.resync(&state.destination_id()).await?;
-            losses::update(admin, state, &|it| it.resynced = it.resynced.max(lost_at)).await?;
+            site.verifier.resync(&state.destination_id()).await?;
+            losses::update(site, state, &|it| it.resynced = it.resynced.max(lost_at)).await?;
             let clear = |stored: &mut SiteState| {
                 stored.needs_resync &= stored.revision != state.revision;
                 Ok(())
             };
-            admin.site().change(&clear).await?;
+            site.state().change(&clear).await?;
         }
         if is_drained {
-            advance(admin, state, ClusterRole::HandingOver, state.term + 1).await?;
+            advance(site, state, ClusterRole::HandingOver, state.term + 1).await?;
         }
         if point.is_some() {
-            return Box::pin(switch_check::proceed(admin, state)).await;
+            return Box::pin(switch_check::proceed(site, state)).await;
         }
         losses::check_standby(history.peer.loss.as_ref())
     }
@@ -216,15 +210,15 @@ impl SiteWorker {
         state: &SiteState,
         point: Option<u64>,
     ) -> Result<bool, StoreError> {
-        let Admin { store, feed, clock, .. } = &*self.admin;
-        let feed = feed.as_ref().ok_or_else(|| refused("this node has no feed"))?;
+        let LocalSite { store, engine, clock, .. } = &*self.site;
+        let feed = &engine.feed;
         if self.quiet_since.is_some_and(|since| since <= clock.wall_micros()) {
             // The count includes the records of nodes whose clocks are ahead.
             let backlog = feed.changes().backlog(&state.destination_id()).await?;
             return Ok(backlog.changes == 0 && point >= self.quiet_since);
         }
         let mut ids = BTreeSet::new();
-        for name in buckets::list(&self.admin).await?.into_keys() {
+        for name in buckets::list(&self.site).await?.into_keys() {
             // This completes a change of the role that not all drives know of.
             store.settings(&name).await?;
             ids.insert(store.bucket(&name).await?.id);
@@ -245,7 +239,7 @@ pub(super) fn expect_standby(other: ClusterRole) -> Result<(), StoreError> {
 
 /// Takes the next role, unless the role has changed since `from`.
 pub(super) async fn advance(
-    admin: &Admin,
+    site: &LocalSite,
     from: &SiteState,
     role: ClusterRole,
     term: u64,
@@ -256,18 +250,18 @@ pub(super) async fn advance(
         }
         Ok(())
     };
-    admin.site().change(&enter).await.map(drop)
+    site.state().change(&enter).await.map(drop)
 }
 
 /// Makes the destinations and the buckets follow the role, and returns the state that they follow.
-pub(super) async fn apply_role(admin: &Admin) -> Result<Arc<SiteState>, StoreError> {
-    let state = Box::pin(buckets::assign_roles(admin)).await?;
+pub(super) async fn apply_role(site: &LocalSite) -> Result<Arc<SiteState>, StoreError> {
+    let state = Box::pin(buckets::assign_roles(site)).await?;
     if state.role.sends() {
-        destination::store(admin, &state).await?;
+        destination::store(site, &state).await?;
     }
-    destination::discard_old(admin, &state).await?;
+    destination::discard_old(site, &state).await?;
     if state.role == ClusterRole::Leaving {
-        advance(admin, &state, ClusterRole::None, state.term).await?;
+        advance(site, &state, ClusterRole::None, state.term).await?;
     }
     Ok(state)
 }

@@ -5,36 +5,36 @@ use holdfast_engine::StoreError;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::{ClusterRole, JobProgress, JobState};
 
-use super::{destination::verifier, refused};
-use crate::operations::Admin;
+use super::{local::LocalSite, refused};
 
 /// A comparison that ended early continues after this time.
 const RETRY_MICROS: u64 = 5_000_000;
 
 /// Starts a comparison at `progress`, in place of the one that `before` names.
 pub(super) async fn start(
-    admin: &Admin,
+    site: &LocalSite,
     before: &SiteState,
     progress: JobProgress,
 ) -> Result<(), StoreError> {
-    let id = verifier(admin)?.recheck(&before.destination_id(), progress).await?.id;
+    let id = site.verifier.recheck(&before.destination_id(), progress).await?.id;
     let record = |state: &mut SiteState| {
         if is_same_switch(state, before) {
             state.switch_job = Some(id.clone());
         }
         Ok(())
     };
-    if admin.site().change(&record).await?.switch_job.as_ref() != Some(&id) {
-        admin.jobs.cancel(&|job| job.id == id).await?;
+    if site.state().change(&record).await?.switch_job.as_ref() != Some(&id) {
+        site.services.jobs.cancel(&|job| job.id == id).await?;
     }
     Ok(())
 }
 
 /// Stops writes once the comparison has queued all that the standby lacks.
-pub(super) async fn proceed(admin: &Admin, before: &SiteState) -> Result<(), StoreError> {
+pub(super) async fn proceed(site: &LocalSite, before: &SiteState) -> Result<(), StoreError> {
     let Some(id) = &before.switch_job else { return Ok(()) };
-    let Some(job) = admin.jobs.list().await?.jobs.into_iter().find(|job| job.id == *id) else {
-        return start(admin, before, JobProgress::default()).await;
+    let Some(job) = site.services.jobs.list().await?.jobs.into_iter().find(|job| job.id == *id)
+    else {
+        return start(site, before, JobProgress::default()).await;
     };
     let drain = |state: &mut SiteState| {
         if is_same_switch(state, before) {
@@ -44,10 +44,10 @@ pub(super) async fn proceed(admin: &Admin, before: &SiteState) -> Result<(), Sto
     };
     match job.state {
         JobState::Running | JobState::Waiting => Ok(()),
-        JobState::Done => admin.site().change(&drain).await.map(drop),
+        JobState::Done => site.state().change(&drain).await.map(drop),
         JobState::Failed | JobState::Cancelled => {
-            if admin.clock.wall_micros().abs_diff(job.updated_micros) > RETRY_MICROS {
-                start(admin, before, job.progress).await?;
+            if site.clock.wall_micros().abs_diff(job.updated_micros) > RETRY_MICROS {
+                start(site, before, job.progress).await?;
             }
             let why = if job.error.is_empty() { "its job was cancelled" } else { &job.error };
             Err(refused(format!(

@@ -13,8 +13,10 @@ use http::Method;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{buckets::BucketTexts, destination, digest, losses, refused};
-use crate::{operations::Admin, site_history::SiteReport};
+use super::{
+    buckets::BucketTexts, destination, digest, history::SiteReport, local::LocalSite, losses,
+    refused,
+};
 
 /// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
 const CALL_SECONDS: u64 = 20;
@@ -122,49 +124,49 @@ pub(super) struct SitePeer {
 }
 
 impl SitePeer {
-    pub(super) async fn new(admin: &Admin, state: Arc<SiteState>) -> Result<Self, StoreError> {
-        let destination = destination::of(admin, &state).await?;
+    pub(super) async fn new(site: &LocalSite, state: Arc<SiteState>) -> Result<Self, StoreError> {
+        let destination = destination::of(site, &state).await?;
         let keys = SealingKeys::of_secret(destination.secret_key.as_bytes());
-        Ok(Self { client: connect(admin, &destination)?, state, keys })
+        Ok(Self { client: connect(site, &destination)?, state, keys })
     }
 
     /// Exchanges the roles, follows the other site's, and returns it.
-    pub(super) async fn hello(&self, admin: &Admin) -> Result<ClusterRole, StoreError> {
-        let reply = self.greet(admin, losses::report(admin, &self.state).await?).await?;
-        Box::pin(observe(admin, &self.state, &reply)).await?;
+    pub(super) async fn hello(&self, site: &LocalSite) -> Result<ClusterRole, StoreError> {
+        let reply = self.greet(site, losses::report(site, &self.state).await?).await?;
+        Box::pin(observe(site, &self.state, &reply)).await?;
         Ok(reply.role)
     }
 
     /// The request of [`Self::hello`].
     pub(super) async fn greet(
         &self,
-        admin: &Admin,
+        site: &LocalSite,
         report: SiteReport,
     ) -> Result<LinkMessage, StoreError> {
-        Box::pin(self.exchange(admin, LinkRequest::Hello, Some(report))).await
+        Box::pin(self.exchange(site, LinkRequest::Hello, Some(report))).await
     }
 
     /// An entry of [`SiteState::last_messages`].
-    pub(super) fn last_message(&self, admin: &Admin) -> String {
-        hex::encode(encrypt(admin, &self.keys, LEAVING_CONTEXT, &self.state, Value::Null, None))
+    pub(super) fn last_message(&self, site: &LocalSite) -> String {
+        hex::encode(encrypt(site, &self.keys, LEAVING_CONTEXT, &self.state, Value::Null, None))
     }
 
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
-        admin: &Admin,
+        site: &LocalSite,
         request: LinkRequest,
     ) -> Result<T, StoreError> {
-        parse(Box::pin(self.exchange(admin, request, None)).await?.content)
+        parse(Box::pin(self.exchange(site, request, None)).await?.content)
     }
 
     pub(super) async fn exchange(
         &self,
-        admin: &Admin,
+        site: &LocalSite,
         request: LinkRequest,
         report: Option<SiteReport>,
     ) -> Result<LinkMessage, StoreError> {
         let body =
-            encrypt(admin, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request), report);
+            encrypt(site, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request), report);
         let context = reply_context(&body);
         match post(&self.client, "link", body).await {
             Ok(reply) => decrypt(&self.keys, &context, &reply),
@@ -188,14 +190,14 @@ impl SitePeer {
 
 /// Follows the role in a message of the site that `paired` names, and returns the new state.
 pub(super) async fn observe(
-    admin: &Admin,
+    site: &LocalSite,
     paired: &SiteState,
     message: &LinkMessage,
 ) -> Result<Arc<SiteState>, StoreError> {
     let mut next = paired.clone();
     next.observe(message.role, message.term);
     if next.role.sends() && !paired.role.sends() {
-        Box::pin(destination::take_over(admin, &next)).await?;
+        Box::pin(destination::take_over(site, &next)).await?;
     }
     let follow = |state: &mut SiteState| {
         if state.peer_cluster != paired.peer_cluster {
@@ -204,16 +206,16 @@ pub(super) async fn observe(
         state.observe(message.role, message.term);
         Ok(())
     };
-    let state = admin.site().change(&follow).await?;
+    let state = site.state().change(&follow).await?;
     let Some(report) = &message.report else { return Ok(state) };
-    losses::observe(admin, &state, (message.role, message.term), report).await
+    losses::observe(site, &state, (message.role, message.term), report).await
 }
 
 pub(super) fn connect(
-    admin: &Admin,
+    site: &LocalSite,
     other: &RemoteDestination,
 ) -> Result<PooledClient, StoreError> {
-    holdfast_replication::connect(&admin.destinations, other, &admin.clock).map_err(refused)
+    crate::client::connect(&site.services.destinations, other, &site.clock).map_err(refused)
 }
 
 /// Calls `site/NAME` of the other site's admin API, once.
@@ -247,7 +249,7 @@ pub(super) fn reply_context(request: &[u8]) -> String {
 }
 
 pub(super) fn encrypt(
-    admin: &Admin,
+    site: &LocalSite,
     keys: &SealingKeys,
     context: &str,
     state: &SiteState,
@@ -256,7 +258,7 @@ pub(super) fn encrypt(
 ) -> Vec<u8> {
     let message = LinkMessage { role: state.role, term: state.term, content, report };
     let json = serde_json::to_vec(&message).expect("plain values");
-    keys.seal_value(context, &json, &mut |nonce| fill(&*admin.random, nonce))
+    keys.seal_value(context, &json, &mut |nonce| fill(&*site.random, nonce))
 }
 
 pub(super) fn decrypt(

@@ -3,25 +3,27 @@
 use std::sync::Arc;
 
 use holdfast_engine::StoreError;
-use holdfast_replication::verify::Verifier;
 use holdfast_services::{
     destinations::{DestinationKind, RemoteDestination},
     site::{SiteState, link_access_key},
     users::fill,
 };
 
-use super::{buckets::unless_deleted, refused};
-use crate::{operations::Admin, replication};
+use super::{buckets::unless_deleted, local::LocalSite, refused};
+use crate::removal::discard_destination;
 
 /// The other site, with the link key of this term.
-pub(super) async fn of(admin: &Admin, state: &SiteState) -> Result<RemoteDestination, StoreError> {
+pub(super) async fn of(
+    site: &LocalSite,
+    state: &SiteState,
+) -> Result<RemoteDestination, StoreError> {
     Ok(RemoteDestination {
         id: state.destination_id(),
         kind: DestinationKind::Site,
         endpoints: state.link.endpoints.clone(),
-        access_key: link_access_key(&admin.deployment_id, state.term),
-        secret_key: secret(admin, state).await?,
-        region: admin.region.clone(),
+        access_key: link_access_key(&site.config.cluster, state.term),
+        secret_key: secret(site, state).await?,
+        region: site.config.region.clone(),
         bandwidth: state.link.bandwidth,
         excludes_sse_c: state.link.excludes_sse_c,
         ..RemoteDestination::default()
@@ -29,65 +31,64 @@ pub(super) async fn of(admin: &Admin, state: &SiteState) -> Result<RemoteDestina
 }
 
 /// The secret of the link key. It is stored again if an old cluster secret encrypted it.
-pub(super) async fn secret(admin: &Admin, state: &SiteState) -> Result<String, StoreError> {
-    let keys = admin.users.users.keys().await?;
+pub(super) async fn secret(site: &LocalSite, state: &SiteState) -> Result<String, StoreError> {
+    let keys = site.services.users.keys().await?;
     let why = "the link key was encrypted with another cluster secret; set \
                HOLDFAST_CLUSTER_SECRET_OLD, or run `adminctl site add` at the primary again";
     let (secret, is_current) = state.secret(keys).ok_or_else(|| refused(why))?;
     if !is_current {
         let reencrypt = |stored: &mut SiteState| {
             if stored == state {
-                stored.set_secret(&secret, keys, &mut |nonce| fill(&*admin.random, nonce));
+                stored.set_secret(&secret, keys, &mut |nonce| fill(&*site.random, nonce));
             }
             Ok(())
         };
-        admin.site().change(&reencrypt).await?;
+        site.state().change(&reencrypt).await?;
     }
     Ok(secret)
 }
 
 /// Stores the destination of a primary, unless it is current.
-pub(super) async fn store(admin: &Admin, state: &SiteState) -> Result<(), StoreError> {
-    let old = admin.destinations.find(&state.destination_id()).await?;
-    let created_micros = old.as_ref().map_or(admin.clock.wall_micros(), |old| old.created_micros);
-    let new = RemoteDestination { created_micros, ..of(admin, state).await? };
+pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), StoreError> {
+    let old = site.services.destinations.find(&state.destination_id()).await?;
+    let created_micros = old.as_ref().map_or(site.clock.wall_micros(), |old| old.created_micros);
+    let new = RemoteDestination { created_micros, ..of(site, state).await? };
     if old.is_none() && state.term > 1 {
         // The destinations of buckets have missed what this cluster received as a standby.
-        for other in admin.destinations.all() {
+        for other in site.services.destinations.all() {
             if other.kind != DestinationKind::Site {
-                unless_deleted(verifier(admin)?.resync(&other.id).await)?;
+                unless_deleted(site.verifier.resync(&other.id).await)?;
             }
         }
     }
-    if old.as_deref() == Some(&new) { Ok(()) } else { admin.destinations.insert(&new).await }
+    if old.as_deref() == Some(&new) {
+        Ok(())
+    } else {
+        site.services.destinations.insert(&new).await
+    }
 }
 
 /// Prepares the term that a switch begins, which has just compared the sites. No repair follows,
 /// so the destination must exist before the first write.
-pub(super) async fn take_over(admin: &Admin, next: &SiteState) -> Result<(), StoreError> {
-    if admin.destinations.find(&next.destination_id()).await?.is_none() {
-        verifier(admin)?.assume_equal(&next.destination_id()).await?;
+pub(super) async fn take_over(site: &LocalSite, next: &SiteState) -> Result<(), StoreError> {
+    if site.services.destinations.find(&next.destination_id()).await?.is_none() {
+        site.verifier.assume_equal(&next.destination_id()).await?;
     }
-    store(admin, next).await
-}
-
-pub(super) fn verifier(admin: &Admin) -> Result<&Arc<Verifier>, StoreError> {
-    admin.verifier().map_err(|error| refused(error.message()))
+    store(site, next).await
 }
 
 /// Removes the destinations of earlier terms, with their backlogs.
-pub(super) async fn discard_old(admin: &Admin, state: &SiteState) -> Result<(), StoreError> {
+pub(super) async fn discard_old(site: &LocalSite, state: &SiteState) -> Result<(), StoreError> {
     let current = state.destination_id();
     let is_old = |it: &Arc<RemoteDestination>| {
         it.kind == DestinationKind::Site
             && (it.id < current || (it.id == current && !state.is_paired()))
     };
-    let mut old = admin.destinations.all();
+    let mut old = site.services.destinations.all();
     old.retain(is_old);
     for destination in old {
-        replication::discard(admin, &destination)
-            .await
-            .map_err(|error| refused(error.message()))?;
+        let announce = (site.config.announce_destinations)();
+        discard_destination(&site.services, site.changes(), &destination, announce).await?;
     }
     Ok(())
 }

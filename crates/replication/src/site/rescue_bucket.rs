@@ -13,15 +13,14 @@ use holdfast_engine::{
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
 
-use super::{digest, refused};
-use crate::operations::Admin;
+use super::{digest, local::LocalSite, refused};
 
 /// Larger objects are copied in parts, because one request copies at most 5 GiB.
 const PART_BYTES: u64 = 16 << 20;
 const PARTS_MAX: u16 = 10_000;
 
 pub(super) struct RescueBucket<'a> {
-    admin: &'a Admin,
+    site: &'a LocalSite,
     term: u64,
     name: String,
     created: OnceCell<()>,
@@ -29,8 +28,8 @@ pub(super) struct RescueBucket<'a> {
 
 impl<'a> RescueBucket<'a> {
     /// The bucket is created when the first version is saved.
-    pub(super) fn new(admin: &'a Admin, term: u64) -> Self {
-        Self { admin, term, name: format!("rescue-term-{term}"), created: OnceCell::new() }
+    pub(super) fn new(site: &'a LocalSite, term: u64) -> Self {
+        Self { site, term, name: format!("rescue-term-{term}"), created: OnceCell::new() }
     }
 
     /// Copies a version with its metadata, tags and encryption, but without its ACL and lock.
@@ -75,25 +74,25 @@ impl<'a> RescueBucket<'a> {
         if object.meta.size > PART_BYTES {
             self.copy_in_parts(copy, object.meta.size).await?;
         } else {
-            self.admin.store.copy_object(copy).await?;
+            self.site.store.copy_object(copy).await?;
         }
         Ok(short)
     }
 
     async fn create(&self) -> Result<(), StoreError> {
-        let Self { admin, name, term, .. } = self;
-        match admin.store.create_bucket_with(name, "", local_bucket_settings()).await {
+        let Self { site, name, term, .. } = self;
+        match site.store.create_bucket_with(name, "", local_bucket_settings()).await {
             Ok(_) | Err(StoreError::BucketExists { .. }) => {}
             Err(error) => return Err(error),
         }
-        if admin.store.newest_settings(name).await?.get(SITE_LOCAL).is_none() {
+        if site.store.newest_settings(name).await?.get(SITE_LOCAL).is_none() {
             return Err(refused(format!("a client's bucket has the name {name}")));
         }
-        admin.site_progress.update(*term, &|progress| progress.rescue_bucket.clone_from(name)).await
+        site.progress.update(*term, &|progress| progress.rescue_bucket.clone_from(name)).await
     }
 
     async fn copy_in_parts(&self, copy: CopyObject, size: u64) -> Result<(), StoreError> {
-        let store = &self.admin.store;
+        let store = &self.site.store;
         let CopyObject { source, bucket, key, attributes, encryption, .. } = copy;
         let target = PutPart { bucket: bucket.clone(), key: key.clone(), ..PutPart::default() };
         let create = CreateUpload { bucket, key, attributes, encryption, ..Default::default() };

@@ -7,11 +7,11 @@
 use holdfast_types::sabotage::{Bug, planted};
 use serde::{Deserialize, Serialize};
 
-pub(crate) const DOCUMENT: &str = "site-history";
+pub(super) const DOCUMENT: &str = "site-history";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum LossCause {
+pub(super) enum LossCause {
     Restore,
     Drives,
     /// The standby has this bucket, which the primary neither has nor deleted.
@@ -20,7 +20,7 @@ pub(crate) enum LossCause {
 
 impl LossCause {
     /// The words that follow the name of the site.
-    pub(crate) fn description(&self) -> String {
+    pub(super) fn description(&self) -> String {
         match self {
             Self::Restore => "went back in time, as after a restore from a snapshot".to_owned(),
             Self::Drives => "has lost objects with its drives".to_owned(),
@@ -31,46 +31,46 @@ impl LossCause {
 
 /// A site lacks data that the other one may have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SiteLoss {
+pub(super) struct SiteLoss {
     /// The site's position when it noticed the loss.
-    pub(crate) position: u64,
-    pub(crate) cause: LossCause,
+    pub(super) position: u64,
+    pub(super) cause: LossCause,
 }
 
 /// What a site tells the other one about itself.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SiteReport {
-    pub(crate) position: u64,
+pub(super) struct SiteReport {
+    pub(super) position: u64,
     /// The receiver's highest position that the sender knows.
-    pub(crate) seen: u64,
+    pub(super) seen: u64,
     /// See [`SiteHistory::resynced`].
-    pub(crate) resynced: u64,
+    pub(super) resynced: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) loss: Option<SiteLoss>,
+    pub(super) loss: Option<SiteLoss>,
     /// The sender's mirrors and bucket destinations, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) destinations: Vec<String>,
+    pub(super) destinations: Vec<String>,
 }
 
 /// Outlasts terms and `site remove`, because a restore can cross both.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SiteHistory {
+pub(super) struct SiteHistory {
     position: u64,
     peer_cluster: String,
     /// How often this cluster had lost drives' data when that was last checked.
     drive_losses: usize,
-    pub(crate) loss: Option<SiteLoss>,
+    pub(super) loss: Option<SiteLoss>,
     /// The other site's newest report.
-    pub(crate) peer: SiteReport,
+    pub(super) peer: SiteReport,
     /// The position of the other site's last loss for which this one has started a resync.
-    pub(crate) resynced: u64,
+    pub(super) resynced: u64,
 }
 
 impl SiteHistory {
     /// Follows this cluster's own state. Losses from before a pairing do not concern the peer.
-    pub(crate) fn refresh(&mut self, peer_cluster: &str, drive_losses: usize) {
+    pub(super) fn refresh(&mut self, peer_cluster: &str, drive_losses: usize) {
         if self.peer_cluster != peer_cluster {
             let peer_cluster = peer_cluster.to_owned();
             *self = Self { position: self.position, peer_cluster, drive_losses, ..Self::default() };
@@ -81,12 +81,12 @@ impl SiteHistory {
     }
 
     /// Makes the next peer count as a new one.
-    pub(crate) fn forget_peer(&mut self) {
+    pub(super) fn forget_peer(&mut self) {
         self.peer_cluster.clear();
     }
 
     /// Follows a report, which may be late or repeated.
-    pub(crate) fn observe(&mut self, report: &SiteReport) {
+    pub(super) fn observe(&mut self, report: &SiteReport) {
         if report.seen > self.position {
             self.position = report.seen;
             if !planted(Bug::RestoreUnnoticed) {
@@ -100,25 +100,25 @@ impl SiteHistory {
         }
     }
 
-    pub(crate) fn report(&self, destinations: Vec<String>) -> SiteReport {
+    pub(super) fn report(&self, destinations: Vec<String>) -> SiteReport {
         let Self { position, resynced, .. } = *self;
         let loss = self.loss.clone();
         SiteReport { position, seen: self.peer.position, resynced, loss, destinations }
     }
 
-    pub(crate) fn add_loss(&mut self, cause: LossCause) {
+    pub(super) fn add_loss(&mut self, cause: LossCause) {
         self.advance();
         self.loss = Some(SiteLoss { position: self.position, cause });
     }
 
     /// Ends a loss, unless it was noticed after `position`.
-    pub(crate) fn clear_loss(&mut self, position: u64) {
+    pub(super) fn clear_loss(&mut self, position: u64) {
         if self.loss.take_if(|loss| loss.position <= position).is_some() {
             self.advance();
         }
     }
 
-    pub(crate) fn went_back(&self) -> bool {
+    pub(super) fn went_back(&self) -> bool {
         self.loss.as_ref().is_some_and(|loss| loss.cause == LossCause::Restore)
     }
 

@@ -8,24 +8,20 @@ use holdfast_types::{
     view::{ClusterRole, JobProgress},
 };
 
-use super::{link::SitePeer, losses, pairing, refused, switch_check, worker, wrong_role};
-use crate::operations::Admin;
+use super::{
+    link::SitePeer, local::LocalSite, losses, pairing, refused, switch_check, worker, wrong_role,
+};
 
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
 const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 
-/// Whether a load balancer in front of both sites should send clients here. A cluster that was
-/// never paired may be an empty reinstallation, so it does not count.
-#[dyn_async]
-pub async fn is_primary(admin: &Admin) -> bool {
-    let site = admin.site();
-    !site.holds_clients()
-        && site.recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
-}
-
 /// Starts a switch, after checking that it can finish.
-pub(crate) async fn switch(admin: &Admin) -> Result<(), StoreError> {
-    let state = admin.site().read().await?;
+///
+/// # Errors
+/// When the standby is unreachable, behind or incomplete.
+#[dyn_async]
+pub async fn switch(site: &LocalSite) -> Result<(), StoreError> {
+    let state = site.state().read().await?;
     match state.role {
         ClusterRole::Primary if state.switch_job.is_none() => {}
         ClusterRole::Primary
@@ -34,27 +30,32 @@ pub(crate) async fn switch(admin: &Admin) -> Result<(), StoreError> {
         | ClusterRole::Standby => return Ok(()),
         _ => return Err(wrong_role(&state, "run this command at the primary")),
     }
-    let peer = SitePeer::new(admin, state.clone()).await?;
-    worker::expect_standby(peer.hello(admin).await?)?;
-    pairing::check_way_back(admin, &peer).await?;
-    let history = losses::current(admin, &state).await?;
+    let peer = SitePeer::new(site, state.clone()).await?;
+    worker::expect_standby(peer.hello(site).await?)?;
+    pairing::check_way_back(site, &peer).await?;
+    let history = losses::current(site, &state).await?;
     losses::check_primary(history.loss.as_ref())?;
     losses::check_standby(history.peer.loss.as_ref())?;
-    if admin.site_status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
+    if site.status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
         return Err(refused(
             "the standby has not caught up; wait until `adminctl site status` shows a recent \
              recovery point",
         ));
     }
-    if admin.store.level() < ClusterLevel::INTEGRITY {
+    if site.store.level() < ClusterLevel::INTEGRITY {
         // The worker of a node of the previous release would not wait for a comparison.
-        return worker::advance(admin, &state, ClusterRole::Draining, state.term).await;
+        return worker::advance(site, &state, ClusterRole::Draining, state.term).await;
     }
-    switch_check::start(admin, &state, JobProgress::default()).await
+    switch_check::start(site, &state, JobProgress::default()).await
 }
 
-pub(crate) async fn cancel_switch(admin: &Admin) -> Result<(), StoreError> {
-    let before = admin.site().read().await?;
+/// Ends a switch that has not handed the role over yet.
+///
+/// # Errors
+/// When it is too late.
+#[dyn_async]
+pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
+    let before = site.state().read().await?;
     let cancel = |state: &mut SiteState| {
         match state.role {
             ClusterRole::Draining => state.enter(ClusterRole::Primary, state.term),
@@ -63,23 +64,27 @@ pub(crate) async fn cancel_switch(admin: &Admin) -> Result<(), StoreError> {
         }
         Ok(())
     };
-    admin.site().change(&cancel).await?;
+    site.state().change(&cancel).await?;
     if let Some(id) = &before.switch_job {
-        admin.jobs.cancel(&|job| job.id == *id).await?;
+        site.services.jobs.cancel(&|job| job.id == *id).await?;
     }
-    worker::apply_role(admin).await.map(drop)
+    worker::apply_role(site).await.map(drop)
 }
 
 /// Makes a standby the primary, without asking the other site. At a primary that has lost data, it
 /// accepts that loss, and the new term makes the standby rejoin.
-pub(crate) async fn promote(admin: &Admin) -> Result<(), StoreError> {
-    let before = admin.site_status().await?;
-    let found = admin.site().read().await?;
-    let history = losses::current(admin, &found).await?;
+///
+/// # Errors
+/// When the role does not allow it.
+#[dyn_async]
+pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
+    let before = site.status().await?;
+    let found = site.state().read().await?;
+    let history = losses::current(site, &found).await?;
     let mut accepts_loss = history.loss.is_some();
     if accepts_loss && found.role == ClusterRole::Demoted {
-        let peer = SitePeer::new(admin, found.clone()).await?;
-        accepts_loss = peer.hello(admin).await? == ClusterRole::Standby;
+        let peer = SitePeer::new(site, found.clone()).await?;
+        accepts_loss = peer.hello(site).await? == ClusterRole::Standby;
     }
     let promote = |state: &mut SiteState| {
         let accepts_loss = accepts_loss && state.revision == found.revision;
@@ -98,22 +103,26 @@ pub(crate) async fn promote(admin: &Admin) -> Result<(), StoreError> {
         state.promoted_from_micros = point;
         Ok(())
     };
-    let state = admin.site().change(&promote).await?;
+    let state = site.state().change(&promote).await?;
     if let Some(loss) = history.loss.as_ref().filter(|_| state.term > found.term) {
-        losses::update(admin, &state, &|history| history.clear_loss(loss.position)).await?;
+        losses::update(site, &state, &|history| history.clear_loss(loss.position)).await?;
     }
-    worker::apply_role(admin).await.map(drop)
+    worker::apply_role(site).await.map(drop)
 }
 
 /// Starts to make a former primary the standby.
-pub(crate) async fn rejoin(admin: &Admin) -> Result<(), StoreError> {
-    let state = admin.site().read().await?;
+///
+/// # Errors
+/// When the other site is unreachable or not the primary.
+#[dyn_async]
+pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
+    let state = site.state().read().await?;
     if state.is_paired() {
-        SitePeer::new(admin, state).await?.hello(admin).await?;
+        SitePeer::new(site, state).await?.hello(site).await?;
     }
-    let state = admin.site().read().await?;
+    let state = site.state().read().await?;
     if state.role == ClusterRole::Demoted
-        && !SitePeer::new(admin, state).await?.hello(admin).await?.sends()
+        && !SitePeer::new(site, state).await?.hello(site).await?.sends()
     {
         return Err(refused(
             "the other site is not the primary; run `adminctl site promote --force` there first",
@@ -127,16 +136,20 @@ pub(crate) async fn rejoin(admin: &Admin) -> Result<(), StoreError> {
         }
         Ok(())
     };
-    let term = admin.site().change(&rejoin).await?.term;
-    admin.site_progress.update(term, &|progress| progress.problem.clear()).await
+    let term = site.state().change(&rejoin).await?.term;
+    site.progress.update(term, &|progress| progress.problem.clear()).await
 }
 
 /// Makes this cluster independent and writable, without asking the other site.
-pub(crate) async fn remove(admin: &Admin) -> Result<(), StoreError> {
-    let before = admin.site().read().await?;
+///
+/// # Errors
+/// When the store does not respond.
+#[dyn_async]
+pub async fn remove(site: &LocalSite) -> Result<(), StoreError> {
+    let before = site.state().read().await?;
     // A site whose link key cannot be decrypted must be able to leave, too.
-    let peer = SitePeer::new(admin, before.clone()).await.ok().filter(|_| before.role.sends());
-    let last = peer.map(|peer| (before.peer_cluster.clone(), peer.last_message(admin)));
+    let peer = SitePeer::new(site, before.clone()).await.ok().filter(|_| before.role.sends());
+    let last = peer.map(|peer| (before.peer_cluster.clone(), peer.last_message(site)));
     let leave = |state: &mut SiteState| {
         if state.is_paired() {
             state.leave();
@@ -144,6 +157,6 @@ pub(crate) async fn remove(admin: &Admin) -> Result<(), StoreError> {
         }
         Ok(())
     };
-    admin.site().change(&leave).await?;
-    worker::apply_role(admin).await.map(drop)
+    site.state().change(&leave).await?;
+    worker::apply_role(site).await.map(drop)
 }

@@ -4,6 +4,7 @@
 //! standby accepts a new link key from the cluster that it is paired with.
 
 use holdfast_engine::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::{
     destinations::RemoteDestination,
@@ -18,16 +19,17 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     compare,
+    history::SiteHistory,
     link::{self, LinkRequest, SitePeer},
+    local::LocalSite,
     losses, refused, worker, wrong_role,
 };
-use crate::{operations::Admin, site_history::SiteHistory};
 
 const ENDPOINTS_MAX: usize = 32;
 
 /// What the primary sends to its new standby.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct PairRequest {
+pub struct PairRequest {
     cluster: String,
     /// The ID that the standby must have, if the primary is paired already.
     standby: Option<String>,
@@ -38,8 +40,9 @@ pub(crate) struct PairRequest {
     nonce: u64,
 }
 
+/// The standby's reply to a [`PairRequest`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct PairReply {
+pub struct PairReply {
     cluster: String,
     term: u64,
     /// Whether the standby was empty, so that it has nothing that the primary once lost.
@@ -48,30 +51,34 @@ pub(crate) struct PairReply {
 }
 
 /// Pairs this cluster with an empty one, or changes the settings of its pair.
-pub(crate) async fn add(admin: &Admin, asked: NewStandby) -> Result<(), StoreError> {
-    admin.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
-    let before = admin.site().read().await?;
+///
+/// # Errors
+/// When the other cluster is unreachable or refuses.
+#[dyn_async]
+pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> {
+    site.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
+    let before = site.state().read().await?;
     if !matches!(before.role, ClusterRole::None | ClusterRole::Primary) {
         return Err(wrong_role(&before, "run this command at the primary"));
     }
-    let keys = admin.users.users.keys().await?;
-    let secret = before.secret(keys).map_or_else(|| new_secret(admin), |(secret, _)| secret);
+    let keys = site.services.users.keys().await?;
+    let secret = before.secret(keys).map_or_else(|| new_secret(site), |(secret, _)| secret);
     let link_to = |endpoints: &[String]| SiteLink {
         endpoints: endpoints.iter().map(|url| url.trim_end_matches('/').to_owned()).collect(),
         bandwidth: asked.bandwidth,
         excludes_sse_c: asked.exclude_sse_c,
     };
     let request = PairRequest {
-        cluster: admin.deployment_id.clone(),
+        cluster: site.config.cluster.clone(),
         standby: before.is_paired().then(|| before.peer_cluster.clone()),
         term: before.term,
         secret,
         link: link_to(&asked.own_endpoints),
-        nonce: admin.random.next_u64(),
+        nonce: site.random.next_u64(),
     };
-    let reply = send(admin, &asked, &request).await?;
+    let reply = send(site, &asked, &request).await?;
     if reply.is_new {
-        losses::update(admin, &before, &SiteHistory::forget_peer).await?;
+        losses::update(site, &before, &SiteHistory::forget_peer).await?;
     }
     let store = |state: &mut SiteState| {
         if state.revision != before.revision {
@@ -81,17 +88,17 @@ pub(crate) async fn add(admin: &Admin, asked: NewStandby) -> Result<(), StoreErr
         state.needs_resync |= !before.is_paired();
         state.peer_cluster.clone_from(&reply.cluster);
         state.link = link_to(&asked.endpoints);
-        state.set_secret(&request.secret, keys, &mut |nonce| fill(&*admin.random, nonce));
+        state.set_secret(&request.secret, keys, &mut |nonce| fill(&*site.random, nonce));
         Ok(())
     };
-    admin.site().change(&store).await?;
-    let state = worker::apply_role(admin).await?;
-    check_way_back(admin, &SitePeer::new(admin, state).await?).await
+    site.state().change(&store).await?;
+    let state = worker::apply_role(site).await?;
+    check_way_back(site, &SitePeer::new(site, state).await?).await
 }
 
 /// Checks that the standby could replicate to this cluster after a failover.
-pub(super) async fn check_way_back(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
-    let Some(why) = peer.call::<Option<String>>(admin, LinkRequest::CallBack).await? else {
+pub(super) async fn check_way_back(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+    let Some(why) = peer.call::<Option<String>>(site, LinkRequest::CallBack).await? else {
         return Ok(());
     };
     Err(refused(format!(
@@ -100,14 +107,14 @@ pub(super) async fn check_way_back(admin: &Admin, peer: &SitePeer) -> Result<(),
     )))
 }
 
-fn new_secret(admin: &Admin) -> String {
+fn new_secret(site: &LocalSite) -> String {
     let mut bytes = [0; 32];
-    fill(&*admin.random, &mut bytes);
+    fill(&*site.random, &mut bytes);
     hex::encode(bytes)
 }
 
 async fn send(
-    admin: &Admin,
+    site: &LocalSite,
     asked: &NewStandby,
     request: &PairRequest,
 ) -> Result<PairReply, StoreError> {
@@ -122,10 +129,10 @@ async fn send(
             endpoints: endpoints.to_vec(),
             access_key: asked.access_key.clone(),
             secret_key: asked.secret_key.clone(),
-            region: admin.region.clone(),
+            region: site.config.region.clone(),
             ..RemoteDestination::default()
         };
-        link::connect(admin, &destination)
+        link::connect(site, &destination)
     };
     // This checks the form of the primary's URLs, and opens no connection.
     connect(&asked.own_endpoints)?;
@@ -141,28 +148,32 @@ async fn send(
 }
 
 /// Becomes the standby of the cluster that asks.
-pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairReply, StoreError> {
-    if asked.cluster == admin.deployment_id {
+///
+/// # Errors
+/// When this cluster is not empty, or belongs to another pair.
+#[dyn_async]
+pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, StoreError> {
+    if asked.cluster == site.config.cluster {
         return Err(refused("the URL is the primary's own; name another cluster"));
     }
-    let before = admin.site().read().await?;
+    let before = site.state().read().await?;
     let is_known = before.peer_cluster == asked.cluster;
-    if asked.standby.as_ref().is_some_and(|id| *id != admin.deployment_id || !is_known) {
+    if asked.standby.as_ref().is_some_and(|id| *id != site.config.cluster || !is_known) {
         let why =
             "it is not the primary's standby; run `adminctl site remove` at the primary first";
         return Err(refused(why));
     }
     let is_new = before.role == ClusterRole::None;
     if is_new {
-        check_empty(admin).await?;
-        losses::update(admin, &before, &SiteHistory::forget_peer).await?;
+        check_empty(site).await?;
+        losses::update(site, &before, &SiteHistory::forget_peer).await?;
     } else if !is_known {
         return Err(refused(
             "it is paired with another cluster; if that was lost or reinstalled, run `adminctl \
              site promote --force` at the standby to keep its data",
         ));
     }
-    let keys = admin.users.users.keys().await?;
+    let keys = site.services.users.keys().await?;
     let store = |state: &mut SiteState| {
         if state.revision != before.revision {
             return Err(refused("its role changed during the command; run it again"));
@@ -184,15 +195,15 @@ pub(crate) async fn accept(admin: &Admin, asked: PairRequest) -> Result<PairRepl
         state.enter(role, term);
         state.peer_cluster.clone_from(&asked.cluster);
         state.link = asked.link.clone();
-        state.set_secret(&asked.secret, keys, &mut |nonce| fill(&*admin.random, nonce));
+        state.set_secret(&asked.secret, keys, &mut |nonce| fill(&*site.random, nonce));
         Ok(())
     };
-    let term = admin.site().change(&store).await?.term;
-    Ok(PairReply { cluster: admin.deployment_id.clone(), term, is_new })
+    let term = site.state().change(&store).await?.term;
+    Ok(PairReply { cluster: site.config.cluster.clone(), term, is_new })
 }
 
-async fn check_empty(admin: &Admin) -> Result<(), StoreError> {
-    let mut names = compare::describe(admin).await?.into_keys();
+async fn check_empty(site: &LocalSite) -> Result<(), StoreError> {
+    let mut names = compare::describe(site).await?.into_keys();
     match names.find(|name| !name.starts_with(compare::KMS_KEY)) {
         None => Ok(()),
         Some(name) => Err(refused(format!("a new standby must be empty, but it has {name}"))),

@@ -21,11 +21,11 @@ use super::{
     buckets::{self, BucketTexts},
     compare, digest,
     link::{FingerprintPage, LinkRequest, SitePeer, VersionMarker},
+    local::LocalSite,
     refused,
     rescue_bucket::RescueBucket,
     standby_buckets::first_page,
 };
-use crate::operations::Admin;
 
 const MOVES_AT_ONCE: usize = 8;
 
@@ -34,30 +34,30 @@ const UNREADABLE_READS: u32 = 3;
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Lists the users and settings that the primary will replace, and rescues all remaining buckets.
-pub(super) async fn rescue_all(admin: &Admin, peer: &SitePeer) -> Result<(), StoreError> {
-    let differences = compare::differences(admin, peer).await?;
+pub(super) async fn rescue_all(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+    let differences = compare::differences(site, peer).await?;
     let notes = differences.iter().map(|difference| format!("before the rejoin: {difference}"));
-    admin.site_progress.add_notes(peer.state.term, notes.collect()).await?;
-    for name in buckets::list(admin).await?.into_keys() {
+    site.progress.add_notes(peer.state.term, notes.collect()).await?;
+    for name in buckets::list(site).await?.into_keys() {
         // This also completes a change of the role that not all drives know of.
-        let settings = admin.store.settings(&name).await?;
+        let settings = site.store.settings(&name).await?;
         if SiteSetting::of(&settings.texts) == peer.state.bucket_role() {
-            Box::pin(rescue(admin, peer, &name, &settings)).await?;
+            Box::pin(rescue(site, peer, &name, &settings)).await?;
         }
     }
     Ok(())
 }
 
 async fn rescue(
-    admin: &Admin,
+    site: &LocalSite,
     peer: &SitePeer,
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
     let term = peer.state.term;
     let theirs: Option<BucketTexts> =
-        peer.call(admin, LinkRequest::Settings(bucket.to_owned())).await?;
-    let level = admin.store.level();
+        peer.call(site, LinkRequest::Settings(bucket.to_owned())).await?;
+    let level = site.store.level();
     let mut theirs = theirs.filter(|theirs| {
         let mut opened = settings.texts.clone();
         open(&mut opened, term, Some(theirs));
@@ -65,9 +65,9 @@ async fn rescue(
             && !theirs.contains_key(SITE_LOCAL)
             && check_change(&settings.texts, &opened, level).is_ok()
     });
-    let store = buckets::while_unchanged(admin, settings);
-    let target = RescueBucket::new(admin, term);
-    let mover = VersionMover { admin, peer, store: &*store, target, bucket };
+    let store = buckets::while_unchanged(site, settings);
+    let target = RescueBucket::new(site, term);
+    let mover = VersionMover { site, peer, store: &*store, target, bucket };
     let has_leftovers = mover.move_all(theirs.is_some()).await?;
     // If the primary's settings cannot hold the leftovers, the bucket is given up as a whole.
     let own = shared_settings(&settings.texts);
@@ -95,7 +95,7 @@ fn open(texts: &mut BucketTexts, term: u64, theirs: Option<&BucketTexts>) {
 }
 
 struct VersionMover<'a> {
-    admin: &'a Admin,
+    site: &'a LocalSite,
     peer: &'a SitePeer,
     store: &'a dyn ObjectStore,
     target: RescueBucket<'a>,
@@ -112,9 +112,9 @@ struct MoveOutcome {
 impl VersionMover<'_> {
     /// Moves the versions that the primary lacks, and returns whether there are leftovers.
     async fn move_all(&self, is_at_primary: bool) -> Result<bool, StoreError> {
-        let Self { admin, peer, store, bucket, .. } = *self;
+        let Self { site, peer, store, bucket, .. } = *self;
         let next = is_at_primary.then(VersionMarker::default);
-        let mut primary = PrimaryVersions { admin, peer, bucket, listed: BTreeSet::new(), next };
+        let mut primary = PrimaryVersions { site, peer, bucket, listed: BTreeSet::new(), next };
         let mut request = first_page(bucket, PAGE_KEYS_MAX);
         let mut has_leftovers = false;
         loop {
@@ -131,7 +131,7 @@ impl VersionMover<'_> {
                 stream::iter(moves).buffer_unordered(MOVES_AT_ONCE).collect().await;
             // A retry does not see the moved versions again, so their notes come before any error.
             let notes = outcomes.iter().flatten().filter_map(|it| it.note.clone()).collect();
-            admin.site_progress.add_notes(peer.state.term, notes).await?;
+            site.progress.add_notes(peer.state.term, notes).await?;
             for outcome in outcomes {
                 has_leftovers |= outcome?.is_leftover;
             }
@@ -193,8 +193,8 @@ impl VersionMover<'_> {
             if !matches!(outcome, Err(BelowQuorum { .. } | Internal { .. } | NoSuchKmsKey { .. })) {
                 return false;
             }
-            let cluster = self.admin.cluster().await.ok();
-            if !cluster.is_some_and(|it| it.drives.iter().all(|drive| serves(drive.state))) {
+            let cluster = self.site.engine.overview.cluster().await;
+            if !cluster.drives.iter().all(|drive| serves(drive.state)) {
                 return false;
             }
             tokio::time::sleep(UNREADABLE_PAUSE).await;
@@ -217,7 +217,7 @@ impl VersionMover<'_> {
 
 /// The primary's listing of a bucket, which is read as far as it is needed.
 struct PrimaryVersions<'a> {
-    admin: &'a Admin,
+    site: &'a LocalSite,
     peer: &'a SitePeer,
     bucket: &'a str,
     listed: BTreeSet<(String, String)>,
@@ -230,7 +230,7 @@ impl PrimaryVersions<'_> {
         let wanted = fingerprint(version);
         while let Some(after) = self.next.take_if(|(key, _)| *key <= wanted.0) {
             let request = LinkRequest::Versions(self.bucket.to_owned(), after);
-            let page: FingerprintPage = self.peer.call(self.admin, request).await?;
+            let page: FingerprintPage = self.peer.call(self.site, request).await?;
             self.listed = self.listed.split_off(&(wanted.0.clone(), String::new()));
             self.listed.extend(page.versions);
             self.next = page.next;
@@ -247,14 +247,14 @@ impl PrimaryVersions<'_> {
 
 /// A page of this cluster's versions, for the other site's rejoin.
 pub(super) async fn fingerprints(
-    admin: &Admin,
+    site: &LocalSite,
     bucket: &str,
     (key, version): VersionMarker,
 ) -> Result<FingerprintPage, StoreError> {
     let mut request = first_page(bucket, PAGE_KEYS_MAX);
     request.list.after = key.into();
     request.after_version = version.parse().ok().filter(|_| !version.is_empty());
-    let page = admin.store.list_versions(request).await?;
+    let page = site.store.list_versions(request).await?;
     let next = page.next.map(|(key, version)| {
         let version = version.map(|version| version.to_string()).unwrap_or_default();
         (String::from_utf8_lossy(&key).into_owned(), version)

@@ -1,0 +1,44 @@
+//! Removes a destination. Nothing is sent to it, because it may be gone.
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use holdfast_engine::{ChangeFeed, StoreError, replication::ReplicationConfig};
+use holdfast_services::{
+    Services,
+    destinations::{DestinationKind, RemoteDestination},
+};
+
+/// Removes a destination with its rules, and returns how many waiting changes were discarded.
+/// `announce` makes all nodes read the destinations again.
+///
+/// # Errors
+/// When the store does not respond.
+pub async fn discard_destination(
+    services: &Services,
+    changes: &ChangeFeed,
+    destination: &RemoteDestination,
+    announce: BoxFuture<'_, ()>,
+) -> Result<u64, StoreError> {
+    let RemoteDestination { id, bucket, .. } = destination;
+    if destination.kind != DestinationKind::Site {
+        let edit = |texts: &mut BTreeMap<String, String>| {
+            let mut config = ReplicationConfig::of(texts);
+            config.remove_destination(id);
+            config.store(texts);
+            Ok(())
+        };
+        match services.store.configure(bucket, &edit).await {
+            Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let mut discarded = changes.drop_backlog(id).await?;
+    services.destinations.remove(id).await?;
+    announce.await;
+    // Retries and a resync may have stored more until their nodes learned of the removal.
+    discarded += changes.drop_backlog(id).await?;
+    let url = destination.url();
+    tracing::info!(%bucket, %url, discarded, "removed a replication destination");
+    Ok(discarded)
+}

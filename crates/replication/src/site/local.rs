@@ -1,0 +1,96 @@
+//! [`LocalSite`]: this cluster as one of two sites.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use holdfast_engine::{ChangeFeed, Engine, ObjectStore, StoreError};
+use holdfast_jobs::JsonDocument;
+use holdfast_macros::dyn_async;
+use holdfast_services::{Services, destinations::DestinationKind, site::SiteDocument};
+use holdfast_types::{
+    seam::{Clock, Random},
+    view::SiteView,
+};
+
+use super::{history::SiteHistory, progress::ProgressDocument};
+use crate::verify::Verifier;
+
+/// What the daemon gives the site.
+pub struct SiteConfig {
+    /// The cluster's ID as a UUID, by which the other site knows it.
+    pub cluster: String,
+    /// The cluster's region.
+    pub region: String,
+    /// The length of a day in lifecycle rules.
+    pub lifecycle_day: Duration,
+    /// The record of the applied provisioning files, which both sites have.
+    pub provisioning: SealedDocument,
+    /// Makes all nodes that are online read the destinations again.
+    pub announce_destinations: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+/// A cluster document that is encrypted as a whole, with its name as the context.
+pub struct SealedDocument {
+    /// Its name.
+    pub name: &'static str,
+    /// The content of one that is missing or cannot be decrypted.
+    pub empty: Vec<u8>,
+}
+
+/// This cluster as one of two sites, on this node.
+pub struct LocalSite {
+    /// Compares the other site and the destinations of buckets with this cluster.
+    pub verifier: Arc<Verifier>,
+    pub(super) services: Arc<Services>,
+    pub(super) engine: Arc<Engine>,
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) random: Arc<dyn Random>,
+    pub(super) config: SiteConfig,
+    pub(super) progress: ProgressDocument,
+    pub(super) history: JsonDocument<SiteHistory>,
+}
+
+impl LocalSite {
+    /// The role with its recovery point.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn status(&self) -> Result<SiteView, StoreError> {
+        let state = self.state().read().await?;
+        let mut history = SiteHistory::default();
+        if state.is_paired() {
+            history.clone_from(&*Box::pin(self.history.read()).await?);
+            history.refresh(&state.peer_cluster, self.drive_losses());
+        }
+        Box::pin(self.progress.view(&state, &history, &self.bucket_destinations())).await
+    }
+
+    /// How often the cluster has given up data with its drives.
+    pub(super) fn drive_losses(&self) -> usize {
+        self.changes().losses()
+    }
+
+    /// This cluster's mirrors and bucket destinations, in words.
+    pub(super) fn bucket_destinations(&self) -> Vec<String> {
+        let all = self.services.destinations.all().into_iter().filter_map(|destination| {
+            let kind = match destination.kind {
+                DestinationKind::Site => return None,
+                DestinationKind::Mirror => "mirror",
+                DestinationKind::Holdfast | DestinationKind::Minio => "replication",
+            };
+            Some(format!("{kind} of bucket {} to {}", destination.bucket, destination.url()))
+        });
+        all.collect()
+    }
+
+    /// The stored role.
+    pub(super) fn state(&self) -> &SiteDocument {
+        self.services.site()
+    }
+
+    pub(super) fn changes(&self) -> &ChangeFeed {
+        self.engine.feed.changes()
+    }
+}
