@@ -50,6 +50,8 @@ pub struct DestinationView {
     pub error: String,
     /// Some keys whose last attempt failed.
     pub failing_keys: Vec<FailingKeyView>,
+    /// The failing or slow write that later deletes wait for, and the way out; empty if none.
+    pub blocking_write: String,
 }
 
 /// A key that could not be sent.
