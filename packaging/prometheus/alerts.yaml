@@ -285,6 +285,23 @@ groups:
             The destination may lack objects of any age, which is expected during the first copy of
             a large bucket. `adminctl replicate status` shows the reason and the progress.
 
+      - alert: HoldfastWorkerFailing
+        expr: max by (job, worker) (holdfast_background_failing_seconds) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: 'Worker {{ $labels.worker }} has been failing for more than ten minutes'
+          description: >-
+            `adminctl status workers` shows the node, the error, and whether another node has taken
+            over.
+
+      - alert: HoldfastWorkerPanicked
+        expr: increase(holdfast_background_panics_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'Worker {{ $labels.worker }} on {{ $labels.instance }} had an internal error'
+          description: >-
+            The worker was restarted. Report this bug with the node's log.
+
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m

@@ -94,6 +94,8 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
         ("drive_free_inodes", "HoldfastDriveLowOnInodes", 5000, 0),
         ("cluster_usable_free_bytes", "HoldfastClusterAlmostFull", 20, 10),
         ("set_redundancy_reduced", "HoldfastRedundancyReduced", 0, 1),
+        ("background_failing_seconds", "HoldfastWorkerFailing", 60, 900),
+        ("background_panics_total", "HoldfastWorkerPanicked", 1, "0x20 1"),
         ("move_blockers", "HoldfastMoveBlocked", 0, 1),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),
     ],

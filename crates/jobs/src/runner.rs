@@ -1,7 +1,8 @@
 //! Starts, resumes and cancels jobs, and stores the positions of those that this node runs.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -15,7 +16,7 @@ use crate::{
     pages::bucket_names,
     records,
     run::{JobError, JobRun, JobWork},
-    workers::{Worker, WorkerError, WorkerRunner},
+    workers::{Worker, WorkerError, WorkerRunner, panic_message},
 };
 
 /// Older releases never read it, so it needs no cluster level.
@@ -305,11 +306,14 @@ impl JobSlot {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.run_buckets(&mut run) => outcome,
+            outcome = AssertUnwindSafe(self.run_buckets(&mut run)).catch_unwind() => outcome,
             () = keep_saving => {
                 return Err(JobError::Other("it was cancelled, or moved to another node".into()));
             }
         };
+        let outcome = outcome.unwrap_or_else(|panic| {
+            Err(JobError::Other(WorkerError::Panicked(panic_message(&*panic)).to_string()))
+        });
         let job = match &outcome {
             Ok(()) => JobView { state: JobState::Done, ..run.job },
             Err(error) => JobView { state: JobState::Failed, error: error.to_string(), ..run.job },

@@ -15,6 +15,8 @@ enum Behaviour {
     Works,
     Fails,
     Panics,
+    Hangs,
+    Busy,
     Blocked,
     Offline,
     Silent,
@@ -46,6 +48,12 @@ impl Worker for TestNode {
 
     async fn round(&mut self) -> Result<(), WorkerError> {
         self.0.rounds.lock()[self.1] += 1;
+        while self.0.behaviour(self.1) == Behaviour::Busy {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+        }
+        if self.0.behaviour(self.1) == Behaviour::Hangs {
+            tokio::time::sleep(Duration::from_secs(100)).await;
+        }
         match self.0.behaviour(self.1) {
             Behaviour::Fails => Err(WorkerError::Failed("no route".to_owned())),
             Behaviour::Blocked => Err(WorkerError::Blocked("run a command".to_owned())),
@@ -105,7 +113,7 @@ impl TestCluster {
     }
 }
 
-use Behaviour::{Blocked, Fails, Offline, OlderRelease, Panics, Silent, Works};
+use Behaviour::{Blocked, Busy, Fails, Hangs, Offline, OlderRelease, Panics, Silent, Works};
 
 #[tokio::test(start_paused = true)]
 async fn the_next_node_takes_over_and_hands_back() {
@@ -118,6 +126,26 @@ async fn the_next_node_takes_over_and_hands_back() {
         assert_eq!(cluster.run(10).await, [true, false, false], "{first:?}");
         assert!(!cluster.runners[0].works_elsewhere(NAME).await);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_that_hangs_is_reported_and_replaced_until_it_ends() {
+    let cluster = TestCluster::start([Hangs, Works, Works]);
+    assert_eq!(cluster.run(55).await, [true, false, false]);
+    assert_eq!(cluster.run(10).await, [false, true, false]);
+    assert!(cluster.runners[0].current_error(NAME).unwrap().contains("no progress"));
+    cluster.behaviours.lock()[0] = Works;
+    cluster.run(45).await;
+    assert_eq!(cluster.run(10).await, [true, false, false]);
+    assert_eq!(cluster.runners[0].current_error(NAME), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_round_is_no_failure_and_only_one_node_joins_it() {
+    let cluster = TestCluster::start([Busy; NODES]);
+    assert_eq!(cluster.run(590).await, [true, false, false]);
+    assert_eq!(cluster.run(900).await, [false, true, false]);
+    assert_eq!(cluster.runners[0].current_error(NAME), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,9 +13,25 @@ const NEW_WARNING_MICROS: u64 = 10_000_000;
 /// The same, if it has not.
 const REMINDER_MICROS: u64 = 600_000_000;
 
+/// A round hangs if nothing that it waits for has happened for this long.
+const SILENCE_MICROS_MAX: u64 = 60_000_000;
+
+/// A longer round is no failure, but it may be retrying in vain, so one more node does the work.
+const ALONE_MICROS_MAX: u64 = 600_000_000;
+
+/// A round that has not ended.
+#[derive(Clone, Copy)]
+pub(super) struct RunningRound {
+    pub(super) began: u64,
+    /// When it was last polled.
+    pub(super) moved: u64,
+    pub(super) rank: u32,
+}
+
 #[derive(Default)]
 pub(super) struct RoundHistory {
     view: NodeWorkerView,
+    pub(super) running: Option<RunningRound>,
     /// When the first round of the present series of failures began.
     failing_since: Option<u64>,
     /// The time and text of the last warning about that series.
@@ -24,8 +40,19 @@ pub(super) struct RoundHistory {
 
 impl RoundHistory {
     pub(super) fn view(&self, name: &str, now: u64) -> NodeWorkerView {
-        let failing_seconds = self.failing_since.map(|at| now.saturating_sub(at) / 1_000_000);
-        NodeWorkerView { name: name.to_owned(), failing_seconds, ..self.view.clone() }
+        let mut view = NodeWorkerView { name: name.to_owned(), ..self.view.clone() };
+        let mut failing_since = self.failing_since;
+        if let Some(RunningRound { began, moved, rank }) = self.running {
+            let hangs = now >= moved + SILENCE_MICROS_MAX;
+            view.needs_failover |= hangs || (rank == 0 && now >= began + ALONE_MICROS_MAX);
+            if hangs {
+                failing_since = failing_since.or(Some(moved));
+                "its work makes no progress; restart the node if this lasts"
+                    .clone_into(&mut view.last_error);
+            }
+        }
+        view.failing_seconds = failing_since.map(|at| now.saturating_sub(at) / 1_000_000);
+        view
     }
 
     /// Returns whether this is a change.
@@ -39,12 +66,14 @@ impl RoundHistory {
 
     /// Returns whether this ends failures that were logged.
     pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
+        self.running = None;
         self.view.last_success_micros = Some(wall_micros);
         self.end_failures()
     }
 
     /// Returns whether a warning is due.
     pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
+        self.running = None;
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
         let view = &mut self.view;
         view.last_error = error.to_string();

@@ -12,6 +12,7 @@ mod history;
 mod runner;
 mod worker;
 
+pub(crate) use self::runner::panic_message;
 pub use self::{
     election::{PeerWorkers, WorkerPeers},
     runner::WorkerRunner,

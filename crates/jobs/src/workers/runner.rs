@@ -3,7 +3,9 @@
 use std::{
     any::Any,
     collections::BTreeMap,
+    future::poll_fn,
     panic::AssertUnwindSafe,
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -16,7 +18,7 @@ use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     election::{WorkerElection, WorkerPeers},
-    history::RoundHistory,
+    history::{RoundHistory, RunningRound},
     worker::{Worker, WorkerError, WorkerScope},
 };
 
@@ -128,7 +130,7 @@ impl WorkerRunner {
             let rank = self.wait_for_round(worker, pause).await;
             let began = self.clock.monotonic_micros();
             (self.before_round)();
-            let outcome = worker.round().await;
+            let outcome = self.run_round(worker, began, rank).await;
             if let Err(error) = &outcome {
                 self.record_failure(name, error, began);
             } else if self.update(name, |it| it.record_success(self.clock.wall_micros())) {
@@ -137,6 +139,23 @@ impl WorkerRunner {
             // If the work fails everywhere, all nodes try it, so the later ones do so rarely.
             pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
         }
+    }
+
+    /// A long round is woken by each reply that it gets, which tells it from one that hangs.
+    async fn run_round(
+        &self,
+        worker: &mut dyn Worker,
+        began: u64,
+        rank: u32,
+    ) -> Result<(), WorkerError> {
+        let name = worker.name();
+        let mut round = pin!(worker.round());
+        poll_fn(|context| {
+            let running = RunningRound { began, moved: self.clock.monotonic_micros(), rank };
+            self.update(name, |history| history.running = Some(running));
+            round.as_mut().poll(context)
+        })
+        .await
     }
 
     /// Waits until the pause is over and the work is this node's, and returns the node's rank.
@@ -177,12 +196,12 @@ impl WorkerRunner {
         }
     }
 
-    fn update(&self, name: &'static str, edit: impl FnOnce(&mut RoundHistory) -> bool) -> bool {
+    fn update<T>(&self, name: &'static str, edit: impl FnOnce(&mut RoundHistory) -> T) -> T {
         edit(self.histories.lock().entry(name).or_default())
     }
 }
 
-fn panic_message(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("see the log").to_owned()
 }

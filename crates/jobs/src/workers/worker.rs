@@ -19,7 +19,7 @@ pub trait Worker: Send + 'static {
     /// The pause before the next round, also after a failure.
     fn pause(&self) -> Duration;
 
-    /// Does the work once.
+    /// Does the work once. It may take any time, but a single wait of a minute counts as a failure.
     async fn round(&mut self) -> Result<(), WorkerError>;
 
     /// Ends a pause early by returning. Must be safe to cancel.
