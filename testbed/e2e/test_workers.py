@@ -87,7 +87,7 @@ def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it()
 
         keys = add_user(primary, "ann")
         primary.s3(first).create_bucket(Bucket="new")
-        primary.s3(second).put_object(Bucket="new", Key="key", Body=b"sent")
+        primary.s3(first).put_object(Bucket="new", Key="key", Body=b"sent")
         wait_caught_up(primary)
         assert read(standby.s3(), "new", "key") == b"sent" and can_sign_in(standby, keys)
         primary.adminctl("user", "disable", "ann")

@@ -1,11 +1,12 @@
 //! The S3 client of a destination, and the address of an object there.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::{FutureExt as _, future::select_ok};
 use holdfast_remote::{
     HttpClient,
-    s3::{CallError, PooledClient, S3Call, S3Endpoint, ServerRole, expect_root},
+    s3::{CallBody, CallError, PooledClient, S3Call, S3Endpoint, ServerRole, expect_root},
 };
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::{sign::Credentials, text::decode_query};
@@ -14,6 +15,8 @@ use http::Method;
 
 /// Without it, MinIO forwards a request for a missing version to its own replication target.
 const MINIO_PROXY: &str = "x-minio-source-proxy-request";
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A new client of a destination, which need not be stored yet.
 ///
@@ -41,6 +44,15 @@ pub fn connect(
         return Err("the destination has no URL".to_owned());
     }
     Ok(PooledClient::with_endpoints(http, endpoints, ServerRole::Destination))
+}
+
+/// Whether any node of another Holdfast cluster responds soon.
+pub(crate) async fn responds(client: &PooledClient, destination: &RemoteDestination) -> bool {
+    let call = S3Call::new(Method::HEAD, "/_health/live");
+    // The client takes its endpoints in turn. One more request covers a closed pooled connection.
+    let probes = (0..=destination.endpoints.len())
+        .map(|_| client.send(&call, CallBody::Whole(Bytes::new())).boxed());
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, select_ok(probes)).await, Ok(Ok(_)))
 }
 
 /// A request about the copy of an object, or about its bucket if `key` is empty.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::{join, join_all};
-use holdfast_types::{ClusterLevel, SetIndex};
+use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -111,13 +111,23 @@ pub(super) async fn release(sets: &Sets, claim: Option<FeedRecord>) {
     }
 }
 
-/// The nonces of a target's claimed records in a set. Deletes the claims that have expired.
+/// The number that a node adds to its claims while it is cut off from their target.
+pub(super) fn cut_off_mark(node: Option<NodeIndex>) -> u64 {
+    node.map_or(u16::MAX, |node| node.0).into()
+}
+
+/// The node whose [`cut_off_mark`] is in a claim. Nonces are random, so they are larger.
+pub(super) fn cut_off_node(claim: &BTreeSet<u64>) -> Option<NodeIndex> {
+    u16::try_from(*claim.first()?).ok().map(NodeIndex)
+}
+
+/// The nonces in each claim on a target's records in a set. Deletes the claims that have expired.
 pub(super) async fn read_claims(
     sets: &Sets,
     set: &Set,
     target: &str,
-) -> Result<BTreeSet<u64>, StoreError> {
-    let mut claimed = BTreeSet::new();
+) -> Result<Vec<BTreeSet<u64>>, StoreError> {
+    let mut claimed = Vec::new();
     let mut next = Some(RecordRange::claims_of(target));
     while let Some(range) = next {
         let (claims, rest) = range.records(set, RECORDS_AT_ONCE).await?;
@@ -127,7 +137,7 @@ pub(super) async fn read_claims(
             let age = claim.name.stored_micros.abs_diff(CLAIM_TIME_BASE + sets.now_micros());
             if age < VALID_MICROS {
                 let (nonces, _) = claim.metadata.as_chunks::<8>();
-                claimed.extend(nonces.iter().copied().map(u64::from_be_bytes));
+                claimed.push(nonces.iter().copied().map(u64::from_be_bytes).collect());
             } else {
                 release(sets, Some(claim)).await;
             }

@@ -4,7 +4,7 @@
 //! for long. Records that another task is still delivering are claimed, and skipped.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, Weak},
 };
 
@@ -122,7 +122,8 @@ async fn drain(
     let mut has_failed = false;
     while let Some(range) = next.filter(|_| is_own_turn(set)) {
         // Claims are deleted after their records, so they are read before them.
-        let claimed = read_claims(sets, set, target).await?;
+        let claimed: BTreeSet<u64> =
+            read_claims(sets, set, target).await?.into_iter().flatten().collect();
         let (mut records, rest) = range.records(set, limit).await?;
         records.retain(|record| !claimed.contains(&record.name.nonce));
         next = rest;

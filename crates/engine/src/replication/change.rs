@@ -96,6 +96,11 @@ pub trait ChangeSink: Send + Sync + 'static {
     /// Whether this node knows of any destination. Without one, the feed is rarely scanned.
     fn has_destinations(&self) -> bool;
 
+    /// Whether a probe of the destination gets no response within a few seconds.
+    async fn is_cut_off(&self, _destination: &str) -> bool {
+        false
+    }
+
     /// Sends one change. Hundreds of calls overlap, and each may take long but must end.
     async fn send(
         &self,

@@ -38,7 +38,7 @@ use holdfast_engine::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
-use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
@@ -50,7 +50,7 @@ use self::{
     saved_uploads::SavedUploads,
     transfer::{Arrival, ChangeTransfer, SenderContext},
 };
-use crate::client::connect;
+use crate::client::{connect, responds};
 
 /// A change that still loses races at this age is reported. Wrong clocks can be the cause.
 const RACE_MICROS_MAX: u64 = 60_000_000;
@@ -211,6 +211,13 @@ impl Replicator {
 impl ChangeSink for Replicator {
     fn has_destinations(&self) -> bool {
         !self.context.registry.all().is_empty()
+    }
+
+    async fn is_cut_off(&self, destination: &str) -> bool {
+        let found = self.context.registry.get(destination);
+        let Some(site) = found.filter(|it| it.kind == DestinationKind::Site) else { return false };
+        let Ok(client) = self.client(&site) else { return true };
+        !responds(&client, &site).await
     }
 
     async fn send(

@@ -24,6 +24,7 @@ impl SourceCluster {
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_only_probed_and_all_nodes_then_send_each_change_once() {
     let source = SourceCluster::new(ONE_RULE).await;
+    source.sinks.iter().for_each(|sink| sink.is_site.store(true, Ordering::SeqCst));
     source.set_down(true);
     source.repair((0..16_000).map(|number| format!("key{number}"))).await;
     assert_eq!(source.sent(10).await, []);
@@ -65,6 +66,32 @@ async fn other_nodes_take_over_from_one_that_cannot_reach_the_destination() {
         source.put(&number.to_string()).await;
     }
     assert_eq!(source.sent(90).await.len(), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_and_deletes_of_a_node_that_is_cut_off_reach_a_standby_within_30_seconds() {
+    for hangs in [false, true] {
+        let source = SourceCluster::new(ONE_RULE).await;
+        source.sinks[0].is_site.store(true, Ordering::SeqCst);
+        source.sinks[0].is_down.store(true, Ordering::SeqCst);
+        source.sinks[0].hangs.store(hangs, Ordering::SeqCst);
+        for number in 0..40 {
+            source.put(&number.to_string()).await;
+            let kind = ChangeKind::Removed;
+            let time_micros = source.cluster.clock.wall_micros();
+            let delete = VersionChange { kind, time_micros, ..VersionChange::default() };
+            source.feed().enqueue("rule", vec![delete]).await.unwrap();
+        }
+        assert_eq!(source.sent(30).await.len(), 80, "hangs: {hangs}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_starts_to_send_at_once_and_leaves_the_other_nodes_their_share() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    source.repair((0..256).map(|number| format!("key{number}"))).await;
+    assert_eq!(source.sent(1).await.len(), 64);
+    assert_eq!(source.sent(30).await.len(), 192);
 }
 
 #[tokio::test(start_paused = true)]

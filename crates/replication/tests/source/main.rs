@@ -34,6 +34,10 @@ const ONE_RULE: &str = r#"{"destinations": [{"id": "rule"}], "rules": [
 #[derive(Default)]
 struct ScriptedSink {
     is_down: AtomicBool,
+    /// While it is down, requests get no response.
+    hangs: AtomicBool,
+    /// Whether it is probed, as a standby is.
+    is_site: AtomicBool,
     complete_micros: Mutex<Option<u64>>,
     calls: Mutex<Vec<(String, VersionChange, SendOutcome)>>,
 }
@@ -44,6 +48,13 @@ impl ChangeSink for ScriptedSink {
         true
     }
 
+    async fn is_cut_off(&self, _: &str) -> bool {
+        if self.hangs.load(Ordering::SeqCst) {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+        self.is_site.load(Ordering::SeqCst) && self.is_down.load(Ordering::SeqCst)
+    }
+
     async fn send(
         &self,
         destination: &str,
@@ -52,6 +63,7 @@ impl ChangeSink for ScriptedSink {
     ) -> SendOutcome {
         let is = |start: &str| change.key.starts_with(start.as_bytes());
         let (outcome, millis) = match queue {
+            _ if self.hangs.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 120_000),
             _ if is("503") || self.is_down.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 1),
             _ if is("bad") => (SendOutcome::Failed, 1),
             _ if is("overtaken") => {

@@ -24,9 +24,12 @@ const OPERATIONS: usize = 20;
 /// A standby gets a new bucket within this time, which covers one call that times out.
 const BUCKET_MAX: Duration = Duration::from_secs(30);
 
-/// An object that the isolated node cannot send waits for the next owner of its record in the feed.
+/// A standby gets all changes within this time, also those of the isolated node.
+const OBJECTS_MAX: Duration = Duration::from_secs(30);
+
+/// Other destinations are not probed, so an object waits for the next owner of its record.
 /// A delete waits for that object, and then perhaps for the next owner of its own record.
-const OBJECTS_MAX: Duration = Duration::from_secs(160);
+const TURNS_MAX: Duration = Duration::from_secs(80);
 
 /// A stalled request holds its record for this long.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -54,7 +57,8 @@ pub(super) async fn begin(pair: &Pair, fault: IsolatedNode) -> Result<()> {
     let took = start.elapsed();
     pair.note(&format!("  changes arrived after {took:?}"));
     let stall = if fault.kind == WanFaultKind::NodeStall { STALL_MAX } else { Duration::ZERO };
-    let limit = OBJECTS_MAX + stall + 2 * Duration::from_micros(pair.plan.skew_micros());
+    let usual = if pair.is_site() { OBJECTS_MAX } else { TURNS_MAX + stall };
+    let limit = usual + 2 * Duration::from_micros(pair.plan.skew_micros());
     ensure!(took <= limit, "with one node cut off, changes arrived only after {took:?}");
     Ok(())
 }

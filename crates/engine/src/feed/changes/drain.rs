@@ -2,9 +2,15 @@
 //!
 //! A record's ID picks its owner among the set's live nodes. The owner changes now and then, so a
 //! node that cannot reach a destination holds nothing up for long. A claim keeps the next owner
-//! away for as long as a transfer takes.
+//! away for as long as a transfer takes. The turns of a node that is cut off go to the next one.
 
-use std::sync::Arc;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
@@ -13,12 +19,12 @@ use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use crate::{
     error::StoreError,
     feed::{
-        claims::{CLAIMED_MICROS, read_claims},
+        claims::{CLAIMED_MICROS, cut_off_node, read_claims},
         courier::DUE_MICROS,
         records::{RecordRange, oldest_of_each_target},
         sweeper::live_nodes_of,
     },
-    replication::{ChangeKind, ChangeQueue},
+    replication::ChangeQueue,
     set::{
         Set,
         actor::repairs::{NextPass, RepairJob},
@@ -40,6 +46,12 @@ const LONG_TURN_MICROS: u64 = 60_000_000;
 /// A younger record may still be being written, and is not read.
 const WRITTEN_MICROS: u64 = 1_000_000;
 
+/// A repair has claimed the small records that it sends itself by this age.
+const REPAIR_DUE_MICROS: u64 = 2_000_000;
+
+/// A node that is cut off keeps its claim for this long, which outlasts the next sweep and probe.
+const CUT_OFF_CLAIM: Duration = Duration::from_secs(10);
+
 /// Without destinations, only one of so many sweeps looks for the records of removed ones.
 const IDLE_SWEEPS: u64 = 64;
 
@@ -47,19 +59,25 @@ pub(super) struct ChangeSweeper {
     lanes: Arc<ChangeLanes>,
     set: SetIndex,
     sweeps: u64,
+    /// Set by a pass that stands in for another node. New writes then depend on the sweeps.
+    is_urgent: Arc<AtomicBool>,
 }
 
 impl ChangeSweeper {
-    pub(super) const fn new(lanes: Arc<ChangeLanes>, set: SetIndex) -> Self {
-        Self { lanes, set, sweeps: 0 }
+    pub(super) fn new(lanes: Arc<ChangeLanes>, set: SetIndex) -> Self {
+        Self { lanes, set, sweeps: 0, is_urgent: Arc::default() }
     }
 
     /// Starts a task for each target that has records or claims, and no task yet.
     async fn sweep(&self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
         for oldest in oldest_of_each_target(set).await? {
             let Some(lane) = self.lanes.of(&oldest.target, sets.now_micros()) else { continue };
+            if oldest.stored_micros < sets.now_micros().saturating_sub(WRITTEN_MICROS) {
+                task::detach(report_if_cut_off(sets.clone(), lane.clone(), self.set));
+            }
             let Ok(mut position) = lane.share(self.set).position.try_lock_owned() else { continue };
-            let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane };
+            let is_urgent = self.is_urgent.clone();
+            let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane, is_urgent };
             task::detach(async move {
                 if let Err(error) = pass.run(&mut position).await {
                     tracing::debug!(%error, "the sending of a backlog is deferred");
@@ -76,7 +94,7 @@ impl RepairJob for ChangeSweeper {
         let Some(sets) = self.lanes.sets.upgrade() else { return NextPass::Never };
         let set = &sets.every()[self.set.get()];
         self.sweeps += u64::from(is_sweep);
-        if is_sweep
+        if (self.is_urgent.swap(false, Relaxed) || is_sweep)
             && (self.lanes.sink.has_destinations() || self.sweeps.is_multiple_of(IDLE_SWEEPS))
             && sets.level() >= ClusterLevel::RECOVERY
             && set.drives.is_active()
@@ -89,18 +107,28 @@ impl RepairJob for ChangeSweeper {
     }
 }
 
+/// A claim tells the other nodes, so this holds an ID that no record has.
+async fn report_if_cut_off(sets: Arc<Sets>, lane: Arc<ChangeLane>, set: SetIndex) {
+    lane.reach.clone().probe(sets.clone()).await;
+    if lane.reach.is_cut_off() {
+        let _hold = lane.share(set).held.hold(&sets, sets.seams.random.next_u64());
+        tokio::time::sleep(CUT_OFF_CLAIM).await;
+    }
+}
+
 /// One pass over the records of a set and target, oldest first.
 struct BacklogPass {
     sets: Arc<Sets>,
     set: Set,
     lane: Arc<ChangeLane>,
+    is_urgent: Arc<AtomicBool>,
 }
 
 impl BacklogPass {
     /// During an outage, a pass sends one record as a probe. The next pass continues behind it,
     /// because the fault may be in that record.
     async fn run(&self, position: &mut Bytes) -> Result<(), StoreError> {
-        let Self { sets, set, lane } = self;
+        let Self { sets, set, lane, .. } = self;
         // One node is enough, and more would store duplicates.
         if live_nodes_of(set).first() == set.drives.local.as_ref() {
             Box::pin(undate_future(sets, set, &lane.target())).await?;
@@ -141,24 +169,34 @@ impl BacklogPass {
         &self,
         range: RecordRange,
     ) -> Result<(Vec<(ChangeRecord, RecordHold)>, Option<RecordRange>), StoreError> {
-        let Self { sets, set, lane } = self;
+        let Self { sets, set, lane, is_urgent } = self;
         // Holds and claims end after their records, so they are read before them.
         let held = lane.share(set.index()).held;
         let start = sets.now_micros();
         let mut busy = held.ids();
-        busy.extend(read_claims(sets, set, &lane.target()).await?);
+        let mut cut_off = Vec::new();
+        for claim in read_claims(sets, set, &lane.target()).await? {
+            match cut_off_node(&claim).filter(|_| lane.reach.is_steady()) {
+                Some(node) => cut_off.push(node),
+                None => busy.extend(claim),
+            }
+        }
         let is_short = lane.queue == ChangeQueue::Large || lane.has_outage();
         let (records, rest) = range.records(set, if is_short { 16 } else { 256 }).await?;
-        let nodes = live_nodes_of(set);
+        is_urgent.fetch_or(!cut_off.is_empty() && !records.is_empty(), Relaxed);
+        let nodes = with_substitutes(&live_nodes_of(set), &cut_off);
         // A turn ends early enough for a claim to be stored before the next owner looks.
         let turn = [start, sets.now_micros() + CLAIMED_MICROS];
         let length =
             if sets.level() >= ClusterLevel::INTEGRITY { TURN_MICROS } else { LONG_TURN_MICROS };
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
-            let has_writer = record.stored.name.stored_micros + DUE_MICROS > start
-                && record.changes.iter().all(|change| change.kind != ChangeKind::Repair);
-            if !has_writer
+            let due = match lane.queue {
+                _ if !record.is_repair() => DUE_MICROS,
+                ChangeQueue::Small => REPAIR_DUE_MICROS,
+                ChangeQueue::Large => 0,
+            };
+            if record.stored.name.stored_micros + due <= start
                 && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)
                 && !busy.contains(&record.id)
                 && !lane.retries.lock().contains_key(&record.id)
@@ -168,6 +206,12 @@ impl BacklogPass {
         }
         Ok((taken, rest))
     }
+}
+
+/// Replaces each node that is cut off by the next one that is not. Other turns stay as they are.
+fn with_substitutes(nodes: &[NodeIndex], cut_off: &[NodeIndex]) -> Vec<NodeIndex> {
+    let substitute = |at: usize| nodes[at..].iter().chain(nodes).find(|it| !cut_off.contains(it));
+    (0..nodes.len()).map(|at| *substitute(at).unwrap_or(&nodes[at])).collect()
 }
 
 /// Records change their owners at different times, so that a backlog never pauses as a whole.

@@ -6,14 +6,17 @@ use holdfast_types::SetIndex;
 use parking_lot::Mutex;
 
 use crate::{
-    feed::claims::{CLAIM_AFTER, RENEW_EVERY, claim_on, release, renew},
+    feed::claims::{CLAIM_AFTER, RENEW_EVERY, claim_on, cut_off_mark, release, renew},
     set::sets::Sets,
     task,
 };
 
+use super::reach::DestinationReach;
+
 pub(super) struct HeldRecords {
     set: SetIndex,
     target: String,
+    reach: Arc<DestinationReach>,
     /// `Some`, though perhaps empty, exactly while the task runs that keeps the claim.
     ids: Mutex<Option<BTreeSet<u64>>>,
 }
@@ -33,8 +36,8 @@ impl Drop for RecordHold {
 }
 
 impl HeldRecords {
-    pub(super) fn new(set: SetIndex, target: String) -> Self {
-        Self { set, target, ids: Mutex::default() }
+    pub(super) fn new(set: SetIndex, target: String, reach: Arc<DestinationReach>) -> Self {
+        Self { set, target, reach, ids: Mutex::default() }
     }
 
     pub(super) fn ids(&self) -> BTreeSet<u64> {
@@ -62,7 +65,15 @@ impl HeldRecords {
             if self.ids.lock().take_if(|ids| ids.is_empty()).is_some() {
                 break;
             }
-            let ids = self.ids();
+            let mut ids = self.ids();
+            if !ids.is_disjoint(&earlier) {
+                task::detach(self.reach.clone().probe(sets.clone()));
+            }
+            if self.reach.is_cut_off() {
+                let mark = cut_off_mark(sets.seams.local);
+                ids.insert(mark);
+                earlier.insert(mark);
+            }
             let is_due = |id: &u64| age >= RENEW_EVERY || !claimed.contains(id);
             if sets.layout().nodes.len() > 1 && ids.intersection(&earlier).any(is_due) {
                 let record = claim_on(self.set, &self.target, ids.iter().copied());

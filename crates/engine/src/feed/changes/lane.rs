@@ -22,7 +22,7 @@ use crate::{
         format::RecordName,
         records::{FeedRecord, all_of, remove, replace, store},
     },
-    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
+    replication::{ChangeKind, ChangeQueue, ChangeSink, SendOutcome, VersionChange},
     set::sets::Sets,
     task,
 };
@@ -32,6 +32,7 @@ use super::{
     fence::DeleteFence,
     format::encode_changes,
     held::{HeldRecords, RecordHold},
+    reach::DestinationReach,
 };
 
 /// So many windows of new changes wait in memory. Further ones are left to the backlog.
@@ -61,6 +62,7 @@ pub(super) struct ChangeLane {
     sink: Arc<dyn ChangeSink>,
     destination: String,
     pub(super) queue: ChangeQueue,
+    pub(super) reach: Arc<DestinationReach>,
     waiting: Arc<Semaphore>,
     pub(super) fence: DeleteFence,
     /// Limits the deletes that wait at the fence.
@@ -130,9 +132,25 @@ impl ChangeLanes {
         });
         Some(())
     }
+
+    /// As [`Self::hand_over`], for a record of a repair, which must not delay new writes.
+    pub(super) fn start_repair(&self, stored: FeedRecord) -> Option<()> {
+        let sets = self.sets.upgrade()?;
+        let lane = self.of(&stored.name.target, sets.now_micros()).filter(|it| !it.has_outage())?;
+        let window = lane.backlog_window.clone();
+        let permits = window.try_acquire_many_owned(stored.name.events.into()).ok()?;
+        let record = lane.read(stored).filter(ChangeRecord::is_repair)?;
+        let hold = lane.share(record.stored.set).held.hold(&sets, record.id)?;
+        task::detach(lane.deliver(sets, record, hold, permits));
+        Some(())
+    }
 }
 
 impl ChangeRecord {
+    pub(super) fn is_repair(&self) -> bool {
+        self.changes.iter().any(|change| change.kind == ChangeKind::Repair)
+    }
+
     /// The time of its last delete, unless it has a write.
     pub(super) fn deleted_micros(&self) -> Option<u64> {
         self.changes.iter().try_fold(0, |last, change| Some(change.deleted_micros()?.max(last)))
@@ -153,6 +171,7 @@ impl ChangeLane {
             ChangeQueue::Large => (4, 4),
         };
         Self {
+            reach: Arc::new(DestinationReach::new(sink.clone(), destination)),
             sink,
             destination: destination.to_owned(),
             queue,
@@ -173,7 +192,7 @@ impl ChangeLane {
 
     pub(super) fn share(&self, set: SetIndex) -> LaneShare {
         let new = || LaneShare {
-            held: Arc::new(HeldRecords::new(set, self.target())),
+            held: Arc::new(HeldRecords::new(set, self.target(), self.reach.clone())),
             position: Arc::default(),
         };
         self.shares.lock().entry(set).or_insert_with(new).clone()
@@ -297,7 +316,8 @@ pub(super) async fn store_changes(
     (queue, destination): (ChangeQueue, &str),
     stored_micros: u64,
     changes: &[VersionChange],
-) -> Result<(), StoreError> {
+) -> Result<Vec<FeedRecord>, StoreError> {
+    let stored = &Mutex::new(Vec::new());
     let mut writes = Vec::new();
     for chunk in changes.chunks(queue.record_changes_max()) {
         let events = chunk.len() as u16;
@@ -307,7 +327,8 @@ pub(super) async fn store_changes(
         let set = layout.set_for_name(layout.goal(), chunk[0].bucket_id, &chunk[0].key);
         let set = set.expect("a layout has its newest map");
         let record = FeedRecord { set, name, metadata: encode_changes(chunk).into() };
-        writes.push(async move { store(sets, record).await.map(drop) });
+        writes.push(async move { store(sets, record).await.map(|it| stored.lock().push(it)) });
     }
-    all_of(writes).await
+    all_of(writes).await?;
+    Ok(std::mem::take(&mut *stored.lock()))
 }

@@ -10,6 +10,7 @@
 //! | `fence` | the wait of deletes for earlier writes |
 //! | `undated` | records from a clock that was ahead |
 //! | `held` | the records that this node is delivering, and its claim on them |
+//! | `reach` | whether this node is cut off from a destination |
 //! | `format` | the names of targets and the stored form of records |
 
 mod drain;
@@ -17,6 +18,7 @@ mod fence;
 pub(super) mod format;
 mod held;
 mod lane;
+mod reach;
 mod undated;
 
 use std::{
@@ -94,7 +96,7 @@ impl ChangeFeed {
         self.sets.losses()
     }
 
-    /// Stores changes that no write has caused.
+    /// Stores changes that no write has caused, and starts to send this node's share of a repair.
     ///
     /// # Errors
     /// When no set accepts them. Some may be stored then.
@@ -109,7 +111,15 @@ impl ChangeFeed {
         for queue in QUEUES {
             let own: Vec<VersionChange> =
                 changes.extract_if(.., |it| it.queue() == queue).collect();
-            Box::pin(store_changes(sets, (queue, destination), sets.now_micros(), &own)).await?;
+            let storing = store_changes(sets, (queue, destination), sets.now_micros(), &own);
+            let records = Box::pin(storing).await?;
+            // Another node may be sending the same large body, which only a pass would notice.
+            if let Some(lanes) = self.lanes.get().filter(|_| queue == ChangeQueue::Small) {
+                let share = records.len().div_ceil(self.live_nodes());
+                for record in records.into_iter().take(share) {
+                    lanes.start_repair(record);
+                }
+            }
         }
         Ok(())
     }

@@ -1,0 +1,64 @@
+//! [`DestinationReach`]: whether this node is cut off from a destination.
+//!
+//! A node that is cut off says so in its claims. Nodes that reach the destination then ignore those
+//! claims, and take its turns. It keeps trying too, so a wrong result only causes duplicates.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::{replication::ChangeSink, set::sets::Sets};
+
+/// All sets share the result of a probe for this long.
+const REUSE_MICROS: u64 = 3_000_000;
+
+/// After an outage of the destination itself, the claims of all nodes are corrected by this time.
+const RECOVERY_MICROS: u64 = 15_000_000;
+
+pub(super) struct DestinationReach {
+    sink: Arc<dyn ChangeSink>,
+    destination: String,
+    probing: tokio::sync::Mutex<()>,
+    ends: Mutex<ProbeEnds>,
+}
+
+/// When the last probe with each result ended, on the monotonic clock.
+#[derive(Clone, Copy, Default)]
+struct ProbeEnds {
+    reached: Option<u64>,
+    failed: Option<u64>,
+}
+
+impl DestinationReach {
+    pub(super) fn new(sink: Arc<dyn ChangeSink>, destination: &str) -> Self {
+        let destination = destination.to_owned();
+        Self { sink, destination, probing: tokio::sync::Mutex::default(), ends: Mutex::default() }
+    }
+
+    /// Probes the destination, unless that was just done or no other node could take over.
+    pub(super) async fn probe(self: Arc<Self>, sets: Arc<Sets>) {
+        let _probing = self.probing.lock().await;
+        let clock = &sets.seams.clock;
+        let ProbeEnds { reached, failed } = *self.ends.lock();
+        let is_due = |last: u64| clock.monotonic_micros() >= last + REUSE_MICROS;
+        if sets.layout().nodes.len() > 1 && reached.max(failed).is_none_or(is_due) {
+            let is_cut_off = self.sink.is_cut_off(&self.destination).await;
+            let now = Some(clock.monotonic_micros());
+            *self.ends.lock() = match is_cut_off {
+                true => ProbeEnds { reached, failed: now },
+                false => ProbeEnds { reached: now, failed },
+            };
+        }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        let ProbeEnds { reached, failed } = *self.ends.lock();
+        failed > reached
+    }
+
+    /// Whether this node may send for those that are cut off.
+    pub(super) fn is_steady(&self) -> bool {
+        let ProbeEnds { reached, failed } = *self.ends.lock();
+        reached > failed.map(|at| at + RECOVERY_MICROS)
+    }
+}
