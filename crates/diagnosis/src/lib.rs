@@ -122,7 +122,14 @@ fn is_away(cluster: &ClusterView, url: &str) -> bool {
 fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
-    (count > 0).then(|| critical(Area::Repair, what, "`adminctl quarantine list` lists them"))
+    let records = format!("{:02x}", holdfast_types::Keyspace::Document as u8);
+    let fix = if node.quarantine.entries.iter().any(|row| row.register.starts_with(&records)) {
+        "`adminctl quarantine list` lists them, and `adminctl drive accept` shows how to continue \
+         without the cluster records among them"
+    } else {
+        "`adminctl quarantine list` lists them"
+    };
+    (count > 0).then(|| critical(Area::Repair, what, fix))
 }
 
 fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {

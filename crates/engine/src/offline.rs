@@ -6,7 +6,7 @@ use holdfast_register::bucket::Ownership;
 use holdfast_types::BucketStamp;
 
 use crate::bucket::record::BucketRecord;
-pub use crate::encryption::whole_body::BodyDecryptor;
+pub use crate::{encryption::whole_body::BodyDecryptor, object::document::embedded_document};
 
 /// The content of a bucket's record.
 pub struct OfflineBucket {

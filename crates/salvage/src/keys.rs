@@ -6,6 +6,7 @@ use holdfast_crypt::{
     Envelope, Key, Mode, ObjectName,
     key_ring::{KeyVersionId, RingDocument, VersionState, key_name},
 };
+use holdfast_engine::offline::embedded_document;
 use holdfast_types::RegisterKey;
 
 use crate::{
@@ -46,6 +47,10 @@ impl<'a> KeyFinder<'a> {
             entries.sort_by_key(|(_, entry)| Reverse(entry.ballot));
             entries.dedup();
             for (set, entry) in entries {
+                if let Some(bytes) = embedded_document(entry) {
+                    rings.extend(RingDocument::from_bytes(&bytes).ok());
+                    continue;
+                }
                 let mut bytes = Vec::new();
                 let read = read_entry(drives, set, entry, &mut |piece| {
                     bytes.extend_from_slice(piece);

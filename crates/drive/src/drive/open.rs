@@ -27,7 +27,7 @@ use crate::{
         checkpoint::{Checkpoint, DurableFacts, LogPosition},
         layers::BaseError,
         manifest::{ManifestError, ManifestStore},
-        runs::{RUNS_FOLDER, RunStore},
+        runs::{RUNS_FOLDER, RunSizes, RunStore},
     },
     options::DriveOptions,
     progress::DriveProgress,
@@ -318,7 +318,8 @@ fn load(
     let (mut manifests, mut checkpoint) = ManifestStore::open(disk.clone(), identity.drive)
         .map_err(|e| manifest_fault(&**disk, e))?;
     manifests.remove_stale(&mut checkpoint).map_err(|e| manifest_fault(&**disk, e))?;
-    let sizes = (options.run_cache_bytes, options.runs);
+    let sizes =
+        (options.run_cache_bytes, RunSizes { has_spares: options.is_only_drive, ..options.runs });
     let named = |id| manifests.names(id);
     let runs = RunStore::open_sized(disk.clone(), identity.drive, &checkpoint.runs, named, sizes)
         .map_err(|e| runs_fault(&**disk, &e.into()))?;

@@ -91,7 +91,13 @@ pub fn options(medium: &MemoryMedium) -> DriveOptions {
         segments_soft_max: 1,
         run_cache_bytes: 64 << 10,
         // Some items make many blocks, and a merge of them many steps.
-        runs: RunSizes { block_bytes: 300, io_bytes: 700, step_bytes: 2_000, fan_in: 2 },
+        runs: RunSizes {
+            block_bytes: 300,
+            io_bytes: 700,
+            step_bytes: 2_000,
+            fan_in: 2,
+            has_spares: false,
+        },
         index: IndexBackend::Memory(medium.clone()),
         // Small, so that there are several, and as fast as can be, so that they come and go.
         volumes: VolumeSizes { first: 256 << 10, max: 256 << 10, reserve: 0 },

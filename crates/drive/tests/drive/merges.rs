@@ -13,7 +13,13 @@ use super::rig::*;
 /// A drive whose memtable is full after some objects, whose runs have many blocks, and whose merges take many steps.
 fn tiny() -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
-    let runs = RunSizes { block_bytes: 256, io_bytes: 1 << 10, step_bytes: 64 << 10, fan_in: 4 };
+    let runs = RunSizes {
+        block_bytes: 256,
+        io_bytes: 1 << 10,
+        step_bytes: 64 << 10,
+        fan_in: 4,
+        has_spares: false,
+    };
     let options = DriveOptions { memtable_bytes_max: 32 << 10, runs, ..options() };
     let mut rig = Rig::with(Arc::new(disk.clone()), options);
     run_jobs(&mut rig.drive);

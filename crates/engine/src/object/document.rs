@@ -3,13 +3,20 @@
 //!
 //! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
 //! like objects. The first node that reads such a document rewrites it in the background.
+//!
+//! A drive that is alone in its set stores the entries of documents twice, but shards only once.
+//! The content is therefore embedded in the entry there. Larger sets do not do that, because every
+//! check for a change would send the content over the network.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, OperationId, RegisterKey, VersionId};
+use holdfast_types::{
+    BucketStamp, ClusterLevel, Entry, EntryKind, OperationId, RegisterKey, VersionId, limits,
+    view::ACCEPT_COMMAND,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -30,8 +37,30 @@ use super::{Objects, digested::digested};
 /// Times a document is looked for.
 const LOOKS_MAX: u32 = 3;
 
-/// A node waits this long before it retries the rewrite of an erasure-coded document.
+/// A node waits this long before it retries the rewrite of a document.
 const REWRITE_EVERY: Duration = Duration::from_secs(5);
+
+/// Precedes an embedded document, so that no content is taken for an object lock or an event.
+const EMBEDDED: &[u8] = b"HFDOC1";
+
+/// The content of a document that is stored in its entry.
+#[must_use]
+pub fn embedded_document(entry: &Entry) -> Option<Bytes> {
+    entry.metadata.starts_with(EMBEDDED).then(|| entry.metadata.slice(EMBEDDED.len()..))
+}
+
+fn should_embed(set: &Set, level: ClusterLevel, len: u64) -> bool {
+    let fits = len <= limits::PLAIN_METADATA_BYTES_MAX as u64;
+    set.drives.n() == 1 && level >= ClusterLevel::INTEGRITY && fits
+}
+
+/// Whether a document would now be stored in another form.
+fn needs_rewrite(set: &Set, level: ClusterLevel, entry: &Entry) -> bool {
+    if entry.metadata.starts_with(EMBEDDED) {
+        return set.drives.n() > 1;
+    }
+    entry.data_shards() > DOCUMENT_WIDTH || should_embed(set, level, entry.body_len())
+}
 
 /// Paces the rewrites of documents that an older release stored.
 #[derive(Default)]
@@ -41,7 +70,7 @@ pub(super) struct DocumentUpgrades {
 }
 
 impl DocumentUpgrades {
-    /// Starts to rewrite a document as whole copies, unless that was tried a moment ago.
+    /// Starts to rewrite a document in the current form, unless that was tried a moment ago.
     fn start(&self, objects: &Arc<Objects>, name: &str) {
         let mut next_at = self.next_at.lock();
         let is_early = next_at.get(name).is_some_and(|at| !task::until(*at).is_zero());
@@ -81,8 +110,8 @@ pub(super) async fn read(
             // It may have been replaced between the look and the read.
             Err(_) if looks < LOOKS_MAX => looks += 1,
             found => {
-                let (document, is_erasure_coded) = found?;
-                if is_erasure_coded {
+                let (document, is_outdated) = found?;
+                if is_outdated {
                     upgrades.start(objects, name);
                 }
                 return Ok(document);
@@ -91,18 +120,35 @@ pub(super) async fn read(
     }
 }
 
-/// Reads a document once. Also returns whether it is erasure-coded.
+/// Reads a document once. Also returns whether it needs a rewrite.
 async fn look(
     objects: &Objects,
     name: &str,
     known: OperationId,
 ) -> Result<(Document, bool), StoreError> {
-    objects.sets.with_registry(|set, scope| look_in(set, scope, name, known)).await
+    let level = objects.sets.level();
+    let look = |set, scope| async move {
+        look_in(set, scope, level, name, known).await.map_err(|error| explain(set, name, error))
+    };
+    objects.sets.with_registry(look).await
+}
+
+/// Names the document and the fix if all drives are up, and yet none has returned the content.
+fn explain(set: &Set, name: &str, mut error: StoreError) -> StoreError {
+    if let StoreError::BelowQuorum { detail, .. } = &mut error
+        && set.drives.health.down_count() == 0
+        && !detail.contains(ACCEPT_COMMAND)
+    {
+        let fix = format!("if it is corrupt, {ACCEPT_COMMAND} shows how to continue without it");
+        *detail = format!("cannot read the cluster record {name} ({fix}) {detail}");
+    }
+    error
 }
 
 async fn look_in(
     set: &Set,
     scope: BucketStamp,
+    level: ClusterLevel,
     name: &str,
     known: OperationId,
 ) -> Result<(Document, bool), StoreError> {
@@ -111,11 +157,10 @@ async fn look_in(
     let version = Some(VersionId::NULL);
     let question = |inline| Question { scope, route: route.clone(), version, inline };
     let there = |candidate: &Candidate| candidate.entry.kind == EntryKind::Put;
-    let is_coded = |candidate: &Candidate| candidate.entry.data_shards() > DOCUMENT_WIDTH;
     match set.read(scope, &key, version).await?.filter(there) {
         None => return Ok((Document::Absent, false)),
         Some(found) if found.entry.operation == known => {
-            return Ok((Document::Unchanged, is_coded(&found)));
+            return Ok((Document::Unchanged, needs_rewrite(set, level, &found.entry)));
         }
         Some(_) => {}
     }
@@ -123,7 +168,10 @@ async fn look_in(
     let found = set.look(&question).await?.filter(|found| there(&found.candidate));
     let Some(found) = found else { return Ok((Document::Absent, false)) };
     let (operation, size) = (found.candidate.entry.operation, found.candidate.entry.body_len());
-    let is_erasure_coded = is_coded(&found.candidate);
+    let is_outdated = needs_rewrite(set, level, &found.candidate.entry);
+    if let Some(content) = embedded_document(&found.candidate.entry) {
+        return Ok((Document::Changed(operation, content), is_outdated));
+    }
     let body = set.open_found(&question, found, 0..size).await?;
     let room = BytesMut::with_capacity(size as usize);
     let join = |mut whole: BytesMut, part: Bytes| async move {
@@ -131,7 +179,7 @@ async fn look_in(
         Ok(whole)
     };
     let whole = body.try_fold(room, join).await?;
-    Ok((Document::Changed(operation, whole.freeze()), is_erasure_coded))
+    Ok((Document::Changed(operation, whole.freeze()), is_outdated))
 }
 
 /// Writes a document whole, if nobody has since `from`.
@@ -141,22 +189,31 @@ pub(super) async fn replace(
     from: OperationId,
     bytes: Bytes,
 ) -> Result<bool, StoreError> {
-    objects.sets.with_registry(|set, scope| replace_in(set, scope, name, from, bytes.clone())).await
+    let level = objects.sets.level();
+    objects
+        .sets
+        .with_registry(|set, scope| replace_in(set, scope, level, name, from, bytes.clone()))
+        .await
 }
 
 async fn replace_in(
     set: &Set,
     scope: BucketStamp,
+    level: ClusterLevel,
     name: &str,
     from: OperationId,
     bytes: Bytes,
 ) -> Result<bool, StoreError> {
     let key = RegisterKey::document(name);
     let operation = OperationId::draw(set.drives.random.as_ref());
-    let length = Some(bytes.len() as u64);
-    let body = digested(stream::once(async { Ok(bytes) }).boxed(), None);
-    let received = set.bodies.receive(scope, &key, operation, body, length).await?;
-    let draft = Draft::record(operation, Bytes::new()).with_data(received.data);
+    let length = bytes.len() as u64;
+    let draft = if should_embed(set, level, length) {
+        Draft::record(operation, [EMBEDDED, &bytes[..]].concat().into())
+    } else {
+        let body = digested(stream::once(async { Ok(bytes) }).boxed(), None);
+        let received = set.bodies.receive(scope, &key, operation, body, Some(length)).await?;
+        Draft::record(operation, Bytes::new()).with_data(received.data)
+    };
     let draft = draft.of_client(Arc::new(Fenced));
     let decide = |current: Option<&Candidate>| {
         let there = current.filter(|found| found.entry.kind == EntryKind::Put);

@@ -19,7 +19,7 @@
 mod copy;
 mod delete;
 mod digested;
-mod document;
+pub(crate) mod document;
 pub(crate) mod entry_cache;
 mod get;
 mod incoming;

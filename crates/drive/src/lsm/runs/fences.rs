@@ -234,7 +234,6 @@ impl FencesWriter {
     }
 
     /// What was pushed.
-    #[cfg(test)]
     pub(super) const fn fences(&self) -> &FenceKeys {
         &self.fences
     }

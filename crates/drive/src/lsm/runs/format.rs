@@ -1,7 +1,7 @@
 //! The bytes of a run (docs/internals/format/index.md).
 //!
 //! ```text
-//! file   | block 0 | block 1 | ... | fences | filter | footer 160 |
+//! file   | block 0 | block 1 | ... | fences | filter | copies, on a single drive | footer 160 |
 //! block  | item ... | checksum 16 |
 //! item   | shared varint | rest blob | lsn varint | form u8: 1 value, 2 removed
 //!          | (form 1:) highest ballot 28 | value blob

@@ -68,7 +68,11 @@ impl Run {
             Ok(()) if self.seal.open(RunPart::Block(number as u64), block).is_some() => {
                 found.bytes += u64::from(at.len);
             }
-            _ => found.rotten.push(self.range_of(number)),
+            _ => match self.recover_block(number) {
+                Ok(Some(_)) => found.bytes += u64::from(at.len),
+                Ok(None) => found.rotten.push(self.range_of(number)),
+                Err(error) => found.failed.push(error),
+            },
         }
     }
 
@@ -80,7 +84,7 @@ impl Run {
     pub(crate) fn verify_frame(&self) -> Result<Option<u64>, DiskError> {
         let Some(body) = &self.body else { return Ok(None) };
         // The spans of a footer that was rejected at opening may point anywhere.
-        if self.needs_rewrite() {
+        if self.has_corrupt_frame() {
             return Ok(None);
         }
         let frame = self.meta.bytes.saturating_sub(body.fences.end());
@@ -98,7 +102,7 @@ impl Run {
                 return Ok(None);
             }
         }
-        Ok(Some(frame))
+        Ok(self.verify_spare()?.then_some(frame))
     }
 
     /// Reads all of it back: for a run that was just written, whose medium is to be trusted before anything else goes.
@@ -142,6 +146,55 @@ impl Run {
             Ok(None) => Err(self.unsound(ROTTEN)),
             Err(error) => Err(self.unsound(&error.to_string())),
         }
+    }
+
+    /// Whether a block is stored twice.
+    pub(super) fn has_spare(&self, number: usize) -> bool {
+        let spare = self.body.as_ref().and_then(|body| body.spare.as_ref());
+        spare.is_some_and(|spare| spare.blocks.contains(&number))
+    }
+
+    /// Reads a corrupt block from its copy, if that is intact, and has the run written again.
+    pub(super) fn recover_block(&self, number: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        let block = self.read_spare(number)?;
+        if block.is_some() && !self.has_corrupt_frame() {
+            tracing::warn!(
+                drive = %self.env.drive,
+                run = self.meta.id.0,
+                "a block of a sorted run is corrupt; using its second copy"
+            );
+            self.note_corrupt_frame();
+        }
+        Ok(block)
+    }
+
+    /// Whether all copies that the run has are intact on the medium.
+    fn verify_spare(&self) -> Result<bool, DiskError> {
+        let Some(body) = &self.body else { return Ok(true) };
+        let Some(spare) = &body.spare else { return Ok(true) };
+        for number in spare.blocks.clone() {
+            if self.read_spare(number)?.is_none() {
+                return Ok(false);
+            }
+        }
+        let part = (self.seal, RunPart::FenceKeys);
+        read_section(&*body.file, part, spare.fences, self.env.sizes.io_bytes, |_| true)
+    }
+
+    /// The verified copy of a block, with its checksum.
+    fn read_spare(&self, number: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        let Some(body) = self.body.as_ref().filter(|_| self.has_spare(number)) else {
+            return Ok(None);
+        };
+        let Some((spare, at)) = body.spare.as_ref().zip(body.fences.places(number).next()) else {
+            return Ok(None);
+        };
+        let mut bytes = vec![0; at.len as usize];
+        match body.file.read_medium(spare.offset_of(at), &mut bytes) {
+            Err(error) if error.kind == DiskErrorKind::Short => return Ok(None),
+            other => other?,
+        }
+        Ok(self.seal.open(RunPart::Block(number as u64), &bytes).is_some().then_some(bytes))
     }
 
     fn unsound(&self, cause: &str) -> RunError {

@@ -21,6 +21,7 @@
 //! | [`writer`] | [`RunWriter`]: a run from items in key order |
 //! | [`reader`] | [`Run`], one open run: get and cursor |
 //! | `reframe` | fences and filter rebuilt from the blocks |
+//! | `spare` | the second copy of the fences and of the blocks with cluster records |
 //! | `decoded` | long values of those blocks, decoded |
 //! | [`medium`] | a run read back past all caches: by the scrub, and before anything goes that it replaces |
 //! | [`set`] | [`RunSet`]: the runs of a drive, newest first, as one ordered map |
@@ -40,6 +41,7 @@ pub(crate) mod reader;
 mod reframe;
 pub(crate) mod section;
 pub mod set;
+mod spare;
 pub(crate) mod store;
 pub(crate) mod writer;
 
@@ -75,11 +77,19 @@ pub struct RunSizes {
     pub step_bytes: u64,
     /// Runs of one tier that are merged into one: each item is written about log(items) times, to this base.
     pub fan_in: usize,
+    /// Whether runs store their fences and the blocks with cluster records twice.
+    pub has_spares: bool,
 }
 
 impl Default for RunSizes {
     fn default() -> Self {
-        Self { block_bytes: 8 << 10, io_bytes: 1 << 20, step_bytes: 16 << 20, fan_in: 4 }
+        Self {
+            block_bytes: 8 << 10,
+            io_bytes: 1 << 20,
+            step_bytes: 16 << 20,
+            fan_in: 4,
+            has_spares: false,
+        }
     }
 }
 

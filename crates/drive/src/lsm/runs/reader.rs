@@ -17,9 +17,10 @@ use super::{
     ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
     fences::{FenceKeys, FencesReader},
     filter::{Filter, Probe},
-    format::{BlockItems, FOOTER_BYTES, Footer, RunPart, RunSalt},
+    format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt},
     reframe::rebuild_frame,
     section::{SectionSpan, read_section},
+    spare::SpareCopy,
 };
 
 /// An open run. Answers from verified blocks only; a run whose blocks cannot be located answers
@@ -37,7 +38,8 @@ pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
     pub fences: FenceKeys,
     filter: Option<Filter>,
-    /// Whether the fences, the filter or the footer are corrupt on the medium.
+    pub spare: Option<SpareCopy>,
+    /// Whether the fences, the filter, the footer or one of two copies are corrupt on the medium.
     has_corrupt_frame: AtomicBool,
 }
 
@@ -66,8 +68,14 @@ impl Run {
         &self.meta
     }
 
-    /// Whether the run should be written again because its fences, filter or footer are corrupt.
+    /// Whether the run should be written again to repair it, or to add the second copies.
     pub(crate) fn needs_rewrite(&self) -> bool {
+        let lacks_spares = self.body.as_ref().is_some_and(|body| body.spare.is_none());
+        self.has_corrupt_frame() || (self.env.sizes.has_spares && lacks_spares)
+    }
+
+    /// Whether a part was found corrupt that the run can do without.
+    pub(super) fn has_corrupt_frame(&self) -> bool {
         self.body.as_ref().is_some_and(|body| body.has_corrupt_frame.load(Ordering::Relaxed))
     }
 
@@ -171,9 +179,14 @@ impl Run {
             Ok(false) => return Err(RunError::NotInMemory),
             other => other?,
         };
-        let len = self.seal.open(RunPart::Block(number as u64), &bytes).map(<[u8]>::len);
-        let len = len.ok_or_else(|| RunError::Rotten(self.range_of(number)))?;
-        bytes.truncate(len);
+        if self.seal.open(RunPart::Block(number as u64), &bytes).is_none() {
+            if mode == ReadMode::InMemory && self.has_spare(number) {
+                return Err(RunError::NotInMemory);
+            }
+            let copy = self.recover_block(number)?;
+            bytes = copy.ok_or_else(|| RunError::Rotten(self.range_of(number)))?;
+        }
+        bytes.truncate(bytes.len() - CHECKSUM_BYTES);
         let block = Bytes::from(bytes);
         if keep {
             self.env.cache.put(self.meta.id, number as u64, block.clone());
@@ -228,30 +241,35 @@ fn just_after(key: &[u8]) -> Bytes {
 /// Opens the file; `None` if its blocks cannot be located.
 fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
-    let mut frame = match read_frame(env, &*file, seal, meta) {
-        Err(error) if error.means_rot() => None,
-        other => other?,
-    };
-    let has_corrupt_frame = AtomicBool::new(!matches!(frame, Some((_, Some(_)))));
-    if frame.is_none() {
-        tracing::warn!(
-            drive = %env.drive,
-            run = meta.id.0,
-            "the footer or the fences of a sorted run are corrupt; rebuilding them from its blocks"
-        );
-        frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes)?;
+    match read_frame(env, &file, seal, meta) {
+        Err(error) if error.means_rot() => {}
+        Ok(None) => {}
+        other => return other,
     }
-    Ok(frame.map(|(fences, filter)| RunFile { file, fences, filter, has_corrupt_frame }))
+    tracing::warn!(
+        drive = %env.drive,
+        run = meta.id.0,
+        "the footer or the fences of a sorted run are corrupt; rebuilding them from its blocks"
+    );
+    let frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes)?;
+    let has_corrupt_frame = AtomicBool::new(true);
+    Ok(frame.map(|(fences, filter)| RunFile {
+        file,
+        fences,
+        filter,
+        spare: None,
+        has_corrupt_frame,
+    }))
 }
 
 /// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
 /// done without. Nothing but the file's own length bounds them.
 fn read_frame(
     env: &RunEnv,
-    file: &dyn DiskFile,
+    file: &Arc<dyn DiskFile>,
     seal: RunSalt,
     meta: &RunMeta,
-) -> Result<Option<(FenceKeys, Option<Filter>)>, DiskError> {
+) -> Result<Option<RunFile>, DiskError> {
     let Some(at) = meta.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
     let mut bytes = vec![0; FOOTER_BYTES];
     file.read_at(at, &mut bytes)?;
@@ -259,15 +277,19 @@ fn read_frame(
     let piece = env.sizes.io_bytes;
     let is_inside =
         |(at, len): SectionSpan| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
-    if !is_inside(footer.fences) {
-        return Ok(None);
+    let read_fences = |span: Option<SectionSpan>| -> Result<Option<FenceKeys>, DiskError> {
+        let Some(span) = span.filter(|span| is_inside(*span)) else { return Ok(None) };
+        let mut fences = FencesReader::new(footer.blocks);
+        let take = |piece: &[u8]| fences.take(piece).is_ok();
+        let is_intact = read_section(&**file, (seal, RunPart::FenceKeys), span, piece, take)?;
+        Ok(fences.finish(footer.fences.0).ok().filter(|_| is_intact))
+    };
+    let mut fences = read_fences(Some(footer.fences))?;
+    let has_corrupt_fences = fences.is_none();
+    if has_corrupt_fences {
+        fences = read_fences(SpareCopy::fences_span(&footer))?;
     }
-    let mut fences = FencesReader::new(footer.blocks);
-    let take = |piece: &[u8]| fences.take(piece).is_ok();
-    if !read_section(file, (seal, RunPart::FenceKeys), footer.fences, piece, take)? {
-        return Ok(None);
-    }
-    let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };
+    let Some(fences) = fences else { return Ok(None) };
     let mut lines = Vec::new();
     let mut is_whole = is_inside(footer.filter);
     if is_whole {
@@ -276,10 +298,12 @@ fn read_frame(
             lines.extend_from_slice(piece);
             true
         };
-        is_whole = read_section(file, (seal, RunPart::Filter), footer.filter, piece, take)?;
+        is_whole = read_section(&**file, (seal, RunPart::Filter), footer.filter, piece, take)?;
     }
     let filter = is_whole.then(|| Filter::from_bytes(lines)).flatten();
-    Ok(Some((fences, filter)))
+    let spare = SpareCopy::plan(&footer, &fences).filter(|spare| spare.fits(meta.bytes));
+    let has_corrupt_frame = AtomicBool::new(has_corrupt_fences || filter.is_none());
+    Ok(Some(RunFile { file: file.clone(), fences, filter, spare, has_corrupt_frame }))
 }
 
 /// Walks a run's items in key order.

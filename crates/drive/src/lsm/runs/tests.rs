@@ -59,7 +59,8 @@ fn store(disk: &SimDisk) -> RunStore {
 
 /// With these a run of some hundred items has the borders of one of a billion: many groups of fences, sections in many
 /// pieces, merges in many steps.
-const TINY: RunSizes = RunSizes { block_bytes: 100, io_bytes: 300, step_bytes: 5_000, fan_in: 2 };
+const TINY: RunSizes =
+    RunSizes { block_bytes: 100, io_bytes: 300, step_bytes: 5_000, fan_in: 2, has_spares: false };
 
 fn open_sized(disk: &SimDisk, metas: &[RunMeta], sizes: RunSizes) -> RunStore {
     let disk = Arc::new(disk.clone());

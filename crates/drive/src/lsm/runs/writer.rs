@@ -1,6 +1,6 @@
 //! [`RunWriter`]: writes a run from items in key order.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{Ballot, Lsn, codec::Writer};
@@ -12,12 +12,13 @@ use crate::{
 
 use super::{
     RUNS_FOLDER, RunContent, RunEnv, RunError, RunId, RunItem, RunMeta,
-    fences::{FencesWriter, fence_key},
+    fences::{FenceKeys, FencesWriter, fence_key},
     filter::FilterBuilder,
     format::{
         BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, PartChecksum, RunPart, RunSalt, push_item,
     },
     section::SectionSpan,
+    spare::SpareCopy,
 };
 
 /// A run that is being written. Dropped unfinished it leaves a file that no manifest names, which
@@ -173,10 +174,11 @@ impl RunWriter {
         if !self.block.is_empty() {
             self.end_block()?;
         }
-        let (fences, last) = (std::mem::take(&mut self.fences), self.meta.last.clone());
-        let blocks = fences.blocks();
+        let keys = std::mem::take(&mut self.fences);
+        let last = self.meta.last.clone();
+        let blocks = keys.blocks();
         let fences = self.section(RunPart::FenceKeys, |run, sealing| {
-            fences.write(&last, |piece| {
+            keys.write(&last, |piece| {
                 sealing.update(piece);
                 run.put(piece)
             })
@@ -196,6 +198,9 @@ impl RunWriter {
             filter,
             highest: self.meta.highest,
         };
+        if self.env.sizes.has_spares {
+            self.write_spares(&footer, keys.fences())?;
+        }
         let footer = footer.to_bytes(self.seal);
         self.buffer.extend_from_slice(&footer);
         self.flush_buffer()?;
@@ -207,6 +212,25 @@ impl RunWriter {
         );
         self.meta.bytes = self.written;
         Ok(Some(self.meta))
+    }
+
+    fn write_spares(&mut self, footer: &Footer, fences: &FenceKeys) -> Result<(), RunError> {
+        let spare = SpareCopy::plan(footer, fences).expect("a file is far shorter than 2^64 bytes");
+        self.buffer.resize((spare.fences.0 - self.written) as usize, 0);
+        self.flush_buffer()?;
+        self.repeat(footer.fences.0..footer.fences.0 + footer.fences.1)?;
+        self.repeat(spare.originals)
+    }
+
+    /// Appends a copy of bytes that are in the file already.
+    fn repeat(&mut self, mut offsets: Range<u64>) -> Result<(), RunError> {
+        while !offsets.is_empty() {
+            let len = (offsets.end - offsets.start).min(self.env.sizes.io_bytes as u64);
+            let bytes = self.file.read_new(offsets.start, len as usize)?;
+            self.put(&bytes)?;
+            offsets.start += len;
+        }
+        Ok(())
     }
 
     /// Appends a section that `fill` puts and seals piece by piece; returns where it lies.
