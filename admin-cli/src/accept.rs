@@ -251,6 +251,7 @@ fn describe_loss(loss: &LossView) -> String {
         LossKind::ChangeLost => "change lost",
         LossKind::MaybeDeleted => "maybe deleted",
         LossKind::Renamed => "renamed",
+        LossKind::Deleted => "deleted",
     };
     let name = match (loss.bucket.as_str(), loss.key.as_str()) {
         ("", record) => record.to_owned(),

@@ -188,7 +188,10 @@ def flip(path, offset):
 
 def damage_first(files, text):
     path = next(path for path in sorted(files) if text in path.read_bytes())
-    flip(path, path.read_bytes().index(text))
+    offsets = [found.start() for found in re.finditer(re.escape(text), path.read_bytes())]
+    # A single drive stores some blocks of a run twice.
+    for offset in offsets if path.suffix == ".run" else offsets[:1]:
+        flip(path, offset)
 
 
 def test_copies_taken_node_by_node_restore_on_other_hosts(form):
@@ -238,6 +241,7 @@ def test_copies_taken_node_by_node_restore_on_other_hosts(form):
         ("data", "parts"): "reverted",
         ("data", "replaced"): "reverted",
         ("locked", "held"): "lost",
+        ("removed", ""): "deleted",
     }
     nodes.assert_contents(expected)
     nodes.assert_contents(held, "locked")

@@ -84,6 +84,8 @@ pub enum LossKind {
     MaybeDeleted,
     /// A bucket has lost its name and settings, and has got a new name.
     Renamed,
+    /// Some drives still had a bucket that a client has deleted. It stays deleted.
+    Deleted,
 }
 
 /// An object or a record that a loss affects.

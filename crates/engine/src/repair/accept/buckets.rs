@@ -45,6 +45,16 @@ pub(super) fn newest_stamps<'a>(tables: impl IntoIterator<Item = &'a Issued>) ->
     merged.buckets.into_iter().filter(|it| it.id != BucketId::NIL).map(|it| (it.id, it)).collect()
 }
 
+/// Whether older values of a bucket's register have a bucket that the first and newest has not.
+pub(super) fn was_deleted(values: &[Candidate]) -> bool {
+    let mut ids = values.iter().map(|value| {
+        let stamp = BucketRecord::of(Some(value)).ok()??.stamp();
+        (stamp.phase != BucketPhase::Deleted).then_some(stamp.id)
+    });
+    let newest = ids.next().flatten();
+    ids.flatten().any(|id| Some(id) != newest)
+}
+
 pub(super) async fn check(
     sets: &Sets,
     buckets: &Buckets,
@@ -54,8 +64,10 @@ pub(super) async fn check(
     for (name, record) in buckets.records().await? {
         let stamp = unregistered.remove(&record.stamp().id);
         let Some(stamp) = stamp.filter(|stamp| stamp.epoch.0 > record.epoch) else { continue };
-        if catch_up(sets, &name, stamp).await? && stamp.phase != BucketPhase::Deleted {
-            losses.push(report(&name, LossKind::Reverted));
+        if catch_up(sets, &name, stamp).await? {
+            let is_deleted = stamp.phase == BucketPhase::Deleted;
+            let outcome = if is_deleted { LossKind::Deleted } else { LossKind::Reverted };
+            losses.push(report(&name, outcome));
         }
     }
     // A bucket that a client has deleted during the scan has another stamp by now.

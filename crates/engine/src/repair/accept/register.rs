@@ -16,7 +16,7 @@ use holdfast_types::{
     view::{LossKind, LossView},
 };
 
-use super::drives::AllDrives;
+use super::{buckets::was_deleted, drives::AllDrives};
 use crate::{
     drives::placement::Route,
     error::StoreError,
@@ -194,21 +194,23 @@ impl Reconciliation<'_> {
                 && !work.incomplete.contains(&it.entry.operation)
         });
         let (passed, rest) = candidates.split_at(intact.unwrap_or(candidates.len()));
+        let space = work.route.key.space;
         let has_loss = !passed.is_empty();
         let loss = match rest.first().filter(|it| it.entry.kind != EntryKind::Tombstone) {
+            _ if space == Keyspace::Bucket && was_deleted(rest) => Some(LossKind::Deleted),
             Some(_) if has_loss => Some(LossKind::Reverted),
             Some(kept) => self.may_be_deleted(work, views, kept).then_some(LossKind::MaybeDeleted),
             None => has_loss.then_some(LossKind::Lost),
         };
         // A change of a cluster record reads it first, so a quarantined one would stay for ever.
-        let is_document = work.route.key.space == Keyspace::Document;
+        let is_document = space == Keyspace::Document;
         let quarantined = passed.iter().find(|it| !is_document && self.is_corrupt(views, it));
         let mut chosen = rest.first().or(quarantined).cloned().unwrap_or_else(|| {
             let operation = OperationId::draw(drives.random.as_ref());
             Candidate::new(work.version, tombstone(operation, ballot))
         });
         chosen.entry.ballot = ballot;
-        if work.route.key.space == Keyspace::Object {
+        if space == Keyspace::Object {
             carry_lock(passed, &mut chosen.entry);
         }
         (chosen, loss)
