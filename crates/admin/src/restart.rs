@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use holdfast_types::{
     node_url::authority_of,
-    view::{NodeQuestion, ProcessOrder, ProcessView},
+    view::{ClusterView, NodeQuestion, ProcessOrder, ProcessView},
 };
 use tokio::sync::Mutex;
 
@@ -89,15 +89,17 @@ impl Nodes {
         outcomes
     }
 
-    /// Restarts a node when writes go on without it. Returns whether it is back; this one is waited for by nobody.
+    /// Restarts a node once it is not needed. Returns whether it is back, or true for this node.
     async fn restart_one(&self, node: &str, is_here: bool) -> Result<bool, String> {
+        let mut why = "the state of the cluster is unknown";
         let spared = async {
-            while !self.view.cluster().await.stopped_sets(false, Some(node)).is_empty() {
+            while let Some(reason) = why_needed(&self.view.cluster().await, node) {
+                why = reason;
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         };
-        let why = "not restarted because writes would stop without it";
-        tokio::time::timeout(BACK_WAIT, spared).await.map_err(|_| why.to_owned())?;
+        let waited = tokio::time::timeout(BACK_WAIT, spared).await;
+        waited.map_err(|_| format!("not restarted because {why}"))?;
         let before = self.give(node.to_owned(), ProcessOrder::Restart).await.1?;
         let is_back = async {
             loop {
@@ -127,6 +129,15 @@ impl Nodes {
     ) -> (String, Result<ProcessView, String>) {
         process(self.reports.ask(&node, &NodeQuestion::Order(order)).await).await
     }
+}
+
+/// The reason why `node` must not stop now, if there is one.
+fn why_needed(cluster: &ClusterView, node: &str) -> Option<&'static str> {
+    if !cluster.stopped_sets(false, Some(node)).is_empty() {
+        return Some("writes would stop without it");
+    }
+    let why = "objects with reduced redundancy need it; see `adminctl status problems`";
+    (!cluster.sets_that_need(node).is_empty()).then_some(why)
 }
 
 /// The process that a node tells of.

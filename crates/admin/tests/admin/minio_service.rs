@@ -13,7 +13,8 @@ use holdfast_admin::{
 use holdfast_engine::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::view::{
-    ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView, SetView,
+    ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView,
+    RedundancyView, SetView,
 };
 use serde_json::{Value, json};
 
@@ -28,6 +29,8 @@ struct Three {
     /// The starts of each node, and how often it is asked before it is ready.
     nodes: Mutex<[(u64, u32); 3]>,
     happened: Mutex<Vec<String>>,
+    /// The nodes that objects with reduced redundancy need.
+    needed: Mutex<Vec<String>>,
 }
 
 impl Three {
@@ -101,10 +104,12 @@ impl AdminView for Three {
         };
         let node = |node: &str| NodeView { node: node.to_owned(), ..NodeView::default() };
         let write_failures_left = Some(self.failures_left);
+        let needed_nodes = self.needed.lock().unwrap().clone();
+        let redundancy = RedundancyView { needed_nodes, ..RedundancyView::default() };
         ClusterView {
             nodes: NODES.map(node).into(),
             drives: NODES.map(drive).into(),
-            sets: vec![SetView { write_failures_left, ..SetView::default() }],
+            sets: vec![SetView { write_failures_left, redundancy, ..SetView::default() }],
             ..ClusterView::default()
         }
     }
@@ -121,7 +126,7 @@ impl AdminView for Three {
 
 fn cluster(failures_left: u32, lost: Option<usize>) -> (Harness, Arc<Three>) {
     let (nodes, happened) = (Mutex::default(), Mutex::default());
-    let three = Arc::new(Three { failures_left, lost, nodes, happened });
+    let three = Arc::new(Three { failures_left, lost, nodes, happened, needed: Mutex::default() });
     let harness = Harness::with_admin(
         |_| {},
         |config| {
@@ -173,6 +178,15 @@ async fn the_others_stay_when_one_is_lost() {
     let errors: Vec<_> = results(&answer).into_iter().map(|(_, error)| error).collect();
     assert!(errors[0].starts_with("not back after"), "{errors:?}");
     assert_eq!(errors[1..], ["not restarted because n2:9000 is not back"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reduced_redundancy_needs_is_not_restarted() {
+    let (harness, three) = cluster(1, None);
+    three.needed.lock().unwrap().push(NODES[1].to_owned());
+    let answer = service("action=restart").send(&harness).await;
+    assert_eq!(happened(&three), "restart n3, ready n3, restart n1");
+    assert!(results(&answer)[0].1.contains("reduced redundancy"), "{answer:?}");
 }
 
 /// Goal: an order is carried out once, by who may give it; looking changes nothing. Method: `stop` twice, a dry run, and a
