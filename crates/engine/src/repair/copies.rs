@@ -48,6 +48,8 @@ pub(super) struct EntryCopies {
     pub(super) named: HolderMask,
     /// The drives that hold an older entry instead.
     pub(super) outdated: HolderMask,
+    /// The number of witnesses with known floors, if [`Self::evaluate`] had to count them.
+    pub(super) witnesses: u8,
 }
 
 impl EntryCopies {
@@ -83,7 +85,7 @@ impl EntryCopies {
         let head = Candidate::new(version, entry.clone());
         let head = Candidate { flagged: true, verdict: Verdict::Settled, ..head };
         let none = HolderMask::default();
-        let mut copies = Self { head, seen: none, named: none, outdated: none };
+        let mut copies = Self { head, seen: none, named: none, outdated: none, witnesses: 0 };
         for (shard, view) in views {
             copies.seen = copies.seen.with(*shard);
             let Some(register) = view.registers.get(&version) else { continue };
@@ -112,11 +114,14 @@ impl EntryCopies {
         let restored_floor = ComparisonRecord::read(set).await?.restored_floor;
         let floors = purge_floors(set).await;
         // Read after the floors: a witness can then no longer be about to accept the entry.
-        let Some(copies) = Self::read(register).await? else { return Ok(None) };
+        let Some(mut copies) = Self::read(register).await? else { return Ok(None) };
         if restored_floor.is_some_and(|floor| copies.head.entry.ballot.time.0 > floor) {
             return Ok(Some((copies, EntryFate::Live)));
         }
-        let fate = copies.fate(set.quorum(), |shard| floors[register.route.slot_of(shard)]);
+        let floor_of = |shard: u8| floors[register.route.slot_of(shard)];
+        let ballot = Some(copies.head.entry.ballot);
+        copies.witnesses = copies.blank().iter().filter(|it| floor_of(*it) >= ballot).count() as u8;
+        let fate = copies.fate(set.quorum(), floor_of);
         Ok(Some((copies, fate)))
     }
 
@@ -193,8 +198,13 @@ mod tests {
             parts: PartList::EMPTY,
         };
         let head = Candidate { holders: mask("h"), ..Candidate::new(VersionId::NULL, entry) };
-        let copies =
-            EntryCopies { head, seen: mask("hwmbuo"), named: mask("hwbuo-"), outdated: mask("o") };
+        let copies = EntryCopies {
+            head,
+            seen: mask("hwmbuo"),
+            named: mask("hwbuo-"),
+            outdated: mask("o"),
+            witnesses: 0,
+        };
         copies.fate(Quorum::of(drives.len() as u8), |shard| {
             match drives.as_bytes()[shard as usize] {
                 b'b' => Some(Ballot::ZERO),

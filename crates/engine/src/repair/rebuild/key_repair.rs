@@ -13,7 +13,13 @@ use crate::{
     },
     error::{StoreError, damaged},
     multipart::{UploadAt, UploadParts, record::UploadPhase},
-    repair::{census::Census, compare::Compared, healer::EntryRepair, part_repair::PartRepair},
+    repair::{
+        census::Census,
+        compare::Compared,
+        copies::{EntryCopies, EntryFate},
+        healer::EntryRepair,
+        part_repair::PartRepair,
+    },
 };
 
 use super::{Rebuild, Repaired};
@@ -126,6 +132,11 @@ impl Rebuild {
             scope,
             version: candidate.version,
         };
+        if self.may_be_purged(&register, compared, &candidate).await? {
+            tracing::warn!(key = ?route.key, "not rebuilding a version that may be deleted");
+            drives.missed_entries.note(&route.key, candidate.version);
+            return Ok(Repaired::Void);
+        }
         let entry = EntryRepair { set: &self.set, register: &register, candidate: &candidate };
         let brought = entry.bring(holders, &[shard]).await?;
         if brought.is_some() && !self.holds(scope, &route, &candidate).await? {
@@ -146,6 +157,28 @@ impl Rebuild {
             drives.ask_slots(vec![(self.slot, DriveRequest::Settle(settle))]).await;
         }
         Ok(Repaired::Whole(bytes.max(1)))
+    }
+
+    /// Whether a read quorum may have deleted and purged the entry, which then comes from a drive
+    /// that went back in time. The comparison removes or quarantines it (INV-PURGE-3).
+    async fn may_be_purged(
+        &self,
+        register: &RegisterAt,
+        compared: &Compared,
+        candidate: &Candidate,
+    ) -> Result<bool, StoreError> {
+        let quorum = self.set.quorum();
+        let holders =
+            compared.held.iter().filter(|(slot, held)| *slot != self.slot && !held.is_empty());
+        if holders.count() as u8 + quorum.read() >= quorum.n() {
+            return Ok(false);
+        }
+        let evaluated = Box::pin(EntryCopies::evaluate(&self.set, register)).await?;
+        Ok(evaluated.is_some_and(|(copies, fate)| {
+            fate != EntryFate::Live
+                && copies.witnesses >= quorum.read()
+                && copies.head.entry.operation == candidate.entry.operation
+        }))
     }
 
     /// Why the drive may not have taken an entry.

@@ -101,7 +101,7 @@ enum Repaired {
     Whole(u64),
     /// Every drive has answered, and together they cannot restore it: nobody can, now or later.
     Lost(Census, StoreError),
-    /// Its bucket is going, or gone with all that was in it.
+    /// It or its bucket has been deleted.
     Void,
 }
 
