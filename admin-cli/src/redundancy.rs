@@ -43,8 +43,18 @@ pub(crate) fn summary(sets: &[SetView]) -> String {
         if last.spare_shards_found < last.spare_shards {
             line += &format!(" ({} before healing)", last.spare_shards_found);
         }
+        line += &format!("; checked the indexes and a sample of {} shards", last.shards_sampled);
+        if last.shards_corrupt > 0 {
+            line += &format!(" ({} were corrupt)", last.shards_corrupt);
+        }
+        match last.scrubbed_since {
+            0 => line += "; no scrub had read all data yet",
+            since => line += &format!("; all data was scrubbed after {}", moment(since)),
+        }
     }
-    if sets.iter().any(|set| set.redundancy.running) {
+    if !redundancy.suspect_drives.is_empty() {
+        line += &format!("; waiting for the scrub of {}", redundancy.suspect_drives.join(", "));
+    } else if sets.iter().any(|set| set.redundancy.running) {
         line += "; a comparison is in progress";
     } else if redundancy.state != RedundancyState::Full && redundancy.error.is_empty() {
         line += "; `adminctl heal start` measures it now";
@@ -58,6 +68,8 @@ pub(crate) fn details(sets: &[SetView]) -> String {
         "SET",
         "COMPARED",
         "ENTRIES",
+        "SAMPLED",
+        "CORRUPT",
         "SPARE SHARDS",
         "HEALED",
         "REMOVED",
@@ -79,6 +91,8 @@ pub(crate) fn details(sets: &[SetView]) -> String {
                 number(set),
                 Cell::new(when),
                 number(pass.entries),
+                number(pass.shards_sampled),
+                number(pass.shards_corrupt),
                 number(pass.spare_shards),
                 number(pass.healed),
                 number(pass.removed),

@@ -45,16 +45,17 @@ def metrics(cluster):
     return samples(scrape(cluster)[1])
 
 
-def compare(cluster, state):
-    def result():
-        return cluster.ask("status")["redundancy"]
+def redundancy(cluster):
+    return cluster.ask("status")["redundancy"]
 
+
+def compare(cluster, state):
     def is_done():
-        seen = result()
+        seen = redundancy(cluster)
         return not seen["running"] and seen["state"] == state and seen["last"]
 
     cluster.adminctl("heal", "start", check=state != "partial")
-    return until(f"the redundancy should be {state}", is_done, details=result)
+    return until(f"the redundancy should be {state}", is_done, details=lambda: redundancy(cluster))
 
 
 def test_the_comparison_heals_what_the_healer_has_dropped(broken):
@@ -86,6 +87,31 @@ def test_mc_admin_heal_reports_and_restores_the_missing_shards(broken, tmp_path)
     assert missing("--dry-run") == [(1, 1)] * len(BODIES)
     assert missing() == [(1, 0)] * len(BODIES)
     assert short(broken) == []
+
+
+def test_zeroed_volumes_are_found_among_small_objects_and_healed():
+    with shared(4, 1, scale="1/64") as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="data")
+        for number in range(100):
+            s3.put_object(Bucket="data", Key=f"a{number}", Body=b"small")
+        s3.put_object(Bucket="data", Key="large", Body=BODIES["streamed"])
+        compare(cluster, "full")
+        cluster.adminctl("scrub", "pause")
+        for volume in (cluster.drive(4, 1) / "volumes").glob("*.vol"):
+            with volume.open("r+b") as file:
+                file.write(bytes(volume.stat().st_size))
+
+        last = compare(cluster, "reduced")
+        assert (last["shards_corrupt"], last["spare_shards"]) == (1, 1)
+        assert "(1 were corrupt)" in cluster.adminctl("status", check=False).stdout
+        problems = cluster.adminctl("status", "problems", check=False).stdout
+        assert str(cluster.drive(4, 1)) in problems
+        cluster.adminctl("scrub", "resume")
+        until("it should heal", lambda: redundancy(cluster)["state"] == "full", seconds=120)
+        for node in (2, 3):
+            cluster.fault("stop-node", node)
+        assert s3.get_object(Bucket="data", Key="large")["Body"].read() == BODIES["streamed"]
 
 
 def test_the_console_shows_the_result(tabs):

@@ -104,7 +104,8 @@
  *   read_failures_left: number | null, uneven: string, cure: string,
  *   redundancy: RedundancyView}} SetView
  * @typedef {{state: "reduced" | "unknown" | "partial" | "full", running: boolean, error: string,
- *   last: {finished_at: number, spare_shards: number} | null}} RedundancyView
+ *   last: {finished_at: number, spare_shards: number, shards_sampled: number} | null
+ * }} RedundancyView
  * @typedef {{node: string, drive: string, path: string, state: string, set: number,
  *   capacity_bytes: number, used_bytes: number, free_bytes: number, detail: string,
  *   share?: Space,

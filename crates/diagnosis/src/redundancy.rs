@@ -17,6 +17,12 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         return Some(critical(Area::Repair, what, fix));
     }
     let what = format!("set {set} has reduced redundancy");
+    if !redundancy.suspect_drives.is_empty() {
+        let drives = redundancy.suspect_drives.join(", ");
+        let fix = "a scrub finds and heals the others; see `adminctl scrub status`, and speed it \
+                   up with `adminctl scrub rate` or continue it with `adminctl scrub resume`";
+        return Some(problem(Area::Repair, format!("{what}: corrupt shards on {drives}"), fix));
+    }
     Some(match passes().find(|pass| pass.degraded > 0) {
         Some(ComparisonView { degraded, spare_shards, error, .. }) => problem(
             Area::Repair,

@@ -131,6 +131,8 @@ pub struct IndexEntry {
     pub shard: ShardStatus,
     /// Parts it is made of whose shard is not here.
     pub parts_missing: u32,
+    /// The length of its body; 0 from older releases.
+    pub body_bytes: u64,
 }
 
 impl IndexEntry {

@@ -75,7 +75,8 @@ function redundancy({ state, running, error, last }) {
     unknown: muted(error ? "unknown" : "not measured"),
   };
   const result = last && `${plural(last.spare_shards, "spare shard")} at ${date(last.finished_at)}`;
-  return [badges[state], running && " (comparing)", result && h("div", {}, muted(result))];
+  const details = last && `${result}; ${plural(last.shards_sampled, "shard")} sampled`;
+  return [badges[state], running && " (comparing)", details && h("div", {}, muted(details))];
 }
 
 /** @param {ClusterView} cluster @param {boolean} mayManage */

@@ -70,6 +70,7 @@ impl Decide for ListIndex {
                     settled: held.settled,
                     shard: held.shard,
                     parts_missing: parts_missing(&core.table, &held.entry)?,
+                    body_bytes: held.entry.body_len(),
                 });
             }
             lines.push(IndexLine { key, version, entries });

@@ -1,6 +1,6 @@
 //! One body as its drives hold it: blocks of its shards, opened, cut, verified.
 
-use std::{sync::Arc, task::Poll};
+use std::{sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -12,7 +12,7 @@ use holdfast_erasure::open_block;
 use holdfast_register::Refusal;
 use holdfast_types::{
     BucketStamp, DriveId, Entry, ErrorClass, Geometry, OperationId, PartRef, ShardIndex, VersionId,
-    geometry::CHECKSUM_BYTES,
+    geometry::CHECKSUM_BYTES, view::ShardState,
 };
 
 use crate::drives::{
@@ -20,6 +20,9 @@ use crate::drives::{
     placement::Route,
     rot_reports::{Suspected, tells_of_rot},
 };
+
+/// How long a probe waits for its block. A healthy drive replies in milliseconds.
+const PROBE_WAIT: Duration = Duration::from_secs(3);
 
 /// A register that names bodies, and the way to its drives.
 #[derive(Clone)]
@@ -73,6 +76,25 @@ impl StoredBody {
             let (version, operation) = (self.register.version, self.operation);
             let suspected = Suspected { version, operation, shard };
             suspected.report(self.drives(), self.register.scope, &self.register.route);
+        }
+    }
+
+    /// Reads and verifies one block of a shard, and notifies the drive if it is corrupt.
+    pub(crate) async fn probe(&self, shard: u8, block: u64) -> ShardState {
+        if !self.geometry.has_data() {
+            return ShardState::Present;
+        }
+        let read = async {
+            let mut blocks = self.open_blocks(shard, block, block).await?;
+            self.next_block(shard, block, &mut blocks).await
+        };
+        match tokio::time::timeout(PROBE_WAIT, read).await {
+            Ok(Ok(_)) => ShardState::Present,
+            Ok(Err(error)) if tells_of_rot(&error) => {
+                self.unreadable(shard, &error);
+                ShardState::Missing
+            }
+            Ok(Err(_)) | Err(_) => ShardState::Unknown,
         }
     }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_drive::drive::sim::SimDrive;
 use holdfast_types::{
-    Keyspace, NodeIndex, RegisterKey, SetIndex, VersionId,
+    DriveId, Keyspace, NodeIndex, RegisterKey, ScrubOrder, SetIndex, VersionId,
     view::{ComparisonView, RedundancyState, RedundancyView, ShardState},
 };
 
@@ -70,6 +70,28 @@ impl Scene {
         let is_it = |it: &RegisterKey| it.space == Keyspace::Object && it.name == key;
         let holds = |node: &usize| self.drive(*node, |drive| drive.keys_held().iter().any(is_it));
         (0..self.cluster.nodes.len()).filter(holds).count()
+    }
+
+    /// Overwrites a drive's shards of the objects with this prefix, and leaves its index alone.
+    fn erase_shards(&self, node: usize, prefix: &str) {
+        self.drive(node, |drive| {
+            for key in drive.keys_held().iter().filter(|it| it.name.starts_with(prefix.as_bytes()))
+            {
+                for held in &drive.state(key).registers.get(&VersionId::NULL).unwrap().entries {
+                    assert!(held.entry.data_operations().all(|it| drive.lose_shard(it)));
+                }
+            }
+        });
+    }
+
+    async fn wait_for_state(&self, state: RedundancyState) {
+        for _ in 0..300 {
+            wait(1).await;
+            if self.view().await.state == state {
+                return;
+            }
+        }
+        panic!("the state does not become {state:?}: {:?}", self.view().await);
     }
 
     async fn view(&self) -> RedundancyView {
@@ -314,4 +336,89 @@ async fn repeated_requests_do_not_hide_what_a_pass_has_healed() {
     let second = scene.cluster.engine(Some(NodeIndex(1)), 2, quiet());
     second.comparisons.request_all().await.unwrap();
     assert_eq!(scene.finished().await, result);
+}
+
+/// There are more corrupt shards than the samples of two passes can find.
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_sample_reduces_the_redundancy_until_the_drive_is_scrubbed_and_healed() {
+    let scene = Scene::new(4).await;
+    for number in 0..80 {
+        scene.put(&format!("k{number}"), 1_000).await;
+    }
+    wait(2).await;
+    scene.erase_shards(3, "k");
+    scene.engine.scrubs.order(ScrubOrder::Pause).await;
+    let result = scene.compare().await;
+    assert_eq!((result.shards_sampled, result.shards_corrupt, result.spare_shards), (128, 32, 1));
+    wait(100).await;
+    let view = scene.view().await;
+    assert_eq!((view.state, view.suspect_drives.len()), (RedundancyState::Reduced, 1));
+
+    scene.engine.scrubs.order(ScrubOrder::Resume).await;
+    scene.wait_for_state(RedundancyState::Full).await;
+    let result = scene.finished().await;
+    assert_eq!((result.spare_shards_found, result.spare_shards, result.healed), (1, 2, 80));
+    scene.cluster.nodes[..2].iter().for_each(|node| down(node, true));
+    for number in 0..80 {
+        assert!(read_whole(&scene.engine, &format!("k{number}")).await == pattern(7, 1_000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_that_finds_much_corruption_reduces_the_redundancy() {
+    let scene = Scene::new(4).await;
+    for number in 0..60 {
+        scene.put(&format!("k{number}"), 1_000).await;
+    }
+    assert_eq!(scene.compare().await.scrubbed_since, 0);
+    scene.erase_shards(3, "k");
+    scene.engine.scrubs.order(ScrubOrder::Rate(64 << 10)).await;
+    scene.engine.scrubs.order(ScrubOrder::Start).await;
+    scene.wait_for_state(RedundancyState::Reduced).await;
+    scene.wait_for_state(RedundancyState::Full).await;
+    assert!(scene.compare().await.scrubbed_since > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drive_that_returns_is_compared_once_without_a_command() {
+    let scene = Scene::new(4).await;
+    scene.compare().await;
+    let old = scene.snapshot(&[3]).await;
+    scene.put("k", 1_000).await;
+    scene.roll_back(old).await;
+    down(&scene.cluster.nodes[3], true);
+    wait(30).await;
+    down(&scene.cluster.nodes[3], false);
+    wait(100).await;
+    assert_eq!(scene.holders("k"), 4);
+    let result = scene.finished().await;
+    wait(300).await;
+    assert_eq!(scene.finished().await, result);
+}
+
+/// INV-PURGE-3.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_copy_a_purged_delete() {
+    let scene = Scene::new(4).await;
+    let engine = &scene.engine;
+    for (key, size) in [("empty", 0), ("small", 1_000), ("kept", 1_000)] {
+        scene.put(key, size).await;
+    }
+    let old = scene.snapshot(&[0]).await;
+    for key in ["empty", "small"] {
+        remove(engine, "b", key).await.unwrap();
+    }
+    scene.purge().await;
+    scene.roll_back(old).await;
+    let lost = scene.cluster.nodes[3].drives()[0];
+    let blank = DriveId(0xf5e5);
+    scene.cluster.nodes[3].wipe(lost, blank);
+    engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
+    engine.membership.take_in(SetIndex(0), blank).await.unwrap();
+    engine.rebuilds.rebuild_drive(SetIndex(0), blank).await.unwrap();
+    assert_eq!(["empty", "small", "kept"].map(|key| scene.holders(key)), [1, 1, 4]);
+    scene.finished().await;
+    for key in ["empty", "small"] {
+        assert!(!exists(engine, "b", key).await, "{key}");
+    }
 }

@@ -1,7 +1,5 @@
 //! Where the shards of an object lie, and whether each can be read.
 
-use std::time::Duration;
-
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveResult};
 use holdfast_register::{Candidate, KeyView, ShardStatus};
@@ -18,15 +16,11 @@ use crate::{
     drives::{
         messages::Calls,
         question::{Question, check_scope},
-        rot_reports::tells_of_rot,
     },
     error::StoreError,
     replica::register_of,
     set::Set,
 };
-
-/// An operator waits this long for a block; a healthy drive answers in milliseconds.
-const BLOCK_WAIT: Duration = Duration::from_secs(3);
 
 /// Parts of one object whose shards are looked for: each costs a read of one block a drive.
 const PARTS_PROBED_MAX: usize = 64;
@@ -102,8 +96,11 @@ async fn part_shards(register: &RegisterAt, candidate: &Candidate) -> Vec<ShardV
     let probes = each.map(|((at, part), shard)| {
         let (body, number) = (register.clone().part(part), part.number);
         async move {
-            let state =
-                if at < PARTS_PROBED_MAX { probe(&body, shard).await } else { ShardState::Unknown };
+            let state = if at < PARTS_PROBED_MAX {
+                body.probe(shard, 0).await
+            } else {
+                ShardState::Unknown
+            };
             shard_view(&body, shard, Some(number), state)
         }
     });
@@ -126,26 +123,6 @@ fn shard_view(body: &StoredBody, shard: u8, part: Option<u16>, state: ShardState
         path: drives.slot(slot).path.to_string(),
         place: place.to_owned(),
         state,
-    }
-}
-
-/// Whether the first block of a shard can be read. A drive whose shard is rotten is told: the operator who was
-/// shown it may have been the only reader of that shard.
-async fn probe(body: &StoredBody, shard: u8) -> ShardState {
-    if !body.geometry.has_data() {
-        return ShardState::Present;
-    }
-    let first = async {
-        let mut blocks = body.open_blocks(shard, 0, 0).await?;
-        body.next_block(shard, 0, &mut blocks).await
-    };
-    match tokio::time::timeout(BLOCK_WAIT, first).await {
-        Ok(Ok(_)) => ShardState::Present,
-        Ok(Err(error)) if tells_of_rot(&error) => {
-            body.unreadable(shard, &error);
-            ShardState::Missing
-        }
-        Ok(Err(_)) | Err(_) => ShardState::Unknown,
     }
 }
 

@@ -262,7 +262,15 @@ mod tests {
     fn entry(operation: u128, time: u64, settled: bool, shard: ShardStatus) -> IndexEntry {
         let ballot = Ballot { time: HybridTime(time), ..Ballot::ZERO };
         let operation = OperationId(operation);
-        IndexEntry { operation, ballot, data_shards: 2, settled, shard, parts_missing: 0 }
+        IndexEntry {
+            operation,
+            ballot,
+            data_shards: 2,
+            settled,
+            shard,
+            parts_missing: 0,
+            body_bytes: 1,
+        }
     }
 
     fn compared(held: Vec<(usize, Vec<IndexEntry>)>) -> Compared {

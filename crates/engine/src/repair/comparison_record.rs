@@ -1,5 +1,7 @@
 //! The stored state of a set's comparisons: a JSON document in the set itself.
 
+use std::collections::BTreeMap;
+
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
     BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, view::ComparisonView,
@@ -25,13 +27,23 @@ const SHORTFALLS_MAX: usize = 32;
 pub(super) struct ComparisonRecord {
     /// Whether a pass should start as soon as none is running.
     pub(super) requested: bool,
-    /// What reads have found since the last pass finished.
+    /// What reads, samples and scrubs have found, until a pass has counted it.
     pub(super) reported: Shortfalls,
     /// After a restore, the hybrid time of the set's highest purge floor. Later purges raise the
     /// floors, but do not explain why the older copies lack an entry. A complete pass clears it.
     pub(super) restored_floor: Option<u64>,
+    /// By slot.
+    pub(super) suspects: BTreeMap<u8, SuspectDrive>,
     pub(super) current: Option<PassRecord>,
     pub(super) last: Option<PassRecord>,
+}
+
+/// A drive that lists shards which turned out to be corrupt.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct SuspectDrive {
+    pub(super) drive: String,
+    /// The number of the scrub pass that has to finish; `None` until the drive has replied.
+    pub(super) scrub_pass: Option<u64>,
 }
 
 /// One pass over all registers.
@@ -43,8 +55,8 @@ pub(super) struct PassRecord {
     /// The first register that has not been compared.
     pub(super) position: Vec<u8>,
     pub(super) totals: ComparisonView,
-    /// Whether the next pass was requested before this one finished. It then continues the counts
-    /// of healed entries, which an operator would otherwise never see.
+    /// Whether the next pass became necessary before this one finished. It then continues the
+    /// counts of healed entries, which an operator would otherwise never see.
     pub(super) is_continued: bool,
     /// Losses that no drive had recorded. The registers after `position` probably have them too.
     pub(super) expected: Shortfalls,
@@ -122,9 +134,14 @@ impl ComparisonRecord {
         })
     }
 
+    pub(super) fn suspect_slots(&self) -> HolderMask {
+        self.suspects.keys().copied().fold(HolderMask::default(), HolderMask::with)
+    }
+
     /// The fewest spare shards in the `online` slots, of the entries that are known or expected to
     /// lack shards. `None` if there are no such entries.
     pub(super) fn spare_shards_in(&self, online: HolderMask) -> Option<i32> {
+        let online = HolderMask(online.0 & !self.suspect_slots().0);
         let current = self.current.iter().flat_map(|pass| [&pass.expected, &pass.remaining]);
         let last = self.last.iter().map(|pass| &pass.remaining);
         let all = current.chain(last).chain([&self.reported]).flat_map(|list| &list.0);

@@ -204,6 +204,7 @@ fn line(line: &IndexLine) -> v1::IndexLine {
         settled: entry.settled,
         shard: entry.shard as u32,
         parts_missing: entry.parts_missing,
+        body_bytes: entry.body_bytes,
     };
     v1::IndexLine {
         register: line.key.encode_register(line.version).into(),
@@ -221,6 +222,7 @@ fn read_line(message: &v1::IndexLine) -> Result<IndexLine, WireError> {
             settled: entry.settled,
             shard: read_status(entry.shard)?,
             parts_missing: entry.parts_missing,
+            body_bytes: entry.body_bytes,
         })
     };
     let entries = message.entries.iter().map(entry).collect::<Result<_, WireError>>()?;

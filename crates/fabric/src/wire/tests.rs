@@ -212,6 +212,7 @@ fn member_replies() -> Vec<MemberReply> {
         settled: true,
         shard: ShardStatus::Missing,
         parts_missing: 3,
+        body_bytes: 70_000,
     };
     let key = RegisterKey::bucket("photos");
     let line = IndexLine { key, version: VersionId(9), entries: vec![entry; 2] };

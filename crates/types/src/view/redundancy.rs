@@ -15,7 +15,7 @@ pub enum RedundancyState {
     Unknown,
     /// The last comparison had to leave out drives.
     Partial,
-    /// After the last comparison, every drive had all its shards.
+    /// After the last comparison, every drive listed all its shards, and a sample was intact.
     Full,
 }
 
@@ -33,6 +33,8 @@ pub struct RedundancyView {
     pub last: Option<ComparisonView>,
     /// The URLs of the nodes without which versions that lack shards would be unreadable.
     pub needed_nodes: Vec<String>,
+    /// The drives with corrupt shards. They do not count until their scrub has finished.
+    pub suspect_drives: Vec<String>,
     /// Why the stored result cannot be read now. The other fields are then the last known ones.
     pub error: String,
 }
@@ -49,6 +51,12 @@ pub struct ComparisonView {
     pub finished_at: u64,
     /// Entries compared.
     pub entries: u64,
+    /// Shards of which a random block was read and verified.
+    pub shards_sampled: u64,
+    /// Those of them that were corrupt.
+    pub shards_corrupt: u64,
+    /// The time since which the drives' scrubs have verified every byte; 0 if they have not yet.
+    pub scrubbed_since: u64,
     /// The fewest spare shards of any entry after healing, at most the set's parity. It is negative
     /// if an entry cannot be read. Shards on unseen drives do not count.
     pub spare_shards: i32,

@@ -85,23 +85,8 @@ impl RegisterCheck<'_> {
         key: &RegisterKey,
         version: VersionId,
     ) -> Result<Option<Checked>, StoreError> {
-        let drives = &self.set.drives;
-        let mut attempts = 0;
-        loop {
-            let scope = self.stamps.of(key);
-            if scope.phase != BucketPhase::Live {
-                return Ok(None);
-            }
-            let route = drives.route(key)?;
-            let register = RegisterAt { drives: drives.clone(), route, scope, version };
-            attempts += 1;
-            match Box::pin(self.attempt(&register)).await {
-                Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
-                Err(StoreError::BucketChanged { current }) => self.stamps.learn(current),
-                Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
-                result => return result,
-            }
-        }
+        let attempt = |register: RegisterAt| async move { self.attempt(&register).await };
+        with_register(self.set, self.stamps, key, version, attempt).await
     }
 
     async fn attempt(&self, register: &RegisterAt) -> Result<Option<Checked>, StoreError> {
@@ -244,6 +229,32 @@ impl RegisterCheck<'_> {
     async fn count(&self, register: &RegisterAt, entry: &Entry) -> Result<Census, StoreError> {
         let place = (&register.route.key, register.version);
         Census::take(self.set, register.scope, place, entry.operation).await
+    }
+}
+
+/// Runs `work`, and retries if the bucket or the set has changed. `None` in a deleted bucket.
+pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
+    set: &Set,
+    stamps: &Stamps,
+    key: &RegisterKey,
+    version: VersionId,
+    work: impl Fn(RegisterAt) -> F,
+) -> Result<Option<T>, StoreError> {
+    let drives = &set.drives;
+    let mut attempts = 0;
+    loop {
+        let scope = stamps.of(key);
+        if scope.phase != BucketPhase::Live {
+            return Ok(None);
+        }
+        let route = drives.route(key)?;
+        attempts += 1;
+        match Box::pin(work(RegisterAt { drives: drives.clone(), route, scope, version })).await {
+            Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
+            Err(StoreError::BucketChanged { current }) => stamps.learn(current),
+            Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
+            result => return result,
+        }
     }
 }
 

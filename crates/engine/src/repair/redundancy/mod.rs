@@ -6,13 +6,17 @@
 //! | `schedule` | when a set is compared, and by which node |
 //! | `pass` | one paced pass over all indexes |
 //! | `check` | the check and repair of one register |
-//! | `read_repair` | that check for registers of which a read has missed a shard |
+//! | `sample` | reading some of the shards that the indexes list |
+//! | `suspects` | scrubbing the drives on which shards were corrupt |
+//! | `read_repair` | the check for registers of which a read has missed a shard |
 //! | `view` | the result for operators |
 
 mod check;
 mod pass;
 mod read_repair;
+mod sample;
 mod schedule;
+mod suspects;
 mod view;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -8,7 +8,7 @@ use futures::{
     stream,
 };
 use holdfast_drive_api::Gap;
-use holdfast_register::ShardStatus;
+use holdfast_register::{HolderMask, ShardStatus};
 use parking_lot::Mutex;
 
 use crate::{
@@ -24,7 +24,11 @@ use crate::{
     set::Set,
 };
 
-use super::check::{Checked, Outcome, RegisterCheck, Trigger};
+use super::{
+    check::{Checked, Outcome, RegisterCheck, Trigger},
+    sample::{SampleResult, ShardSampler},
+    suspects::{follow_scrubs, scrubbed_since},
+};
 
 /// How often the position is stored. A restart repeats about this much work.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -78,6 +82,7 @@ impl ComparisonPass<'_> {
             progress.clone()
         };
         if is_finished {
+            pass.totals.scrubbed_since = scrubbed_since(self.set).await;
             pass.totals.finished_at = self.set.drives.clock.wall_micros() / 1_000_000;
             tracing::info!(set = %self.set.index(), result = ?pass.totals, "compared the drives");
         }
@@ -89,8 +94,12 @@ impl ComparisonPass<'_> {
             (true, false) => record.current = Some(pass.clone()),
             (true, true) => {
                 record.current = None;
-                record.last = Some(PassRecord { is_continued: record.requested, ..pass.clone() });
-                if !record.requested {
+                let is_continued = record.requested || !record.suspects.is_empty();
+                let mut last = PassRecord { is_continued, ..pass.clone() };
+                let spare = self.spare_without(record.suspect_slots());
+                note_spare(&mut last, spare, spare);
+                record.last = Some(last);
+                if !is_continued {
                     record.reported = Default::default();
                     record.restored_floor.take_if(|_| pass.totals.drives_unseen == 0);
                 }
@@ -101,16 +110,23 @@ impl ComparisonPass<'_> {
 
     async fn scan(&self) -> Result<(), StoreError> {
         let clock = &self.set.drives.clock;
+        let mut sampler = ShardSampler::new(self.set);
         loop {
             self.throttle.wait_for(0).await;
             let begun = clock.monotonic_micros();
             let (comparison, mut page) = self.list_page().await?;
-            let Some(last) = page.last() else { return Ok(()) };
+            let Some(last) = page.last() else {
+                note_unseen(&mut self.progress.lock(), sampler.unread_drives());
+                return Ok(());
+            };
             let mut next = last.key.encode_register(last.version);
             next.push(0);
             let entries = page.len() as u64;
+            let samples = sampler.pick(&page);
             page.retain(|compared| !self.count_if_intact(&comparison, compared));
             let has_healed = self.check_all(page).await;
+            let sampled = sampler.read(samples).await;
+            self.note_samples(&sampled).await?;
             {
                 let mut progress = self.progress.lock();
                 progress.position = next;
@@ -121,6 +137,24 @@ impl ComparisonPass<'_> {
                 tokio::time::sleep((took * REST_FACTOR).min(REST_MAX)).await;
             }
         }
+    }
+
+    async fn note_samples(&self, result: &SampleResult) -> Result<(), StoreError> {
+        if result.corrupt > 0 {
+            let seen = ComparisonRecord::read(self.set).await?;
+            Box::pin(follow_scrubs(self.set, &seen, result.corrupt_slots)).await?;
+        }
+        let pass = &mut self.progress.lock();
+        pass.totals.shards_sampled += result.shards;
+        pass.totals.shards_corrupt += result.corrupt;
+        let spare = self.spare_without(result.corrupt_slots);
+        note_spare(pass, spare, spare);
+        Ok(())
+    }
+
+    /// Never negative, because that would claim that an entry is known to be unreadable.
+    fn spare_without(&self, suspects: HolderMask) -> i32 {
+        self.set.quorum().parity().saturating_sub(suspects.count()).into()
     }
 
     /// Each page starts a new merge, so that a drive that has returned is included again.

@@ -7,6 +7,7 @@
 use std::{sync::Weak, time::Duration};
 
 use holdfast_macros::dyn_async;
+use holdfast_register::HolderMask;
 use holdfast_types::view::ComparisonView;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ use crate::{
 use super::{
     Comparisons,
     pass::{ComparisonPass, unusable_slots},
+    suspects::follow_scrubs,
 };
 
 const WEEK_SECONDS: u64 = 7 * 86_400;
@@ -36,6 +38,9 @@ const FIRST_AFTER_SECONDS: u64 = 3_600;
 const REPEAT_FACTOR: u64 = 10;
 
 const REPEAT_SECONDS_MIN: u64 = 60;
+
+/// A pass starts when no drive has returned for this long, so that a rolling restart causes one.
+const AFTER_RETURN_SECONDS: u64 = 60;
 
 /// The time in which one command reaches all nodes.
 const DUPLICATE_SECONDS: u64 = 30;
@@ -51,6 +56,10 @@ pub(super) struct ComparisonSchedule {
     comparisons: Weak<Comparisons>,
     set: usize,
     started_at: u64,
+    /// When this node started, or last saw a drive return. The drive may have gone back in time by
+    /// less than its progress marks show.
+    returned_at: u64,
+    unusable: Vec<usize>,
     next_poll: Instant,
     /// The record that waits for another node, and since when on the monotonic clock.
     waiting: Option<(ComparisonRecord, u64)>,
@@ -61,6 +70,7 @@ impl RepairJob for ComparisonSchedule {
     async fn pass(&mut self, _: bool) -> NextPass {
         let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
         let set = &comparisons.sets.every()[self.set].for_repair();
+        self.note_returns(set);
         let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
         let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
         let (is_paused, _) = comparisons.throttle.bounds();
@@ -78,7 +88,23 @@ impl ComparisonSchedule {
     pub(super) fn new(comparisons: Weak<Comparisons>, set: &Set) -> Self {
         let started_at = now_seconds(set);
         let next_poll = task::after(POLL_EVERY);
-        Self { comparisons, set: set.index().get(), started_at, next_poll, waiting: None }
+        Self {
+            comparisons,
+            set: set.index().get(),
+            started_at,
+            returned_at: started_at,
+            unusable: Vec::new(),
+            next_poll,
+            waiting: None,
+        }
+    }
+
+    fn note_returns(&mut self, set: &Set) {
+        let before = std::mem::replace(&mut self.unusable, unusable_slots(set));
+        let now = now_seconds(set);
+        if now < self.returned_at || before.iter().any(|slot| !self.unusable.contains(slot)) {
+            self.returned_at = now;
+        }
     }
 
     async fn poll(&mut self, comparisons: &Comparisons, set: &Set) -> Result<(), StoreError> {
@@ -86,6 +112,10 @@ impl ComparisonSchedule {
         let nodes = online_nodes(set);
         let Some(rank) = nodes.iter().position(|it| *it == node) else { return Ok(()) };
         let seen = comparisons.read(set).await?;
+        // The first node may be busy with a pass.
+        if rank == 0 || seen.current.is_some() {
+            Box::pin(follow_scrubs(set, &seen, HolderMask::default())).await?;
+        }
         if !self.is_due(set, &seen) {
             self.waiting = None;
             return Ok(());
@@ -120,12 +150,15 @@ impl ComparisonSchedule {
         let Some(PassRecord { totals: last, .. }) = &record.last else {
             return since(self.started_at) >= FIRST_AFTER_SECONDS;
         };
-        let may_improve = last.degraded + last.unrecoverable > 0
+        let is_outdated =
+            last.started_at < self.returned_at && since(self.returned_at) >= AFTER_RETURN_SECONDS;
+        let may_change = is_outdated
+            || last.degraded + last.unrecoverable > 0
             || unusable_slots(set).len() < last.drives_unseen as usize;
         let took = last.finished_at.saturating_sub(last.started_at);
         let repeat_after = took.saturating_mul(REPEAT_FACTOR).max(REPEAT_SECONDS_MIN);
         since(last.started_at) >= WEEK_SECONDS
-            || (may_improve && since(last.finished_at) >= repeat_after)
+            || (may_change && since(last.finished_at) >= repeat_after)
     }
 
     fn unchanged_for(&mut self, set: &Set, record: &ComparisonRecord) -> Duration {
@@ -155,6 +188,8 @@ fn start_pass(set: &Set, record: &mut ComparisonRecord) -> PassRecord {
     };
     if let Some(last) = record.last.as_ref().filter(|last| last.is_continued) {
         totals.spare_shards_found = last.totals.spare_shards_found;
+        totals.shards_sampled = last.totals.shards_sampled;
+        totals.shards_corrupt = last.totals.shards_corrupt;
         totals.healed = last.totals.healed;
         totals.removed = last.totals.removed;
     }

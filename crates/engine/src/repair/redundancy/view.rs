@@ -31,6 +31,15 @@ pub(super) fn describe(set: &mut SetView, drives: &[&DriveView], record: &Compar
         _ => RedundancyState::Unknown,
     };
     let running = record.requested || current.is_some();
-    set.redundancy =
-        RedundancyView { state, running, current, last, needed_nodes, error: String::new() };
+    let suspects = record.suspects.keys().filter_map(|slot| drives.get(usize::from(*slot)));
+    let suspect_drives = suspects.map(|drive| format!("{}{}", drive.node, drive.path)).collect();
+    set.redundancy = RedundancyView {
+        state,
+        running,
+        current,
+        last,
+        needed_nodes,
+        suspect_drives,
+        error: String::new(),
+    };
 }
