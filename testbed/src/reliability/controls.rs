@@ -15,7 +15,7 @@ const REAL_SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const SIMULATED_SEEDS: &str = "1..300";
 
 /// Every bug, with the workloads and faults under which it shows. Others only take time.
-const CONTROLS: [(&str, &str); 25] = [
+const CONTROLS: [(&str, &str); 30] = [
     ("skip-log-sync", "powercut --runs 40"),
     ("skip-volume-sync", "powercut --runs 40"),
     (
@@ -76,6 +76,26 @@ const CONTROLS: [(&str, &str); 25] = [
     (
         "replica-delete-not-echoed",
         "simulate --shapes 1x4 --faults none --replication two-way --wan-faults one-way-cut",
+    ),
+    (
+        "delete-overtakes-write",
+        "simulate --shapes 1x4 --faults none --replication rename --wan-faults lossy",
+    ),
+    (
+        "unsent-version-expires",
+        "simulate --shapes 1x4 --faults none --replication expire --wan-faults none",
+    ),
+    (
+        "restore-unnoticed",
+        "simulate --shapes 1x4 --faults none --replication restore --wan-faults none",
+    ),
+    (
+        "lost-set-unreported",
+        "simulate --shapes 1x4 --faults none --replication abandon --wan-faults none",
+    ),
+    (
+        "repair-removes-lost",
+        "simulate --shapes 1x4 --faults none --replication restore --wan-faults none",
     ),
 ];
 

@@ -145,7 +145,7 @@ impl SimulatedCluster {
         self.apply_to(first, NodeAction::Start).await?;
         if self.plan.has(Workload::Pools) {
             self.configure(self.nodes());
-            let second = self.plan.shape.nodes + 1..=self.plan.nodes();
+            let second = self.second_pool();
             let volumes = self.volumes(second.clone());
             let added = moves::add_pool(&self.shared, &volumes);
             tokio::try_join!(self.apply_to(second, NodeAction::Start), added)?;
@@ -160,7 +160,7 @@ impl SimulatedCluster {
 
     /// The nodes that have not been removed.
     pub(super) fn nodes(&self) -> RangeInclusive<usize> {
-        self.shared.nodes().start + 1..=self.plan.nodes()
+        self.shared.nodes().start + 1..=self.shared.nodes().end
     }
 
     /// Turns the first pool off for good, and takes it out of the other nodes' volumes.
@@ -169,6 +169,34 @@ impl SimulatedCluster {
         self.configure(self.nodes());
         self.shared.availability().retire_first_pool(self.shared.book.now());
         self.apply_to(1..=self.plan.shape.nodes, NodeAction::Kill).await
+    }
+
+    /// Turns the second pool off for good.
+    pub(super) async fn kill_second_pool(&self) -> Result<()> {
+        self.shared.abandoned.store(self.plan.shape.nodes, Ordering::Relaxed);
+        self.apply_to(self.second_pool(), NodeAction::Kill).await
+    }
+
+    /// Waits until the first pool serves alone. The second one explains no failure after that.
+    pub(super) async fn forget_second_pool(&self) -> Result<()> {
+        self.configure(self.nodes());
+        try_join_all(self.nodes().map(|node| self.injector.wait_ready(node))).await?;
+        for node in self.second_pool() {
+            self.shared.end_outage(Outage::Node(node), Duration::ZERO);
+        }
+        Ok(())
+    }
+
+    /// Copies all drives at one instant, while the nodes run.
+    pub(super) async fn take_snapshot(&self) -> Result<()> {
+        self.apply_to_drives(DriveAction::Snapshot).await
+    }
+
+    /// Kills all nodes, and starts them from the snapshot.
+    pub(super) async fn restore_snapshot(&self) -> Result<()> {
+        self.apply_to(self.nodes(), NodeAction::Kill).await?;
+        self.apply_to_drives(DriveAction::RollBack).await?;
+        self.apply_to(self.nodes(), NodeAction::Start).await
     }
 
     /// Applies an action, unless the removal of a pool has made it pointless.
@@ -248,6 +276,21 @@ impl SimulatedCluster {
             text.extend(metrics(target).await);
         }
         RARE_PATHS.map(|(path, name)| (path.to_owned(), sum(&text, name).unwrap_or(0))).into()
+    }
+
+    fn second_pool(&self) -> RangeInclusive<usize> {
+        self.plan.shape.nodes + 1..=self.plan.nodes()
+    }
+
+    /// Records no outage, because the drives stay in step with each other.
+    async fn apply_to_drives(&self, action: DriveAction) -> Result<()> {
+        for node in self.nodes() {
+            self.note(&format!("  {action:?} of node {}", self.nodes_before + node));
+            for drive in 1..=self.plan.shape.drives {
+                self.injector.machines.apply(Action::Drive(node, drive, action)).await?;
+            }
+        }
+        Ok(())
     }
 
     fn volumes(&self, nodes: RangeInclusive<usize>) -> Vec<String> {

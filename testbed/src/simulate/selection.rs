@@ -3,7 +3,8 @@
 use clap::{ValueEnum, builder::PossibleValuesParser};
 use holdfast_types::sabotage::BUGS;
 
-const ALL_REPLICATION: &str = "one-way,two-way,mirror,site,switch,promote";
+const ALL_REPLICATION: &str =
+    "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire";
 
 /// Nodes times drives of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -90,7 +91,7 @@ pub(super) enum FaultKind {
     Rollback,
 }
 
-/// How two clusters replicate.
+/// How two clusters replicate, or which incident they have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Replication {
     /// A bucket rule.
@@ -105,6 +106,14 @@ pub(super) enum Replication {
     Switch,
     /// A standby site that is promoted while its primary is cut off. The primary then rejoins.
     Promote,
+    /// One side starts from an older snapshot. The seeds take the setups and sides in turn.
+    Restore,
+    /// One side abandons a pool.
+    Abandon,
+    /// Objects are copied and deleted until the source is cut off.
+    Rename,
+    /// Lifecycle rules expire objects that the destination lacks.
+    Expire,
 }
 
 /// What goes wrong between two clusters.

@@ -60,6 +60,8 @@ pub struct Shared {
     pub drained: AtomicUsize,
     /// How many nodes, from the first, were removed with their pool.
     pub(crate) removed: AtomicUsize,
+    /// How many nodes, from the last, were abandoned with their pool.
+    pub(crate) abandoned: AtomicUsize,
     pub(crate) mix: Mix,
     pub(crate) pace: Pace,
     pub(crate) availability: Mutex<Availability>,
@@ -83,6 +85,7 @@ impl Shared {
             uploads,
             drained,
             removed: AtomicUsize::new(0),
+            abandoned: AtomicUsize::new(0),
             mix: Mix::default(),
             pace: Pace::default(),
             availability: Mutex::default(),
@@ -96,7 +99,8 @@ impl Shared {
 
     /// The nodes of the cluster, as indexes of `targets`.
     pub(crate) fn nodes(&self) -> Range<usize> {
-        self.removed.load(Ordering::Relaxed)..self.targets.len()
+        let end = self.targets.len() - self.abandoned.load(Ordering::Relaxed);
+        self.removed.load(Ordering::Relaxed)..end
     }
 
     /// An operator of those nodes.

@@ -24,7 +24,8 @@ pub(crate) const DAY: Duration = Duration::from_secs(10);
 /// Each of the rule's two steps takes up to two days, and an outage pauses it for another day.
 const EXPIRED_WITHIN_DAYS: u32 = 8;
 
-const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
+/// Expires the current and noncurrent versions under `due/` after a day.
+pub(crate) const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
     <Filter><Prefix>due/</Prefix></Filter><Expiration><Days>1</Days></Expiration>\
     <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
     </Rule></LifecycleConfiguration>";

@@ -1,17 +1,14 @@
 //! The operator who makes the standby the primary, while a wave of faults is in progress.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
     history::{Field, MARKER, VersionName},
     operator::{post, recovery_point, site_status},
     pair::{Pair, bucket_tag, wait_for},
-    plan::WanFault,
     snapshot::{Snapshot, get},
 };
-use crate::simulate::{faults::run_operations, selection::WanFaultKind};
+use crate::simulate::faults::run_operations;
 
 /// The operations between two steps of a failover.
 const OPERATIONS: usize = 12;
@@ -41,10 +38,8 @@ pub(super) async fn switch(pair: &Pair) -> Result<()> {
 /// Cuts the primary off under load, promotes the standby, and checks the recovery point that the
 /// promotion reports.
 pub(super) async fn promote(pair: &Pair) -> Result<Unsent> {
-    let cut = WanFault { number: 0, kind: WanFaultKind::Cut, length: Duration::ZERO, side: 0 };
     run_operations(&pair.sides[0], OPERATIONS).await;
-    pair.note("promotion");
-    pair.wan.set_fault(Some(cut));
+    pair.cut_wan();
     wait_for("the promotion", async || post(pair, 1, "v1/site/promote", &[]).await).await?;
     // The old primary does not know of the promotion yet.
     run_operations(&pair.sides[0], OPERATIONS).await;

@@ -7,22 +7,32 @@
 //! | `scenario` | The phases of one run |
 //! | `pair` | The state that all parts of a run share |
 //! | `wan` | The network between the clusters, which loses and delays requests |
+//! | `waves` | The faults of both sides and of the WAN |
 //! | `isolation` | A lasting fault of one node's link to the other side |
 //! | `operator` | The admin requests |
 //! | `failover` | Switching sites, and promoting the standby |
 //! | `writer` | The clients |
 //! | `snapshot` | Reading what a cluster has, through S3 |
 //! | `history` | The clients' changes, and which snapshots they allow |
+//! | `incident` | The events that put the last copy of an object at risk |
+//! | `loss`, `rename`, `expiry` | The runs with such an incident |
+//! | `copies` | Their client, which checks that each object has a copy |
 
+mod copies;
+mod expiry;
 mod failover;
 mod history;
+mod incident;
 mod isolation;
+mod loss;
 mod operator;
 mod pair;
 mod plan;
+mod rename;
 mod scenario;
 mod snapshot;
 mod wan;
+mod waves;
 mod writer;
 
 pub(super) use self::{plan::PairPlan, scenario::run};

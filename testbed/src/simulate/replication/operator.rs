@@ -4,11 +4,25 @@ use anyhow::{Context as _, Error, Result, ensure};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use super::pair::{PLAIN, Pair, VERSIONED, require_success, wait_for};
+use super::{
+    incident::Incident,
+    pair::{PLAIN, Pair, VERSIONED, require_success, wait_for},
+};
 use crate::{
     bench::client::{Client, Payload},
     simulate::selection::Replication,
 };
+
+/// Gives the second pool of a side its share of the keys.
+pub(super) async fn use_second_pool(pair: &Pair, side: usize) -> Result<()> {
+    insist(pair, side, "v1/pool/resume", &[]).await?;
+    wait_for("the move to the second pool", async || {
+        let pools = get(pair, side, "v1/pools", &[]).await?;
+        ensure!(pools["in_progress"] == false, "{pools}");
+        Ok(())
+    })
+    .await
+}
 
 /// Creates the buckets. A standby gets them from its primary.
 pub(super) async fn create_buckets(pair: &Pair) -> Result<()> {
@@ -40,7 +54,9 @@ pub(super) async fn connect(pair: &Pair) -> Result<()> {
         let mut request = if pair.is_site() {
             json!({"own_endpoints": urls[source]})
         } else if pair.plan.mode == Replication::Mirror {
-            json!({"bucket": bucket, "remote_bucket": bucket, "mirror": true, "deletes": true})
+            // Only a mirror without deletes keeps what its source has lost or expired.
+            let deletes = matches!(pair.plan.incident, None | Some(Incident::Rename));
+            json!({"bucket": bucket, "remote_bucket": bucket, "mirror": true, "deletes": deletes})
         } else {
             let query = [("bucket", bucket), ("access_key", &keys.access_key)];
             post(pair, destination, "v1/replication/allow", &query).await?;
@@ -72,6 +88,21 @@ pub(super) async fn recovery_point(pair: &Pair, source: usize) -> Result<u64> {
     Ok(pair.earliest_time(micros.with_context(|| format!("no recovery point: {status}"))?))
 }
 
+/// Waits until the recovery points have passed all changes so far.
+pub(super) async fn wait_caught_up(pair: &Pair) -> Result<()> {
+    let begin = pair.now();
+    for source in pair.sources() {
+        wait_for("replication to catch up", async || {
+            let point = recovery_point(pair, source).await?;
+            ensure!(point > begin, "the recovery point of side {source} stays at {point}");
+            Ok(())
+        })
+        .await?;
+    }
+    pair.note("caught up");
+    Ok(())
+}
+
 /// The status of the only destination of `source`.
 pub(super) async fn destination_status(pair: &Pair, source: usize) -> Result<Json> {
     Ok(get(pair, source, "v1/replication", &[]).await?[0].clone())
@@ -97,6 +128,37 @@ pub(super) async fn verify(pair: &Pair, source: usize) -> Result<Json> {
     .await
 }
 
+/// Repeats the first side's `verify --repair --unmatched restore` until its job reports no failure.
+pub(super) async fn restore_unmatched(pair: &Pair) -> Result<()> {
+    wait_for("a repair without failures", async || {
+        let started = post(pair, 0, "v1/replication/verify", &[("repair", "restore")]).await?;
+        let jobs: Json = serde_json::from_str(&started)?;
+        let id = jobs[0]["id"].as_str().context("the repair started no job")?;
+        let job = wait_for("the end of the repair", async || {
+            let job = get(pair, 0, "v1/jobs/show", &[("id", id)]).await?;
+            ensure!(["done", "failed", "cancelled"].iter().any(|it| job["state"] == *it), "{job}");
+            Ok(job)
+        })
+        .await?;
+        let counts = &job["progress"]["counts"];
+        pair.note(&format!("repair {}: {counts}", job["state"]));
+        ensure!(job["state"] == "done" && counts["failed"].as_u64().unwrap_or(0) == 0, "{job}");
+        Ok(())
+    })
+    .await
+}
+
+/// Repeats a command until it succeeds.
+pub(super) async fn insist(
+    pair: &Pair,
+    side: usize,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Result<()> {
+    pair.note(&format!("side {side}: {path}"));
+    wait_for(path, async || post(pair, side, path, query).await).await.map(drop)
+}
+
 pub(super) async fn post(
     pair: &Pair,
     side: usize,
@@ -114,5 +176,6 @@ async fn get(pair: &Pair, side: usize, path: &str, query: &[(&str, &str)]) -> Re
 }
 
 fn any_node(pair: &Pair, side: usize) -> usize {
-    xxhash_rust::xxh3::xxh3_64(&pair.now().to_le_bytes()) as usize % pair.plan.sides[side].nodes()
+    xxhash_rust::xxh3::xxh3_64(&pair.now().to_le_bytes()) as usize
+        % pair.sides[side].shared.nodes().len()
 }

@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,14 +13,14 @@ use tokio::sync::RwLock;
 
 use super::{
     history::{History, NULL, VersionName},
-    plan::PairPlan,
+    plan::{PairPlan, WanFault},
     wan::Wan,
 };
 use crate::{
     bench::ask::Answer,
     simulate::{
         cluster::{SimulatedCluster, Simulator},
-        selection::Replication,
+        selection::{Replication, WanFaultKind},
     },
     torture::{Worker, outcome::Outcome},
 };
@@ -48,8 +49,8 @@ pub(super) struct Pair {
     pub is_connected: Cell<bool>,
     /// Clients hold this for reading during each operation, so a write lock pauses them.
     pub activity: RwLock<()>,
-    /// How often a recovery point was checked.
-    pub recovery_checks: Cell<u64>,
+    /// What the checks have covered, for the report.
+    pub counts: RefCell<BTreeMap<String, u64>>,
     /// The wall time at which [`Self::now`] was zero.
     start_micros: u64,
 }
@@ -69,7 +70,7 @@ impl Pair {
             source: Cell::new((!is_two_way).then_some(0)),
             is_connected: Cell::default(),
             activity: RwLock::default(),
-            recovery_checks: Cell::default(),
+            counts: RefCell::default(),
             start_micros: simulator.client_host().clock.wall_micros(),
             plan,
         }
@@ -106,6 +107,17 @@ impl Pair {
     /// Adds a line to the timeline.
     pub(super) fn note(&self, what: &str) {
         self.sides[0].note(what);
+    }
+
+    pub(super) fn count(&self, name: &str, more: usize) {
+        *self.counts.borrow_mut().entry(name.to_owned()).or_default() += more as u64;
+    }
+
+    /// Cuts the WAN until its next fault is set.
+    pub(super) fn cut_wan(&self) {
+        self.note("the WAN is cut");
+        let cut = WanFault { number: 0, kind: WanFaultKind::Cut, length: Duration::ZERO, side: 0 };
+        self.wan.set_fault(Some(cut));
     }
 
     /// A new client, whose failed requests need a cause among the faults of its own side.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 
+use super::incident::{Incident, case_of};
 use crate::simulate::{
     plan::Plan,
     selection::{FaultKind, PoolShape, Replication, Selection, WanFaultKind, Workload},
@@ -43,7 +44,11 @@ pub(super) struct IsolatedNode {
 pub(in crate::simulate) struct PairPlan {
     pub sides: [Plan; 2],
     pub(super) seed: u64,
+    /// The value of `--replication` that this seed takes.
+    pub(super) kind: Replication,
+    /// The same, or the setup in which the incident happens.
     pub(super) mode: Replication,
+    pub(super) incident: Option<Incident>,
     pub(super) wan_faults: [WanFault; WAVES],
     pub(super) isolated: Option<IsolatedNode>,
     /// Whether one body is large enough for the sender's second queue.
@@ -59,10 +64,14 @@ impl PairPlan {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         // `Plan` uses the first streams.
         random.set_stream(4);
-        let mode = selection.replication[seed as usize % selection.replication.len()];
+        let kinds = &selection.replication;
+        let kind = kinds[seed as usize % kinds.len()];
+        let (mode, incident) = case_of(kind, seed as usize / kinds.len());
         let mut plan = Self {
             seed,
+            kind,
             mode,
+            incident,
             isolated: None,
             sides: [draw_side(seed, 0, selection), draw_side(!seed, FAULT_NUMBERS, selection)],
             has_large_body: random.random_ratio(1, 6),
@@ -75,7 +84,29 @@ impl PairPlan {
         };
         plan.isolated = draw_isolated(plan.sides[0].nodes(), selection, &mut random);
         plan.sides.iter_mut().for_each(|side| side.mix.is_suspended = plan.is_suspended);
+        if let Some(incident) = incident {
+            plan.prepare_for(incident);
+        }
         plan
+    }
+
+    fn prepare_for(&mut self, incident: Incident) {
+        // An incident has a long outage of its own.
+        self.wan_faults.iter_mut().for_each(|fault| fault.length /= 2);
+        for fault in self.sides.iter_mut().flat_map(|side| side.waves.iter_mut().flatten()) {
+            // The rollback of one drive needs a burst of writes to lose.
+            if fault.kind == FaultKind::Rollback {
+                fault.kind = FaultKind::Wipe;
+            }
+        }
+        match incident {
+            // The faults are drawn already, so they hit only the pool that stays.
+            Incident::Abandon(remedy) => {
+                self.sides[remedy.losing_side()].workloads.push(Workload::Pools);
+            }
+            Incident::Expire => self.sides[0].workloads.push(Workload::Lifecycle),
+            Incident::Restore(_) | Incident::Rename => {}
+        }
     }
 
     /// How far any clock is off at most, in microseconds.

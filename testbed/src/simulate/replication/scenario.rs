@@ -12,27 +12,24 @@ use holdfast_types::limits::TOMBSTONE_MICROS;
 use tokio::time::sleep;
 
 use super::{
-    failover,
+    expiry, failover,
     history::ALL_DUE,
-    isolation, operator,
+    incident::Incident,
+    isolation, loss, operator,
     pair::{POLL_INTERVAL, Pair, wait_for},
-    plan::{PairPlan, WanFault},
+    plan::PairPlan,
+    rename,
     snapshot::Snapshot,
+    waves::{BURST, run_waves},
     writer,
 };
 use crate::simulate::{
     cluster::{SimulatedCluster, Simulator},
-    faults::{run_operations, run_wave},
+    faults::run_operations,
     report::{RECOVERY_CHECKS, Report},
     scenario::{first_violation, report_of},
-    selection::{Replication, WanFaultKind, name_of},
+    selection::{Replication, name_of},
 };
-
-/// The operations of each burst around the setup and during a fault of the WAN.
-const BURST: usize = 10;
-
-/// The bursts during a fault of the WAN.
-const BURSTS: u32 = 3;
 
 /// Traffic has ended when the backlogs are empty, and no request was sent for this long.
 const QUIET: Duration = Duration::from_secs(6);
@@ -57,14 +54,28 @@ pub(in crate::simulate) async fn run(plan: PairPlan, simulator: Arc<dyn Simulato
     }
     let mut report = report_of(first, begin).await;
     report.add_second_cluster(report_of(second, begin).await);
-    report.workloads = vec![name_of(&pair.plan.mode)];
-    report.rare_paths.insert(RECOVERY_CHECKS.to_owned(), pair.recovery_checks.get());
+    report.workloads = vec![name_of(&pair.plan.kind)];
+    pair.count(RECOVERY_CHECKS, 0);
+    report.rare_paths.extend(pair.counts.take());
     report
 }
 
 async fn run_phases(pair: &Pair) -> Result<()> {
     try_join_all(pair.sides.iter().map(SimulatedCluster::start)).await?;
+    if let Some(Incident::Abandon(remedy)) = pair.plan.incident {
+        operator::use_second_pool(pair, remedy.losing_side()).await?;
+    }
     operator::create_buckets(pair).await?;
+    if let Some(incident) = pair.plan.incident {
+        pair.note(&format!("{}: {incident:?}", name_of(&pair.plan.mode)));
+        return match incident {
+            Incident::Restore(remedy) | Incident::Abandon(remedy) => {
+                loss::run(pair, remedy).boxed_local().await
+            }
+            Incident::Rename => rename::run(pair).boxed_local().await,
+            Incident::Expire => expiry::run(pair).boxed_local().await,
+        };
+    }
     tokio::try_join!(run_faults(pair).boxed_local(), writer::run(pair).map(Ok).boxed_local())?;
     pair.note("convergence");
     try_join_all(pair.sides.iter().map(SimulatedCluster::wait_healthy)).await?;
@@ -108,27 +119,6 @@ async fn run_faults(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
-/// Runs one wave of each side, and one fault of the WAN, at the same time.
-async fn run_waves(pair: &Pair, wave: usize) -> Result<()> {
-    let sides = try_join_all(pair.sides.iter().map(|side| run_wave(side, &side.plan.waves[wave])));
-    tokio::try_join!(sides, run_wan_fault(pair, pair.plan.wan_faults[wave]).map(Ok)).map(drop)
-}
-
-async fn run_wan_fault(pair: &Pair, fault: WanFault) {
-    let name = format!("wan-{}", name_of(&fault.kind));
-    pair.note(&format!("fault {}: {name}", fault.number));
-    if fault.kind != WanFaultKind::None {
-        *pair.sides[0].faults.borrow_mut().entry(name).or_default() += 1;
-    }
-    pair.wan.set_fault(Some(fault));
-    for _ in 0..BURSTS {
-        pair.sides[0].shared.pace.release(BURST);
-        sleep(fault.length / BURSTS).await;
-    }
-    pair.wan.set_fault(None);
-    pair.note("  the WAN works again");
-}
-
 /// Checks the destination whenever the recovery point of `source` has passed more changes.
 /// Returns only with a violation.
 async fn watch_recovery_point(pair: &Pair, source: usize) -> Result<()> {
@@ -154,7 +144,7 @@ async fn watch_recovery_point(pair: &Pair, source: usize) -> Result<()> {
         {
             let context = || format!("at {}, the recovery point {point} is false", pair.now());
             found.check(pair, horizons).with_context(context)?;
-            pair.recovery_checks.set(pair.recovery_checks.get() + 1);
+            pair.count(RECOVERY_CHECKS, 1);
             checked = horizons;
         }
     }

@@ -1,0 +1,64 @@
+//! The incidents that put the last copy of an object at risk, and the setups in which they happen.
+
+use crate::simulate::selection::Replication;
+
+/// The event that a run is built around.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Incident {
+    /// A side starts from an older snapshot of all its drives.
+    Restore(Remedy),
+    /// A side abandons its second pool.
+    Abandon(Remedy),
+    Rename,
+    Expire,
+}
+
+/// How the operator recovers from a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// The destination has the loss, and gets the objects again. In all other cases, the source
+    /// has the loss.
+    Resend,
+    /// A repair fetches the lost versions.
+    Fetch,
+    /// The standby is promoted, and the primary rejoins.
+    KeepStandby,
+    /// The source continues without the lost objects.
+    KeepSource,
+}
+
+impl Remedy {
+    pub(super) fn losing_side(self) -> usize {
+        usize::from(self == Self::Resend)
+    }
+}
+
+/// The setup and the incident of a kind of run. Consecutive turns cover all its cases.
+pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<Incident>) {
+    use Remedy::{Fetch, KeepSource, KeepStandby, Resend};
+    use Replication::{Mirror, OneWay, Site, TwoWay};
+    let losses = [
+        (Site, KeepSource),
+        (Site, Resend),
+        (OneWay, Fetch),
+        (Site, KeepStandby),
+        (OneWay, Resend),
+        (Mirror, KeepSource),
+        (Mirror, Resend),
+        (TwoWay, Fetch),
+        (TwoWay, Resend),
+        (Site, Fetch),
+    ];
+    let (setup, remedy) = losses[turn % losses.len()];
+    match kind {
+        // A restored primary is read-only, so it cannot fetch.
+        Replication::Restore if (setup, remedy) == (Site, Fetch) => {
+            (Site, Some(Incident::Restore(KeepStandby)))
+        }
+        Replication::Restore => (setup, Some(Incident::Restore(remedy))),
+        Replication::Abandon => (setup, Some(Incident::Abandon(remedy))),
+        Replication::Rename => ([OneWay, Site, Mirror][turn % 3], Some(Incident::Rename)),
+        Replication::Expire => ([Site, Mirror, OneWay][turn % 3], Some(Incident::Expire)),
+        _ => (kind, None),
+    }
+}

@@ -1,0 +1,134 @@
+//! One side loses objects that the other has, and the operator recovers as the manual says
+//! (INV-SITE-6, INV-REPAIR-1, INV-REPAIR-2).
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures::FutureExt as _;
+use http::Method;
+use rand::Rng as _;
+use tokio::time::sleep;
+
+use super::{
+    copies::{ObjectPath, ObjectSizes, TrackedObjects, send},
+    failover,
+    incident::{Incident, Remedy},
+    operator::{self, insist, site_status, wait_caught_up},
+    pair::{Pair, wait_for},
+    waves::run_waves,
+};
+use crate::simulate::selection::Replication;
+
+/// The new keys of each phase.
+const OBJECTS: usize = 6;
+
+/// The operator reacts after this time, in which automatic repairs run.
+const UNATTENDED: Duration = Duration::from_secs(12);
+
+pub(super) async fn run(pair: &Pair, remedy: Remedy) -> Result<()> {
+    let side = remedy.losing_side();
+    let mut objects = TrackedObjects::new(pair);
+    objects.add("old/", OBJECTS).await?;
+    operator::connect(pair).await?;
+    wait_caught_up(pair).await?;
+    pair.source.set(Some(0));
+    if is_restore(pair) {
+        pair.sides[side].take_snapshot().await?;
+    }
+    change_objects(&mut objects).await?;
+    wait_caught_up(pair).await?;
+    lose_objects(&mut objects, side).boxed_local().await?;
+    sleep(UNATTENDED).await;
+    let found = objects.check_last_copies().await?;
+    let mut expected: ObjectSizes = match remedy {
+        Remedy::Resend | Remedy::Fetch => objects.paths.keys().copied().collect(),
+        Remedy::KeepSource => found[0].in_place.clone(),
+        Remedy::KeepStandby => found[1].in_place.clone(),
+    };
+    pair.note("recovery");
+    let recovery = async {
+        recover(pair, remedy).await?;
+        objects.add("recovered/", OBJECTS).await
+    };
+    expected.extend(tokio::try_join!(run_waves(pair, 0), recovery.boxed_local())?.1);
+    wait_caught_up(pair).await?;
+    objects.check_in_place([&expected, &expected]).await
+}
+
+fn is_restore(pair: &Pair) -> bool {
+    matches!(pair.plan.incident, Some(Incident::Restore(_)))
+}
+
+/// Overwrites, deletes and adds keys. A site also gets a new bucket with a locked object.
+async fn change_objects(objects: &mut TrackedObjects<'_>) -> Result<()> {
+    let old: Vec<_> = objects.paths.values().cloned().collect();
+    for path in old {
+        match objects.random.random_range(0..4) {
+            0 => objects.delete(&path).await?,
+            1 => {}
+            _ => objects.put(path, false).await.map(drop)?,
+        }
+    }
+    // A missing bucket reveals a restore by itself, so some runs have none.
+    if objects.pair.is_site() && objects.random.random() {
+        let path = |key: &str| ObjectPath { bucket: "later", key: key.to_owned() };
+        let lock = [("x-amz-bucket-object-lock-enabled", "true".to_owned())];
+        send(objects.pair, Method::PUT, &path(""), &lock, None).await?;
+        objects.put(path("held"), true).await?;
+        objects.put(path("free"), false).await?;
+    }
+    objects.add("new/", OBJECTS).await.map(drop)
+}
+
+/// Causes the loss. In half of the runs, clients write before the sides can reach each other again.
+async fn lose_objects(objects: &mut TrackedObjects<'_>, side: usize) -> Result<()> {
+    let pair = objects.pair;
+    let is_cut: bool = objects.random.random();
+    if is_cut {
+        pair.cut_wan();
+    }
+    if is_restore(pair) {
+        pair.sides[side].restore_snapshot().await?;
+    } else {
+        pair.sides[side].kill_second_pool().await?;
+        insist(pair, side, "v1/pool/abandon", &[("pool", "1")]).await?;
+        pair.sides[side].forget_second_pool().await?;
+    }
+    let found = objects.check_last_copies().await?;
+    pair.count("copy lost", objects.paths.len() - found[side].anywhere.len());
+    if is_cut {
+        objects.add("unsent/", OBJECTS).await?;
+        pair.wan.set_fault(None);
+    }
+    Ok(())
+}
+
+async fn recover(pair: &Pair, remedy: Remedy) -> Result<()> {
+    match (pair.plan.mode, remedy) {
+        (Replication::Site, Remedy::Resend) => Ok(()),
+        (Replication::Site, _) => recover_primary(pair, remedy).await,
+        (Replication::TwoWay, _) | (_, Remedy::Fetch) => operator::restore_unmatched(pair).await,
+        (Replication::OneWay, Remedy::Resend) if !is_restore(pair) => Ok(()),
+        _ => insist(pair, 0, "v1/replication/resync", &[("bucket", pair.buckets()[0])]).await,
+    }
+}
+
+async fn recover_primary(pair: &Pair, remedy: Remedy) -> Result<()> {
+    wait_for("the standby to refuse the primary", async || {
+        let status = site_status(pair, 1, "standby").await?;
+        let problem = status["problem"].as_str().unwrap_or_default();
+        ensure!(problem.contains("site promote --force"), "{status}");
+        Ok(())
+    })
+    .await?;
+    if remedy == Remedy::Fetch {
+        operator::restore_unmatched(pair).await?;
+    }
+    let primary = usize::from(remedy == Remedy::KeepStandby);
+    insist(pair, primary, "v1/site/promote", &[]).await?;
+    pair.source.set(Some(primary));
+    if primary == 1 {
+        failover::rejoin(pair, &Vec::new()).await?;
+    }
+    Ok(())
+}
