@@ -257,3 +257,45 @@ def test_a_standby_refuses_a_recovery_point_in_its_future(tmp_path):
         offset.write_text("+5m")
         wait_for(a, "the clock should be reported", lambda it: "synchronize the clocks" in it["problem"])
         assert all(status(site)["recovery_point_micros"] < time.time() * 1e6 for site in (a, b))
+
+
+def test_a_standby_that_is_paired_again_saves_what_only_it_has(sites):
+    """INV-SITE-4. To the standby, changes that were never sent look like a loss that nobody noticed."""
+    a, b = sites.a, sites.b
+    s3 = a.s3()
+    for bucket in ("gone", "rescue-term-2"):
+        s3.create_bucket(Bucket=bucket)
+    put(a, "equal")
+    for bucket in ("data", "gone"):
+        put(a, "only", b"last copy", bucket)
+    sites.add()
+    a.adminctl("site", "remove", "--yes")
+    put(a, "key", b"second")
+    for bucket in ("data", "gone"):
+        s3.delete_object(Bucket=bucket, Key="only")
+    s3.delete_bucket(Bucket="gone")
+    sites.add()
+    rescue = status(b)["rescue_bucket"]
+    assert bucket_names(b) == {"data", "rescue-term-2", rescue}
+    saved = {key: read(b.s3(), rescue, key) for key in keys_in(b, rescue)}
+    assert saved == {"data/null/key": b"first", "data/null/only": b"last copy", "gone/null/only": b"last copy"}
+    assert versions(b.s3(), "data") == versions(s3, "data")
+    assert "rescue bucket" in a.adminctl("site", "status").stdout
+
+
+@pytest.mark.long
+def test_a_restored_primary_is_still_refused_when_it_is_paired_again(sites):
+    a, b = sites.a, sites.b
+    sites.add()
+    take_snapshot(a)
+    put(a, "newer", b"last copy")
+    wait_caught_up(b)
+    with sites.partition():
+        restore_snapshot(a)
+        a.adminctl("site", "remove", "--yes")
+    with_keys(a, root_keys(b), "site", "add", b.endpoints[0], check=False)
+    wait_for(b, "the loss should be reported", lambda it: "went back in time" in it["problem"])
+    b.adminctl("site", "promote", "--force")
+    a.adminctl("site", "rejoin")
+    wait_caught_up(b)
+    assert read(a.s3(), "data", "newer") == b"last copy"

@@ -68,7 +68,8 @@ pub(super) async fn observe(
         if history.went_back() && role == ClusterRole::Standby && was_primary {
             state.enter(ClusterRole::Demoted, term);
         }
-        state.refuses_primary = state.role == ClusterRole::Standby && history.peer.loss.is_some();
+        state.refuses_primary = state.role == ClusterRole::Standby
+            && (state.needs_rejoin || history.peer.loss.is_some());
         Ok(())
     };
     site.state().change(&follow).await

@@ -18,7 +18,7 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    compare,
+    buckets, compare,
     history::SiteHistory,
     link::{self, LinkRequest, SitePeer},
     local::LocalSite,
@@ -48,6 +48,9 @@ pub struct PairReply {
     /// Whether the standby was empty, so that it has nothing that the primary once lost.
     #[serde(default)]
     is_new: bool,
+    /// Whether the standby first saves the versions that only it has.
+    #[serde(default)]
+    will_rejoin: bool,
 }
 
 /// Pairs this cluster with an empty one, or changes the settings of its pair.
@@ -93,6 +96,11 @@ pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> 
     };
     site.state().change(&store).await?;
     let state = worker::apply_role(site).await?;
+    if reply.will_rejoin {
+        let note = "the standby was paired before, so the versions that only it has go to a rescue \
+                    bucket; see `adminctl site status` there";
+        site.progress.add_notes(state.term, vec![note.to_owned()]).await?;
+    }
     check_way_back(site, &SitePeer::new(site, state).await?).await
 }
 
@@ -173,6 +181,8 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
              site promote --force` at the standby to keep its data",
         ));
     }
+    // Nothing shows whether a primary deleted or lost what it lacks after a time without the pair.
+    let may_have_more = asked.standby.is_none() && !buckets::list(site).await?.is_empty();
     let keys = site.services.users.keys().await?;
     let store = |state: &mut SiteState| {
         if state.revision != before.revision {
@@ -193,13 +203,15 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
             return Err(refused("it is the primary; run `adminctl site status` at both sites"));
         }
         state.enter(role, term);
+        state.needs_rejoin |= may_have_more && role == ClusterRole::Standby;
+        state.refuses_primary |= state.needs_rejoin;
         state.peer_cluster.clone_from(&asked.cluster);
         state.link = asked.link.clone();
         state.set_secret(&asked.secret, keys, &mut |nonce| fill(&*site.random, nonce));
         Ok(())
     };
-    let term = site.state().change(&store).await?.term;
-    Ok(PairReply { cluster: site.config.cluster.clone(), term, is_new })
+    let SiteState { term, needs_rejoin: will_rejoin, .. } = *site.state().change(&store).await?;
+    Ok(PairReply { cluster: site.config.cluster.clone(), term, is_new, will_rejoin })
 }
 
 async fn check_empty(site: &LocalSite) -> Result<(), StoreError> {

@@ -57,6 +57,10 @@ pub async fn answer(site: &LocalSite, body: &[u8]) -> Result<Vec<u8>, StoreError
         LinkRequest::Standby(request) if is_from_primary && state.role == ClusterRole::Standby => {
             if state.refuses_primary {
                 losses::check_primary(losses::current(site, &state).await?.peer.loss.as_ref())?;
+                return Err(refused(
+                    "it has yet to save the versions that only it has; see `adminctl site status` \
+                     there",
+                ));
             }
             let resynced = message.report.as_ref().map_or(0, |report| report.resynced);
             Box::pin(apply(site, &state, &keys, request, resynced)).await?

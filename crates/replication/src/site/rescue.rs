@@ -122,8 +122,7 @@ impl VersionMover<'_> {
             let mut moves = Vec::new();
             for version in &page.versions {
                 if !primary.contains(version).await? {
-                    let object = &version.object;
-                    let hides_primary = object.version.is_null() && primary.has_key(&object.key);
+                    let hides_primary = primary.has_key(&version.object.key);
                     moves.push(Box::pin(self.move_version(version, hides_primary)));
                 }
             }

@@ -13,7 +13,7 @@ use holdfast_engine::{
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
 
-use super::{digest, local::LocalSite, refused};
+use super::{digest, local::LocalSite};
 
 /// Larger objects are copied in parts, because one request copies at most 5 GiB.
 const PART_BYTES: u64 = 16 << 20;
@@ -22,14 +22,13 @@ const PARTS_MAX: u16 = 10_000;
 pub(super) struct RescueBucket<'a> {
     site: &'a LocalSite,
     term: u64,
-    name: String,
-    created: OnceCell<()>,
+    name: OnceCell<String>,
 }
 
 impl<'a> RescueBucket<'a> {
     /// The bucket is created when the first version is saved.
     pub(super) fn new(site: &'a LocalSite, term: u64) -> Self {
-        Self { site, term, name: format!("rescue-term-{term}"), created: OnceCell::new() }
+        Self { site, term, name: OnceCell::new() }
     }
 
     /// Copies a version with its metadata, tags and encryption, but without its ACL and lock.
@@ -39,7 +38,7 @@ impl<'a> RescueBucket<'a> {
         bucket: &str,
         object: &ListedObject,
     ) -> Result<Option<String>, StoreError> {
-        self.created.get_or_try_init(|| self.create()).await?;
+        let name = self.name.get_or_try_init(|| self.create()).await?;
         let prefix = format!("{bucket}/{}/", object.version);
         let is_too_long = prefix.len() + object.key.len() > KEY_BYTES_MAX;
         let short = is_too_long.then(|| format!("{prefix}{}", digest(&object.key)));
@@ -59,7 +58,7 @@ impl<'a> RescueBucket<'a> {
             object.attributes.clone().unwrap_or_default();
         let copy = CopyObject {
             source,
-            bucket: self.name.clone(),
+            bucket: name.clone(),
             key: short.clone().map_or_else(whole, Bytes::from),
             attributes: ObjectAttributes { headers, user, tags, ..ObjectAttributes::default() },
             encryption: object.envelope.as_ref().map(|envelope| match envelope.mode() {
@@ -79,16 +78,22 @@ impl<'a> RescueBucket<'a> {
         Ok(short)
     }
 
-    async fn create(&self) -> Result<(), StoreError> {
-        let Self { site, name, term, .. } = self;
-        match site.store.create_bucket_with(name, "", local_bucket_settings()).await {
-            Ok(_) | Err(StoreError::BucketExists { .. }) => {}
-            Err(error) => return Err(error),
+    /// Returns the first name that no replicated bucket has.
+    async fn create(&self) -> Result<String, StoreError> {
+        let Self { site, term, .. } = self;
+        let mut name = format!("rescue-term-{term}");
+        for next in 2..u32::MAX {
+            match site.store.create_bucket_with(&name, "", local_bucket_settings()).await {
+                Ok(_) | Err(StoreError::BucketExists { .. }) => {}
+                Err(error) => return Err(error),
+            }
+            if site.store.newest_settings(&name).await?.get(SITE_LOCAL).is_some() {
+                break;
+            }
+            name = format!("rescue-term-{term}-{next}");
         }
-        if site.store.newest_settings(name).await?.get(SITE_LOCAL).is_none() {
-            return Err(refused(format!("a client's bucket has the name {name}")));
-        }
-        site.progress.update(*term, &|progress| progress.rescue_bucket.clone_from(name)).await
+        site.progress.update(*term, &|progress| progress.rescue_bucket.clone_from(&name)).await?;
+        Ok(name)
     }
 
     async fn copy_in_parts(&self, copy: CopyObject, size: u64) -> Result<(), StoreError> {

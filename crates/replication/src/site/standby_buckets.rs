@@ -90,7 +90,10 @@ async fn find(
     let found = unless_deleted(site.store.newest_settings(name).await)?;
     let role = found.as_ref().map(|settings| SiteSetting::of(&settings.texts));
     if role == Some(None) {
-        return Err(refused(format!("it has a local bucket {name}; delete that bucket there")));
+        return Err(refused(format!(
+            "it has a local bucket {name}, which may hold the only copy of its objects; use \
+             another name at the primary, or save those objects and delete the local bucket"
+        )));
     }
     let has_role = role.is_none_or(|role| role == state.bucket_role());
     if !has_role || found.as_ref().map(|settings| settings.id) != expected {

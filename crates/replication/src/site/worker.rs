@@ -15,6 +15,7 @@ use super::{
     local::LocalSite,
     losses, message_of, refused, rescue, sending, switch_check, wrong_role,
 };
+use crate::verify::Unmatched;
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
@@ -128,6 +129,9 @@ impl SiteWorker {
         } else if state.role == ClusterRole::Standby {
             let history = losses::current(site, &state).await?;
             losses::check_primary(history.peer.loss.as_ref())?;
+            if state.needs_rejoin && other.sends() {
+                return advance(site, &state, ClusterRole::Rejoining, state.term).await;
+            }
             losses::check_standby(history.loss.as_ref())?;
         }
         Ok(())
@@ -187,7 +191,10 @@ impl SiteWorker {
         }
         site.progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
         if state.needs_resync || lost_at > history.resynced {
-            site.verifier.resync(&state.destination_id()).await?;
+            // Only a standby's loss brings deleted versions back (INV-REPAIR-2).
+            let removes = lost_at > history.resynced && site.drive_losses() == 0;
+            let unmatched = if removes { Unmatched::Remove } else { Unmatched::Report };
+            site.verifier.repair(&state.destination_id(), false, unmatched).await?;
             losses::update(site, state, &|it| it.resynced = it.resynced.max(lost_at)).await?;
             let clear = |stored: &mut SiteState| {
                 stored.needs_resync &= stored.revision != state.revision;

@@ -138,16 +138,13 @@ impl Verifier {
     }
 
     /// Starts a repair from the beginning. The recovery point is unknown until it has ended and
-    /// its changes have arrived. A standby has missed the deletes from before it was paired, so it
-    /// loses its extra versions, unless this cluster has ever lost a set.
+    /// its changes have arrived. It removes nothing.
     ///
     /// # Errors
     /// As [`Self::verify`].
     #[dyn_async]
     pub async fn resync(&self, id: &str) -> Result<JobView, StoreError> {
-        let is_site = self.context.destination(id).await?.kind == DestinationKind::Site;
-        let removes = is_site && self.context.feed.losses() == 0;
-        self.repair(id, false, if removes { Unmatched::Remove } else { Unmatched::Report }).await
+        self.repair(id, false, Unmatched::Report).await
     }
 
     /// As [`Self::resync`]. With `content`, it compares all bytes.

@@ -47,8 +47,10 @@ pub struct SiteState {
     pub promoted_from_micros: Option<u64>,
     /// At the primary, the ID of the job that compares the sites for a switch.
     pub switch_job: Option<String>,
-    /// Whether this standby accepts no changes, because the primary has lost data.
+    /// Whether this standby accepts no changes, because the primary may have lost data.
     pub refuses_primary: bool,
+    /// Whether this standby was paired again, and has yet to save what only it has.
+    pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
     /// For each cluster that this one left as its primary, the last role and term as a link message
@@ -97,6 +99,7 @@ impl SiteState {
     pub fn enter(&mut self, role: ClusterRole, term: u64) {
         self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
         self.refuses_primary &= role == ClusterRole::Standby;
+        self.needs_rejoin &= role == ClusterRole::Standby;
         self.switch_job = None;
         if term != self.term {
             self.needs_resync = false;
