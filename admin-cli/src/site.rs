@@ -43,7 +43,7 @@ pub(crate) enum SiteCommand {
     /// Make this standby the primary, because the primary is lost or unreachable.
     ///
     /// If the standby refuses a primary that has lost data, run this at the site whose data and
-    /// users you want to keep.
+    /// users you want to keep. After `site remove` at a standby, it lets /_health/primary pass.
     Promote {
         /// Accept that changes after the recovery point may be missing.
         #[arg(long)]
@@ -205,7 +205,8 @@ const fn role_of(view: &SiteView) -> &'static str {
 fn describe(view: &SiteView) -> String {
     let role = role_of(view);
     if view.role == ClusterRole::None {
-        return format!("this cluster is {role}; `adminctl site add URL` adds a standby");
+        let first = format!("this cluster is {role}; `adminctl site add URL` adds a standby");
+        return view.notes.iter().fold(first, |text, note| text + "\nnote: " + note);
     }
     let is_writable = view.role.accepts_changes() || view.is_comparing;
     let access = if is_writable { "accepts writes" } else { "read-only" };

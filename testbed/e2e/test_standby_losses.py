@@ -167,6 +167,7 @@ def test_a_replaced_primary_serves_no_client_when_it_starts(sites, is_removed):
     assert_demoted(a, user)
     assert is_primary(b)
     a.adminctl("site", "remove", "--yes")
+    assert not is_primary(a)
     assert read(client(a.endpoints[0], *user), "data", "key") == b"first"
 
 
@@ -299,3 +300,14 @@ def test_a_restored_primary_is_still_refused_when_it_is_paired_again(sites):
     a.adminctl("site", "rejoin")
     wait_caught_up(b)
     assert read(a.s3(), "data", "newer") == b"last copy"
+
+
+def test_a_removed_standby_passes_the_primary_check_only_after_a_promotion(sites):
+    a, b = sites.a, sites.b
+    sites.add()
+    removed = b.adminctl("site", "remove", "--yes")
+    put(b, "independent")
+    assert (is_primary(a), is_primary(b)) == (True, False)
+    assert "site promote --force" in removed.stdout
+    assert b.ask("site", "promote", "--force")["notes"] == []
+    assert is_primary(b)

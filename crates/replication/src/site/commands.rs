@@ -72,7 +72,8 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
 }
 
 /// Makes a standby the primary, without asking the other site. At a primary that has lost data, it
-/// accepts that loss, and the new term makes the standby rejoin.
+/// accepts that loss, and the new term makes the standby rejoin. At a site that left its pair
+/// unpromoted, it lets the health check pass.
 ///
 /// # Errors
 /// When the role does not allow it.
@@ -91,6 +92,10 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         let step = match state.role {
             ClusterRole::Primary | ClusterRole::Demoted if accepts_loss => 2,
             ClusterRole::Primary => return Ok(()),
+            ClusterRole::None | ClusterRole::Leaving if state.term > 0 => {
+                state.left_unpromoted = false;
+                return Ok(());
+            }
             ClusterRole::Standby | ClusterRole::HandingOver => 1,
             ClusterRole::Draining => {
                 return Err(wrong_role(state, "run `adminctl site switch --cancel` instead"));

@@ -53,10 +53,16 @@ impl ProgressDocument {
         history: &SiteHistory,
         destinations: &[String],
     ) -> Result<SiteView, StoreError> {
-        let progress = match state.role {
+        let mut progress = match state.role {
             ClusterRole::None => SiteProgress::default(),
             _ => self.read(state.term).await?,
         };
+        if state.left_unpromoted {
+            let note = "this cluster was not the primary when it left its pair, so it fails \
+                        /_health/primary; to send clients here, stop the other site and run \
+                        `adminctl site promote --force`";
+            progress.notes.insert(note.to_owned());
+        }
         let has_gaps = state.needs_resync
             || history.loss.is_some()
             || (state.role.sends() && history.peer.loss.is_some());

@@ -152,7 +152,9 @@ impl SiteDocument {
     #[dyn_async]
     pub async fn serves_as_primary(&self) -> bool {
         !self.holds_clients()
-            && self.recent().await.is_ok_and(|state| state.role.accepts_changes() && state.term > 0)
+            && self.recent().await.is_ok_and(|state| {
+                state.role.accepts_changes() && state.term > 0 && !state.left_unpromoted
+            })
     }
 
     /// The secret of the link key, if `cluster` is the other site.

@@ -53,6 +53,8 @@ pub struct SiteState {
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
+    /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
+    pub left_unpromoted: bool,
     /// For each cluster that this one left as its primary, the last role and term as a link message
     /// in hexadecimal. A former primary that returns learns from it that it was replaced.
     pub last_messages: BTreeMap<String, String>,
@@ -108,12 +110,15 @@ impl SiteState {
         self.role = role;
         self.term = term;
         self.revision += 1;
+        self.left_unpromoted &= !self.is_paired();
     }
 
     /// Forgets the other site.
     pub fn leave(&mut self) {
         let last_messages = std::mem::take(&mut self.last_messages);
-        *self = Self { term: self.term, revision: self.revision, last_messages, ..Self::default() };
+        let left_unpromoted = !self.role.sends();
+        let Self { term, revision, .. } = *self;
+        *self = Self { term, revision, left_unpromoted, last_messages, ..Self::default() };
         self.enter(ClusterRole::Leaving, self.term);
     }
 
