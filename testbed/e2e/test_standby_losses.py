@@ -311,3 +311,24 @@ def test_a_removed_standby_passes_the_primary_check_only_after_a_promotion(sites
     assert "site promote --force" in removed.stdout
     assert b.ask("site", "promote", "--force")["notes"] == []
     assert is_primary(b)
+
+
+@pytest.mark.long
+def test_a_bucket_is_deleted_only_after_the_writes_to_a_recreated_bucket_have_arrived(sites):
+    a, b = sites.a, sites.b
+    s3 = a.s3()
+    s3.create_bucket(Bucket="target")
+    sites.add()
+    with sites.partition():
+        s3.delete_bucket(Bucket="target")
+        s3.create_bucket(Bucket="target")
+        s3.copy_object(Bucket="target", Key="key", CopySource="data/key")
+        s3.delete_object(Bucket="data", Key="key")
+        s3.delete_bucket(Bucket="data")
+        s3.create_bucket(Bucket="later")
+        wait_for(a, "the outage should be reported", lambda it: "cannot reach" in it["problem"])
+        with sites.partition(b"/target/key"):
+            until("later changes should arrive", lambda: "later" in bucket_names(b))
+            assert read(b.s3(), "data", "key") == b"first"
+    wait_caught_up(b)
+    assert (bucket_names(b), keys_in(b, "target")) == ({"later", "target"}, {"key"})

@@ -25,7 +25,7 @@ pub(super) async fn find_due(
     there: &BTreeMap<String, StandbyBucket>,
     here: &SiteBuckets,
 ) -> Result<BTreeSet<String>, StoreError> {
-    let mut deleted = BTreeMap::new();
+    let mut deleted = BTreeSet::new();
     let mut due = BTreeSet::new();
     for (name, copy) in there {
         let Some(identity) = &copy.identity else {
@@ -37,7 +37,7 @@ pub(super) async fn find_due(
             continue;
         }
         if let Some(micros) = site.state().deletion_time(identity).await? {
-            deleted.insert(name.clone(), micros);
+            deleted.insert((micros, name));
         } else if site.store.level() < ClusterLevel::INTEGRITY {
             // Nodes of the previous release record no deletions.
             due.insert(name.clone());
@@ -50,11 +50,21 @@ pub(super) async fn find_due(
             losses::check_primary(losses::update(site, state, &record).await?.loss.as_ref())?;
         }
     }
-    if !deleted.is_empty() {
-        // The writes to a recreated bucket wait for the deletion, so they must not delay it.
-        let ignored = deleted.keys().cloned().collect();
-        let arrived = site.changes().written_before(&state.destination_id(), &ignored).await?;
-        due.extend(deleted.into_iter().filter(|(_, at)| *at < arrived).map(|(name, _)| name));
+    // The writes to a recreated bucket wait for its deletion, so they delay only later deletions.
+    let mut ignored = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
+    let mut arrived = 0;
+    for (micros, name) in deleted {
+        if arrived == 0 {
+            arrived = site.changes().written_before(&state.destination_id(), &ignored).await?;
+        }
+        if micros >= arrived {
+            break;
+        }
+        due.insert(name.clone());
+        if here.contains_key(name) {
+            ignored.remove(name);
+            arrived = 0;
+        }
     }
     Ok(due)
 }
