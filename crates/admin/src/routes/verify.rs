@@ -3,7 +3,10 @@
 //! returns one. `repair` is `true`, or says what to do with unmatched versions: `restore`, `remove`
 //! or `keep`.
 
-use holdfast_replication::verify::{REPAIR, Unmatched, VERIFY};
+use holdfast_replication::{
+    site::recreate_lost_buckets,
+    verify::{REPAIR, Unmatched, VERIFY},
+};
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
@@ -63,6 +66,9 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
         let is_site = destination.kind == DestinationKind::Site;
         let unmatched =
             chosen.unwrap_or(if is_site { Unmatched::Restore } else { Unmatched::Report });
+        if repairs && is_site && unmatched == Unmatched::Restore {
+            recreate_lost_buckets(admin.local_site()?).await?;
+        }
         jobs.push(match repairs {
             true => verifier.repair(&destination.id, content, unmatched).await?,
             false => verifier.verify(&destination.id, content).await?,

@@ -21,6 +21,7 @@ use super::{
 use crate::verify::SiteCheck;
 
 pub(super) const KMS_KEY: &str = "KMS key";
+const BUCKET_PREFIX: &str = "bucket ";
 
 /// A digest for each thing that the sites share, by a name such as `user alice`.
 type SiteDescription = BTreeMap<String, String>;
@@ -57,6 +58,19 @@ pub(super) async fn differences(
     Ok(names.into_iter().filter_map(difference).collect())
 }
 
+/// The names of the other site's buckets, which even a refusing standby returns.
+pub(super) async fn buckets_there(
+    site: &LocalSite,
+    peer: &SitePeer,
+) -> Result<Vec<String>, StoreError> {
+    let there: SiteDescription = peer.call(site, LinkRequest::Describe).await?;
+    Ok(there
+        .keys()
+        .filter_map(|name| name.strip_prefix(BUCKET_PREFIX))
+        .map(str::to_owned)
+        .collect())
+}
+
 pub(super) async fn describe(site: &LocalSite) -> Result<SiteDescription, StoreError> {
     let users = &site.services.users;
     let mut records = users.newest().await?.records();
@@ -71,7 +85,7 @@ pub(super) async fn describe(site: &LocalSite) -> Result<SiteDescription, StoreE
     for (bucket, settings) in buckets::list(site).await? {
         let mut shared = shared_settings(&settings.texts);
         let identity = shared.remove(SITE_BUCKET).unwrap_or_default();
-        records.push((format!("bucket {bucket}"), identity.into()));
+        records.push((format!("{BUCKET_PREFIX}{bucket}"), identity.into()));
         for (name, text) in shared {
             records.push((format!("setting {name} of bucket {bucket}"), text.into()));
         }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::SealingKeys;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
+use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root};
 use holdfast_services::{destinations::RemoteDestination, site::SiteState, users::fill};
 use holdfast_types::{OperationId, view::ClusterRole};
 use http::Method;
@@ -178,6 +178,13 @@ impl SitePeer {
             }
             Err(error) => Err(failure(error)),
         }
+    }
+
+    /// The location constraint of one of the standby's buckets.
+    pub(super) async fn bucket_location(&self, bucket: &str) -> Result<String, StoreError> {
+        let call = S3Call::new(Method::GET, &format!("/{bucket}")).query("location", "");
+        let xml = Box::pin(self.client.fetch(&call, Bytes::new())).await.map_err(failure)?;
+        Ok(expect_root(&xml, "LocationConstraint").map_err(failure)?.text)
     }
 
     /// The last message in the error of a site that replaced this primary and then left the pair.

@@ -12,7 +12,7 @@ use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 
 use super::{
-    history::{SiteHistory, SiteLoss, SiteReport},
+    history::{LossCause, SiteHistory, SiteLoss, SiteReport},
     local::LocalSite,
     refused,
 };
@@ -78,11 +78,19 @@ pub(super) async fn observe(
 /// Fails with the operator's choices if the primary has this loss.
 pub(super) fn check_primary(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
     let Some(loss) = loss else { return Ok(()) };
+    let steps = if loss.cause == LossCause::Restore {
+        "To recover from the standby, run `adminctl site promote --force` at the standby, and then \
+         `adminctl site rejoin` at the primary. To keep the primary's data and users instead, \
+         promote the primary"
+    } else {
+        "To fetch the lost buckets and objects from the standby, run `adminctl replicate verify \
+         --repair` at the primary, and then `adminctl site promote --force` there. To keep the \
+         standby's data and users instead, promote the standby, and run `adminctl site rejoin` at \
+         the primary"
+    };
     Err(refused(format!(
-        "the primary {}, so the standby refuses its changes. To recover from the standby, run \
-         `adminctl site promote --force` at the standby, and then `adminctl site rejoin` at the \
-         primary. To keep the primary's data and users instead, promote the primary. Either way, \
-         the versions that only the other site has are moved to a rescue bucket",
+        "the primary {}, so the standby refuses its changes. {steps}. Either way, the versions \
+         that only the other site has are moved to a rescue bucket",
         loss.cause.description()
     )))
 }

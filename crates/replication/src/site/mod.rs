@@ -13,6 +13,7 @@
 //! | `history` | the counters by which two sites notice a loss of data |
 //! | `progress` | the stored recovery point, problem and notes |
 //! | `losses` | the consequences of a restore or of lost drives |
+//! | `lost_buckets` | recreating a primary's buckets from the standby |
 //! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
 //! | `removals` | when the standby may delete a bucket |
 //! | `rescue`, `rescue_bucket` | saving the unsent writes of a former primary |
@@ -31,6 +32,7 @@ mod history;
 mod link;
 mod local;
 mod losses;
+mod lost_buckets;
 pub mod pairing;
 mod progress;
 pub mod receiving;
@@ -50,6 +52,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::{
     local::{LocalSite, SealedDocument, SiteConfig},
+    lost_buckets::recreate_lost_buckets,
     startup::start,
     worker::SITE_WORKER,
 };
