@@ -5,6 +5,7 @@
 //! healed (INV-REF-2). The bytes are stored again in three cases:
 //!
 //! - The body is small enough to be stored inside its entry, where a read finds it in one round.
+//!   If it is unreadable, the entry refers to it instead, so that a legal hold can be lifted.
 //! - A copy onto itself needs a new ETag or checksum.
 //! - Some drive lacks bytes and would not notice: the cluster is at its first level, or the write
 //!   is a copy onto itself, which takes a new order.
@@ -213,12 +214,14 @@ impl Rewriting<'_> {
         let entry = &found.candidate.entry;
         let is_inline = entry.parts.is_empty() && rides_inline(&entry.geometry);
         let drives_notice = sums == Sums::Stay && self.has_level(found.candidate.version);
+        let parts = parts_of(entry);
+        let refer =
+            |meta: ObjectMeta| (Draft::record(operation, meta.to_bytes()).with_parts(parts), meta);
         if sums.are_of(old)
             && !is_inline
             && (drives_notice || is_on_every_drive(set, question, &found.candidate).await?)
         {
-            let draft = Draft::record(operation, meta.to_bytes()).with_parts(parts_of(entry));
-            return Ok((draft, meta));
+            return Ok(refer(meta));
         }
         let size = entry.body_len();
         let kind = match sums {
@@ -226,7 +229,10 @@ impl Rewriting<'_> {
             Sums::Stay => None,
             Sums::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };
-        let body = set.open_found(question, found, 0..size).await?;
+        let body = match set.open_found(question, found, 0..size).await {
+            Err(StoreError::BelowQuorum { .. }) if drives_notice => return Ok(refer(meta)),
+            outcome => outcome?,
+        };
         let (key, body) = (&question.route.key, digested(body, kind));
         let received = set.bodies.receive(question.scope, key, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "what is written anew is as long as before");
