@@ -76,9 +76,10 @@ impl ExpiryGuard {
             return times.clone();
         }
         let mut times = Vec::new();
-        for destination in of.destinations() {
+        let ids: Vec<String> = of.destinations().map(|it| it.id.clone()).collect();
+        for id in &ids {
             times.push(match self.progress.get().and_then(Weak::upgrade) {
-                Some(progress) => progress.complete_before(&destination.id).await,
+                Some(progress) => progress.complete_before(id).await,
                 None => None,
             });
         }
@@ -92,7 +93,7 @@ impl ExpiryCheck<'_> {
     /// Whether an expired version must stay.
     pub(crate) fn spares(&self, key: &[u8], entry: &Entry, meta: &ObjectMeta) -> bool {
         let Some((policy, times)) = &self.destinations else { return false };
-        let mut all = policy.destinations().iter().zip(times.iter());
+        let mut all = policy.destinations().zip(times.iter());
         let lacking = all.find(|(it, time)| policy.may_lack(it, **time, key, entry, meta));
         let Some((destination, _)) = lacking else { return false };
         let period = self.guard.clock.wall_micros() / LOG_EVERY_MICROS;

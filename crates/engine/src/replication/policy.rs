@@ -7,6 +7,8 @@
 //! | A forced delete | no | no | yes |
 //! | A replica | only a delete that removed something, or met a lock | yes | yes |
 
+use std::borrow::Cow;
+
 use holdfast_types::{
     BucketId, Entry, EntryKind,
     sabotage::{Bug, planted},
@@ -91,8 +93,15 @@ impl ReplicationPolicy {
         meta.retain_statuses(|id| self.config.destination(id).is_some());
     }
 
-    pub(super) fn destinations(&self) -> &[BucketDestination] {
-        &self.config.destinations
+    /// With the standby, which counts as a mirror of all keys because it has no status either.
+    pub(super) fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
+        let standby = self.site.as_ref().map(|site| BucketDestination {
+            id: site.destination.clone(),
+            mirror: Some(MirrorScope::default()),
+            skips_sse_c: site.skips_sse_c,
+            ..BucketDestination::default()
+        });
+        self.config.destinations.iter().map(Cow::Borrowed).chain(standby.map(Cow::Owned))
     }
 
     /// Whether a version may still have to be sent to a destination, which is complete before

@@ -88,6 +88,19 @@ async fn lifecycle_spares_what_a_mirror_or_a_disabled_rule_has_not_sent() {
     assert!(!source.expire(unsent).await);
 }
 
+/// INV-FEED-6.
+#[tokio::test(start_paused = true)]
+async fn lifecycle_spares_what_the_standby_lacks() {
+    let source = SourceCluster::new("{}").await;
+    source.set("site", r#"{"destination": "site"}"#).await;
+    let sent = source.put("k").await.version;
+    source.sent(1).await;
+    *source.sinks[0].complete_micros.lock() = Some(source.cluster.clock.wall_micros());
+    let unsent = source.put("k").await.version;
+    assert!(source.expire(sent).await);
+    assert!(!source.expire(unsent).await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn mirrors_and_sites_get_expirations_and_a_standby_sends_nothing() {
     let mirrors = r#"{"destinations": [
