@@ -62,6 +62,16 @@ pub(crate) enum ReplicateCommand {
         /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
         destination: Option<String>,
     },
+    /// Let deletes pass versions that keep failing.
+    ///
+    /// If such a version came from a rename, the destination loses the object's old name too.
+    Unblock {
+        /// The destination's ID.
+        destination: String,
+        /// The failing keys at the source. Later writes to them hold back deletes again.
+        #[arg(value_name = "BUCKET/PREFIX")]
+        path: String,
+    },
     /// Remove a destination with its rules and its backlog. Its objects stay.
     Remove {
         /// The source bucket.
@@ -104,6 +114,10 @@ pub(crate) async fn run(
         ReplicateCommand::Resync { bucket, destination } => {
             let query = selection(bucket, destination.as_deref());
             client.post("/_admin/v1/replication/resync", &query).await
+        }
+        ReplicateCommand::Unblock { destination, path } => {
+            let query = [("destination", destination.as_str()), ("path", path.as_str())];
+            client.post("/_admin/v1/replication/unblock", &query).await
         }
         ReplicateCommand::Remove { bucket, destination, yes } => {
             if !yes {

@@ -67,8 +67,7 @@ fn details(view: &DestinationView) -> Vec<String> {
     let keys = view.failing_keys.iter();
     let keys =
         keys.map(|FailingKeyView { bucket, key, error, .. }| format!("{bucket}/{key}: {error}"));
-    let is_held = view.waiting > 0 && !view.failing_keys.is_empty();
-    let effect = is_held.then(|| "deletes wait until all earlier writes have arrived".to_owned());
+    let effect = Some(view.blocking_write.clone()).filter(|text| !text.is_empty());
     present.map(|(label, text)| format!("{label}: {text}")).chain(keys).chain(effect).collect()
 }
 

@@ -206,6 +206,7 @@ const PATHS: &[(&str, &str)] = &[
     ("replication/writers", "admin:GetBucketTarget"),
     ("replication/allow", "admin:SetBucketTarget"),
     ("replication/resync", "admin:SetBucketTarget"),
+    ("replication/unblock", "admin:SetBucketTarget"),
     ("replication/remove", "admin:SetBucketTarget"),
     ("events", "admin:ServerInfo"),
     ("events/remove", "admin:ConfigUpdate"),

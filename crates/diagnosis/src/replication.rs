@@ -13,7 +13,11 @@ pub(crate) fn find(view: &DestinationView) -> Option<Problem> {
     let source = if bucket.is_empty() { "all buckets" } else { bucket };
     let report = |what: String| {
         let what = format!("the replication of {source} to {url} {what}");
-        problem(Area::Replication, what, "`adminctl replicate status` shows the details")
+        let details = "`adminctl replicate status` shows the details";
+        match view.blocking_write.as_str() {
+            "" => problem(Area::Replication, what, details),
+            blocking => problem(Area::Replication, what, format!("{details}; {blocking}")),
+        }
     };
     if !error.is_empty() {
         return Some(report(format!("fails ({error})")));

@@ -7,12 +7,14 @@
 //! | module | holds |
 //! |---|---|
 //! | `add` | adding or changing a destination, with its rule |
+//! | `blocking` | the write that holds back its deletes |
 //! | `overlap` | checking that it does not write another destination's keys |
 //! | `probe` | checking that a destination works |
 //! | `status` | the backlog, recovery point and counters |
 //! | `writers` | the keys that may replicate into a bucket |
 
 pub(crate) mod add;
+pub(crate) mod blocking;
 mod overlap;
 mod probe;
 mod status;

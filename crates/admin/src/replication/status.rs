@@ -12,7 +12,7 @@ use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuestion};
 
-use super::{changes, is_bucket_deleted};
+use super::{blocking, changes, is_bucket_deleted};
 use crate::operations::Admin;
 
 /// Each destination takes a few scans of every set.
@@ -67,6 +67,10 @@ pub(super) async fn status_within(
                 add_counters(sum, part);
             }
         }
+    }
+    for view in &mut views {
+        let blocking = Box::pin(blocking::describe(admin, view)).await;
+        view.blocking_write = blocking.unwrap_or_default();
     }
     Ok(views)
 }

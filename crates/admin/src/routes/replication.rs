@@ -6,6 +6,7 @@
 //! | `GET /_admin/v1/replication/writers?bucket=` | a list of access keys |
 //! | `POST /_admin/v1/replication/allow?bucket=&access_key=&revoke=` | text |
 //! | `POST /_admin/v1/replication/resync?bucket=&destination=`, `/remove` | text |
+//! | `POST /_admin/v1/replication/unblock?destination=&path=` | text |
 //! | `POST /minio/admin/holdfast/v1/replication/add`, with a `DestinationRequest` | its view |
 
 use holdfast_s3_gateway::admin::{
@@ -16,7 +17,7 @@ use http::{Method, Response};
 
 use crate::{
     operations::Admin,
-    replication::{add, discard, select, status, writers},
+    replication::{add, blocking, discard, select, status, writers},
     response::{json, text},
 };
 
@@ -49,6 +50,10 @@ pub(crate) async fn answer(
             })
         }
         ("POST", "replication/resync") => text(resync(admin, bucket()?, which).await?),
+        ("POST", "replication/unblock") => {
+            let id = request.required("destination")?;
+            text(blocking::unblock(admin, id, request.required("path")?).await?)
+        }
         ("POST", "replication/remove") => text(remove(admin, bucket()?, which).await?),
         _ => return Err(not_implemented("this method on an admin API path")),
     })

@@ -29,7 +29,8 @@ import { poll, showPage } from "../router.js";
  * @typedef {{recovery_point_micros: number | null, lag_seconds: number | null}} Progress
  * @typedef {Progress & {id: string, kind: string, bucket: string, url: string, is_used: boolean,
  *   waiting: number, has_more_waiting: boolean, unknown_reason: string, resync: string,
- *   error: string, failing_keys: {bucket: string, key: string, error: string}[]}} Destination
+ *   error: string, blocking_write: string,
+ *   failing_keys: {bucket: string, key: string, error: string}[]}} Destination
  * @typedef {Progress & {role: string, term: number, peer: string[], problem: string,
  *   notes: string[], stopped_destinations: string[]}} Site
  */
@@ -210,5 +211,7 @@ function failingKeys(destinations) {
     ["Key", "grow"],
     ["Destination", "wide"],
   ];
-  return rows.length > 0 && section("Failing keys", null, table(columns, rows));
+  const blocked = destinations.filter((it) => it.blocking_write);
+  const notes = blocked.map((it) => h("p", {}, sentence(it.blocking_write)));
+  return rows.length > 0 && section("Failing keys", null, [table(columns, rows), notes]);
 }

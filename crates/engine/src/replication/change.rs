@@ -49,7 +49,7 @@ pub struct VersionChange {
     pub is_delete_marker: bool,
     /// The last lock, times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
-    /// When a sender found that the version was deleted before it had arrived, or 0.
+    /// When a sender found that the version was deleted or unblocked before it had arrived, or 0.
     pub gone_micros: u64,
 }
 

@@ -96,7 +96,12 @@ async fn unless_refused(
     sending: BoxFuture<'_, SendResult<Arrival>>,
 ) -> SendResult<Arrival> {
     let ChangeTransfer { client, destination, change, .. } = transfer;
-    if !misreads_key(client, destination, &String::from_utf8_lossy(&change.key)).await? {
+    let is_misread = misreads_key(client, destination, &String::from_utf8_lossy(&change.key)).await;
+    if is_misread.is_err() {
+        // A deleted version must not hold back deletes.
+        transfer.read_for_sending().await?;
+    }
+    if !is_misread? {
         let outcome = sending.await;
         let is_bad_request = outcome.as_ref().is_err_and(|error| error.status() == Some(400));
         if !(is_bad_request && refuses_key(client, transfer.key_call(Method::GET)).await?) {

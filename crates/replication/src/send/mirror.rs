@@ -33,13 +33,18 @@ use crate::{
 const FIRST_PAGE_VERSIONS: usize = 4;
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
-    let found = transfer.head(transfer.key_call(Method::HEAD)).await?;
+    let found = transfer.head(transfer.key_call(Method::HEAD)).await;
     let mut state = transfer.read_for_sending().await?;
     if transfer.change.kind != ChangeKind::Removed {
         state = Box::pin(behind_markers(transfer, state)).await?;
     }
     let is_bucket_gone = matches!(state, SourceState::BucketGone);
     let sent = current_object(state);
+    if sent.is_none() && transfer.keeps_deleted() {
+        return Ok(Arrival::Current);
+    }
+    // A failed HEAD counts only now, so that a deleted object holds back no deletes.
+    let found = found?;
     if let Some(found) = &found
         && !may_replace(transfer, found, sent.as_ref())?
     {

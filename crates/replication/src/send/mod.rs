@@ -175,12 +175,12 @@ impl Replicator {
     ) -> SendOutcome {
         let now = self.context.clock.wall_micros();
         let is_recent = now < change.time_micros + RACE_MICROS_MAX;
+        let as_delete = || {
+            SendOutcome::Replaced(Box::new(VersionChange { gone_micros: now, ..change.clone() }))
+        };
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
-            SendError::Gone => {
-                let gone = VersionChange { gone_micros: now, ..change.clone() };
-                return SendOutcome::Replaced(Box::new(gone));
-            }
+            SendError::Gone => return as_delete(),
             SendError::KeyBusy => return SendOutcome::Failed,
             _ if error.is_race() && is_recent => return SendOutcome::Failed,
             SendError::LockConflict(_) => SendOutcome::Done,
@@ -203,8 +203,17 @@ impl Replicator {
         }
         let failing = Some(change).filter(|_| outcome != SendOutcome::Unavailable);
         counters.count_failure(failing, error.to_string(), now);
-        outcome
+        if !is_dropped && is_unblocked(destination, change) { as_delete() } else { outcome }
     }
+}
+
+/// Whether this is a write that the operator lets deletes pass. It is then retried among them.
+fn is_unblocked(destination: &RemoteDestination, change: &VersionChange) -> bool {
+    let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));
+    let mut unblocked = destination.unblocked.iter();
+    change.deleted_micros().is_none()
+        && unblocked
+            .any(|(start, micros)| path.starts_with(start) && change.order.micros() < *micros)
 }
 
 #[dyn_async]

@@ -3,6 +3,8 @@
 
 mod registry;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::registry::DestinationRegistry;
@@ -73,6 +75,8 @@ pub struct RemoteDestination {
     pub remote_bucket_id: String,
     /// When it was added, in microseconds since the Unix epoch.
     pub created_micros: u64,
+    /// By `BUCKET/PREFIX`, the time before which failing versions hold back no deletes.
+    pub unblocked: BTreeMap<String, u64>,
 }
 
 impl RemoteDestination {

@@ -199,6 +199,19 @@ impl ChangeFeed {
         Ok(changes)
     }
 
+    /// The oldest unsent write, for which all later deletes wait (INV-FEED-5).
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn oldest_write(
+        &self,
+        destination: &str,
+    ) -> Result<Option<VersionChange>, StoreError> {
+        let firsts = self.ranges(destination).into_iter().map(first_write_in);
+        Ok(try_join_all(firsts).await?.into_iter().flatten().min_by_key(|it| it.time_micros))
+    }
+
     /// Discards the changes that wait for a destination, and returns about how many.
     ///
     /// # Errors
@@ -255,6 +268,27 @@ async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, St
         }
     }
     Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })
+}
+
+/// Gives up after as many deletes as a status counts.
+async fn first_write_in(
+    (set, range): (&Set, RecordRange),
+) -> Result<Option<VersionChange>, StoreError> {
+    let mut deletes = 0;
+    let mut next = Some(range);
+    while let Some(range) = next.take_if(|_| deletes < COUNTED_CHANGES_MAX) {
+        let (records, rest) = range.records(set, PAGE_KEYS_MAX).await?;
+        next = rest;
+        for record in &records {
+            for change in changes_in(record)? {
+                if change.deleted_micros().is_none() {
+                    return Ok(Some(change));
+                }
+                deletes += 1;
+            }
+        }
+    }
+    Ok(None)
 }
 
 fn changes_in(record: &FeedRecord) -> Result<Vec<VersionChange>, StoreError> {

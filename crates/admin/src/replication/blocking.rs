@@ -1,0 +1,59 @@
+//! The write that holds back a destination's deletes (INV-FEED-5), and the operator's way past it.
+
+use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
+use holdfast_services::destinations::RemoteDestination;
+use holdfast_types::{
+    ClusterLevel,
+    view::{DestinationView, NodeQuestion},
+};
+
+use super::changes;
+use crate::operations::Admin;
+
+/// While nothing fails, only a write that has waited this long is named.
+const SLOW_SECONDS: u64 = 300;
+
+/// Names the oldest unsent write and the ways out, if the destination fails or is slow. A feed that
+/// cannot be read is reported with the recovery point.
+pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<String> {
+    let is_failing = !view.error.is_empty() || !view.failing_keys.is_empty();
+    if view.waiting == 0 || !(is_failing || view.oldest_seconds >= SLOW_SECONDS) {
+        return None;
+    }
+    let write = changes(admin).ok()?.oldest_write(&view.id).await.ok()??;
+    let path = format!("{}/{}", write.bucket, String::from_utf8_lossy(&write.key));
+    Some(format!(
+        "later deletes wait for {path} (version {}); if it can never arrive, run `adminctl \
+         replicate unblock {} '{}'`, or delete that version",
+        write.version,
+        view.id,
+        path.replace('\'', r"'\''")
+    ))
+}
+
+/// Lets deletes pass those of the present versions under `path` that fail.
+pub(crate) async fn unblock(admin: &Admin, id: &str, path: &str) -> AdminResult<String> {
+    admin.store.require_level(ClusterLevel::INTEGRITY, "unblocking deletes").await?;
+    admin.destinations.refresh().await?;
+    let wrong = |message: String| invalid("InvalidArgument", message);
+    let stored = admin.destinations.get(id).ok_or_else(|| {
+        wrong(format!("no destination has the ID {id}; see `adminctl replicate list`"))
+    })?;
+    let url = stored.url();
+    let bucket = path.split_once('/').map(|(bucket, _)| bucket);
+    let bucket = bucket.filter(|name| stored.bucket.is_empty() || stored.bucket == *name);
+    let bucket = bucket.ok_or_else(|| {
+        wrong(format!("{path} is not sent to {url}; name the source as BUCKET/PREFIX"))
+    })?;
+    admin.look_for(bucket).await?;
+    let mut destination = RemoteDestination::clone(&stored);
+    destination.unblocked.retain(|other, _| !other.starts_with(path));
+    destination.unblocked.insert(path.to_owned(), admin.clock.wall_micros());
+    admin.destinations.insert(&destination).await?;
+    admin.said_by_all(&NodeQuestion::Destinations).await;
+    tracing::warn!(%url, path, "deletes no longer wait for failing writes");
+    Ok(format!(
+        "deletes for {url} no longer wait for the present versions under {path} that fail; these \
+         are still retried, and hold back the recovery point"
+    ))
+}
