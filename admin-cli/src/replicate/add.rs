@@ -26,6 +26,9 @@ pub(crate) struct MirrorArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     delete: Option<bool>,
+    /// Treat the objects that another bucket or cluster has mirrored there so far as this one's.
+    #[arg(long)]
+    take_over: bool,
 }
 
 #[derive(clap::Args)]
@@ -77,6 +80,10 @@ pub(super) async fn mirror(
     let mut request = args.destination.request()?;
     request["mirror"] = json!(true);
     request["deletes"] = json!(args.delete);
+    // The previous release refuses this field.
+    if args.take_over {
+        request["take_over"] = json!(true);
+    }
     send(client, &request, json).await
 }
 

@@ -26,7 +26,7 @@ const EXCLUSIONS: [(&str, &str); 7] = [
 ];
 
 /// The counters of problems, and their fixes.
-const FIXES: [(&str, &str); 9] = [
+const FIXES: [(&str, &str); 10] = [
     ("stalled_backlog", "The backlog does not shrink; see `adminctl replicate status`."),
     ("missing", "--repair sends missing versions."),
     (
@@ -38,6 +38,7 @@ const FIXES: [(&str, &str); 9] = [
     ("unstorable", "Rename keys that the destination cannot store, and do so only at the source."),
     ("different", "If --repair leaves a different version, delete that copy and repair again."),
     ("extra", "For extra versions that came from the source, see --unmatched in the help."),
+    ("later", "Fetch later objects with --repair --unmatched restore, or delete them there."),
     ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),
 ];
 
@@ -55,8 +56,9 @@ pub(crate) struct VerifyArgs {
     #[arg(long)]
     repair: bool,
     /// What to do with versions that one side has deleted or lost: copy them back to that side,
-    /// remove those that only the destination has, or accept the difference. Mirrors ignore it.
-    #[arg(long, requires = "repair", value_parser = ["restore", "remove", "keep"])]
+    /// remove those that only the destination has, or accept the difference. `restore-all` also
+    /// fetches those whose deletion is not replicated. Nothing is removed from a mirror.
+    #[arg(long, requires = "repair", value_parser = ["restore", "restore-all", "remove", "keep"])]
     unmatched: Option<String>,
 }
 

@@ -2,36 +2,125 @@
 //!
 //! The value is the original's order in 16 hex digits, a dash, and a digest of its size, ETag,
 //! headers and user metadata. Tags are left out, because they change without a new copy.
-//! From cluster level 5 on, another dash and a hash of the source bucket's name follow.
+//! From cluster level 5 on, these fields follow, each after a dash:
+//!
+//! | index | holds |
+//! |---|---|
+//! | 2 | a hash of the source: its cluster and the name of its bucket |
+//! | 3, 4 | a hash of the key, and one of the size |
+//! | 5 | a hash of the body's MD5, if that is known |
+//! | 6 | `s` for SSE-S3, `k` for SSE-KMS, or `p` for plain |
 
 use std::collections::BTreeMap;
 
-use holdfast_engine::attributes::ObjectAttributes;
+use holdfast_engine::{
+    api::Sse, attributes::ObjectAttributes, meta::Mode, replication::LocalVersion,
+    settings::BucketSettings,
+};
+use holdfast_services::destinations::RemoteDestination;
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::HybridTime;
 use http::{HeaderMap, header::CONTENT_LENGTH};
 
 pub(crate) const SOURCE_HEADER: &str = "x-amz-meta-holdfast-source";
 
+/// The bucket setting with the ID of the cluster that first mirrored the bucket. A standby gets it
+/// too, and so can continue the mirror.
+pub(crate) const MIRROR_CLUSTER: &str = "mirror-cluster";
+
 /// The value counts against the mirror's limit for user metadata, so it is short.
 const DIGEST_DIGITS: usize = 24;
+const HASH_DIGITS: usize = 8;
 
-const BUCKET_DIGITS: usize = 8;
-
-pub(crate) fn source_value(
-    bucket: Option<&str>,
-    order: HybridTime,
-    size: u64,
-    etag: &str,
-    attributes: &ObjectAttributes,
-) -> String {
-    let bucket = bucket.map(|name| format!("-{}", bucket_hash(name))).unwrap_or_default();
-    format!("{:016x}-{}{bucket}", order.0, digest(size, etag, attributes))
+/// Where an object at a mirror came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CopyOrigin {
+    /// The source's object of this order under the same key.
+    Own(HybridTime),
+    /// An object of this order. The copy is from before level 5, and names no source or key.
+    Unnamed(HybridTime),
+    /// Another bucket or cluster.
+    OtherSource,
+    /// A client of the mirror wrote it, or copied it from another key.
+    Client,
 }
 
-/// Whether the response to a HEAD shows a copy from another bucket than this one.
-pub(crate) fn is_of_other_bucket(headers: &HeaderMap, bucket: &str) -> bool {
-    field(headers, 2).is_some_and(|found| found != bucket_hash(bucket))
+impl CopyOrigin {
+    /// The original's order, unless that is known to be another key or bucket.
+    pub(crate) const fn order(self) -> Option<HybridTime> {
+        match self {
+            Self::Own(order) | Self::Unnamed(order) => Some(order),
+            Self::OtherSource | Self::Client => None,
+        }
+    }
+}
+
+/// A bucket as its mirror's objects name it.
+pub(crate) struct MirrorSource {
+    hash: String,
+    taken_over_micros: u64,
+}
+
+impl MirrorSource {
+    /// `settings` is `None` if the bucket was deleted.
+    pub(crate) fn new(
+        own_cluster: &str,
+        destination: &RemoteDestination,
+        settings: Option<&BucketSettings>,
+    ) -> Self {
+        let cluster = settings.and_then(|it| it.get(MIRROR_CLUSTER)).unwrap_or(own_cluster);
+        Self {
+            hash: short_hash(format!("{cluster}/{}", destination.bucket)),
+            taken_over_micros: destination.taken_over_micros,
+        }
+    }
+
+    /// The fields that follow [`source_value`] from level 5 on.
+    pub(crate) fn suffix(&self, key: &[u8], state: &LocalVersion, md5: Option<String>) -> String {
+        let size = short_hash(state.meta.size.to_string());
+        let md5 = md5.map(short_hash).unwrap_or_default();
+        let mode = match state.meta.envelope() {
+            Some(envelope) if envelope.mode() == Mode::Kms => 'k',
+            Some(_) => 's',
+            None => 'p',
+        };
+        format!("-{}-{}-{size}-{md5}-{mode}", self.hash, short_hash(key))
+    }
+
+    /// Reads the response to a HEAD of the copy of `key`.
+    pub(crate) fn origin(&self, headers: &HeaderMap, key: &[u8]) -> CopyOrigin {
+        let Some(order) = recorded_order(headers) else { return CopyOrigin::Client };
+        let Some(source) = field(headers, 2) else { return CopyOrigin::Unnamed(order) };
+        if source != self.hash && order.micros() >= self.taken_over_micros {
+            CopyOrigin::OtherSource
+        } else if field(headers, 3).is_some_and(|found| found == short_hash(key)) {
+            CopyOrigin::Own(order)
+        } else {
+            CopyOrigin::Client
+        }
+    }
+}
+
+pub(crate) fn source_value(state: &LocalVersion, attributes: &ObjectAttributes) -> String {
+    format!("{:016x}-{}", state.order.0, digest(state.meta.size, &state.meta.etag, attributes))
+}
+
+/// Whether the size or MD5 that a mirror reports is not the one that was sent.
+pub(crate) fn is_altered(headers: &HeaderMap, size: Option<u64>, md5: Option<&str>) -> bool {
+    let differs = |index: usize, found: &str| {
+        field(headers, index).is_some_and(|sent| !sent.is_empty() && sent != short_hash(found))
+    };
+    size.is_some_and(|size| differs(4, &size.to_string()))
+        || md5.is_some_and(|md5| differs(5, &md5.to_ascii_lowercase()))
+}
+
+/// The original's encryption mode, with the default key.
+pub(crate) fn recorded_encryption(headers: &HeaderMap) -> Option<Sse> {
+    match field(headers, 6)? {
+        "s" => Some(Sse::S3),
+        "k" => Some(Sse::Kms { key_id: None, context: String::new() }),
+        _ => None,
+    }
 }
 
 /// The original's order, from the response to a HEAD.
@@ -60,9 +149,8 @@ fn field(headers: &HeaderMap, index: usize) -> Option<&str> {
     headers.get(SOURCE_HEADER)?.to_str().ok()?.split('-').nth(index)
 }
 
-/// Unlike its ID, a bucket's name stays the same after a restore or a switch of sites.
-fn bucket_hash(name: &str) -> String {
-    sha256_hex(name.as_bytes())[..BUCKET_DIGITS].to_owned()
+fn short_hash(value: impl AsRef<[u8]>) -> String {
+    sha256_hex(value.as_ref())[..HASH_DIGITS].to_owned()
 }
 
 fn digest(size: u64, etag: &str, attributes: &ObjectAttributes) -> String {

@@ -146,13 +146,19 @@ impl Process {
     /// Starts to send changes to the destinations.
     fn start_replication(
         &self,
+        config: &GatewayConfig,
         engine: &Engine,
         services: &Services,
     ) -> (Arc<DestinationMonitor>, Arc<Replicator>) {
         let Services { store, destinations, .. } = services;
         let changes = engine.feed.changes();
-        let replicator =
-            Replicator::start(store.clone(), changes, destinations.clone(), self.clock.clone());
+        let replicator = Replicator::start(
+            config.deployment_id.clone(),
+            store.clone(),
+            changes,
+            destinations.clone(),
+            self.clock.clone(),
+        );
         let monitor =
             DestinationMonitor::new(destinations.clone(), replicator.clone(), self.clock.clone());
         (monitor, replicator)
@@ -254,7 +260,7 @@ impl Process {
         self.join_cluster(&node, pools);
         let services = self.start_services(&config, engine, &node);
         let gateway = service(services.clone(), config.clone());
-        let (destinations, replicator) = self.start_replication(engine, &services);
+        let (destinations, replicator) = self.start_replication(&config, engine, &services);
         let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
             began_at: MetricSources::began_at(self.clock.as_ref()),

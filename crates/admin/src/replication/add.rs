@@ -38,6 +38,8 @@ pub(crate) struct DestinationRequest {
     pub(crate) prefix: Option<String>,
     /// For a mirror.
     pub(crate) deletes: Option<bool>,
+    /// Whether a mirror treats the present copies from other sources as its own.
+    pub(crate) take_over: bool,
     /// For a rule.
     pub(crate) no_deletes: Option<bool>,
     /// The ID of the destination to change, if its address may be new.
@@ -57,6 +59,9 @@ pub(crate) async fn add(
     if !request.remote_prefix.is_empty() {
         admin.store.require_level(ClusterLevel::INTEGRITY, "a mirror with a prefix").await?;
     }
+    if request.take_over {
+        admin.store.require_level(ClusterLevel::INTEGRITY, "taking over a mirror").await?;
+    }
     let bucket = &request.bucket;
     let settings = admin.store.settings(bucket).await?;
     if settings.is_importing() {
@@ -69,7 +74,10 @@ pub(crate) async fn add(
              use `adminctl replicate mirror`"
         )));
     }
-    let (old, new) = describe(admin, request, &settings).await?;
+    let (old, mut new) = describe(admin, request, &settings).await?;
+    if request.take_over {
+        new.taken_over_micros = admin.clock.wall_micros();
+    }
     // The recovery point says nothing about another bucket, even if this command is interrupted.
     let has_moved = old.as_ref().is_some_and(|old| {
         old.remote_bucket_id != new.remote_bucket_id || !old.has_same_buckets(&new)

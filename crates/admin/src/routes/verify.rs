@@ -1,7 +1,7 @@
 //! `/_admin/v1/replication/verify`. A `POST` with `bucket`, `destination`, `content` and `repair`,
 //! which are all optional, starts a job for each destination and returns them. A `GET` with `id`
-//! returns one. `repair` is `true`, or says what to do with unmatched versions: `restore`, `remove`
-//! or `keep`.
+//! returns one. `repair` is `true`, or says what to do with unmatched versions: `restore`,
+//! `restore-all`, `remove` or `keep`.
 
 use holdfast_replication::{
     site::recreate_lost_buckets,
@@ -54,7 +54,7 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
     for destination in &destinations {
         let action = match chosen {
             _ if destination.kind == DestinationKind::Site => continue,
-            Some(Unmatched::Restore) => "s3:ReplicateObject",
+            Some(Unmatched::Restore | Unmatched::RestoreAll) => "s3:ReplicateObject",
             Some(Unmatched::Remove) => "s3:ReplicateDelete",
             _ => continue,
         };

@@ -165,7 +165,7 @@ fn is_extended(old: Retention, new: Option<Retention>) -> bool {
     new.is_some_and(|new| new.mode == old.mode && new.until_micros >= old.until_micros)
 }
 
-fn lock_in(found: &HeaderMap) -> ObjectLock {
+pub(crate) fn lock_in(found: &HeaderMap) -> ObjectLock {
     let until = humantime::parse_rfc3339(text(found, UNTIL)).ok();
     let until = until.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let mode = RetentionMode::named(&text(found, MODE).to_ascii_uppercase());

@@ -4,6 +4,7 @@
 //! A mirror without deletes follows the newest object instead, and never returns to an older one.
 
 use holdfast_engine::{
+    StoreError,
     api::{ListObjects, ListVersions},
     attributes::ObjectAttributes,
     replication::{ChangeKind, LocalVersion},
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     client::first_key_call,
     mirror_state::{
-        SOURCE_HEADER, is_bare_directory, is_copy_of, is_of_other_bucket, recorded_order,
+        CopyOrigin, MirrorSource, SOURCE_HEADER, is_bare_directory, is_copy_of, recorded_order,
         source_value,
     },
 };
@@ -45,13 +46,14 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     }
     // A failed HEAD counts only now, so that a deleted object holds back no deletes.
     let found = found?;
-    if let Some(found) = &found
-        && !may_replace(transfer, found, sent.as_ref())?
+    let source = Box::pin(source_of(transfer)).await?;
+    if let Some(origin) = found.as_ref().map(|found| source.origin(found, &transfer.change.key))
+        && !Box::pin(may_replace(transfer, origin, sent.as_ref())).await?
     {
         return Ok(Arrival::Current);
     }
     let has_written = match &sent {
-        Some(state) => Box::pin(copy(transfer, state, found)).await?,
+        Some(state) => Box::pin(copy(transfer, &source, state, found)).await?,
         None => Box::pin(delete(transfer, found, is_bucket_gone)).await?,
     };
     if !has_written {
@@ -61,7 +63,10 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     Ok(match (sent, current_object(Box::pin(behind_markers(transfer, state)).await?)) {
         (None, Some(now)) => transfer.overtaken(ChangeKind::Written, &now),
         (Some(sent), None) => transfer.overtaken(ChangeKind::Removed, &sent),
-        (Some(sent), Some(now)) if now.order != sent.order => {
+        (Some(sent), Some(now)) if now.order < sent.order => {
+            transfer.overtaken(ChangeKind::Removed, &sent)
+        }
+        (Some(sent), Some(now)) if now.order > sent.order => {
             transfer.overtaken(ChangeKind::Written, &now)
         }
         (Some(sent), Some(now)) if now.meta.tags != sent.meta.tags => {
@@ -71,36 +76,52 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     })
 }
 
+async fn source_of(transfer: &ChangeTransfer<'_>) -> SendResult<MirrorSource> {
+    let settings = match transfer.context.store.known_settings(&transfer.change.bucket).await {
+        Err(StoreError::NoSuchBucket { .. }) => None,
+        settings => Some(settings?),
+    };
+    Ok(MirrorSource::new(&transfer.context.cluster, transfer.destination, settings.as_deref()))
+}
+
 /// Whether the mirror's object may be overwritten with `state`, or else deleted.
-fn may_replace(
+async fn may_replace(
     transfer: &ChangeTransfer<'_>,
-    found: &HeaderMap,
+    origin: CopyOrigin,
     state: Option<&LocalVersion>,
 ) -> SendResult<bool> {
     let change = transfer.change;
-    if is_of_other_bucket(found, &change.bucket) {
-        let Some(LocalVersion { meta, .. }) = state else { return Ok(false) };
-        // An equal object changes its source, so that a bucket can move to a new name.
-        if is_copy_of(found, meta.size, &meta.etag, &meta.clone().into()) {
-            return Ok(true);
-        }
-        return Err(SendError::invalid(
-            "the mirror has another bucket's object under this key; give each mirror its own \
-             prefix, or delete that object there",
-        ));
+    if origin == CopyOrigin::OtherSource {
+        let why = "the mirror has another bucket's or cluster's object under this key; give each \
+                   mirror its own prefix, or repeat `adminctl replicate mirror` with --take-over \
+                   if this bucket replaces that one";
+        return if state.is_some() { Err(SendError::invalid(why)) } else { Ok(false) };
     }
     // An order in the future comes from a wrong clock, and must not keep later writes out.
     let is_deleted = |order: &HybridTime| {
         state.is_none_or(|state| state.order < *order)
             && order.micros() <= transfer.now_micros() + CLOCK_SKEW_MICROS_MAX
     };
-    let Some(order) = recorded_order(found).filter(is_deleted) else { return Ok(true) };
-    if transfer.keeps_deleted() {
+    let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
+    // The delete of a later object has its own change. Without one, the source has lost the object.
+    if transfer.keeps_deleted() || order > change.order || may_be_lost(transfer, order).await? {
         return Ok(false);
     }
-    // A later delete than this change has not waited for its earlier writes yet (INV-FEED-5).
-    let is_covered = order <= change.order || order.micros() <= change.gone_micros;
-    if is_covered && change.deleted_micros().is_some() { Ok(true) } else { Err(SendError::Gone) }
+    // The delete must wait for its earlier writes (INV-FEED-5).
+    if change.deleted_micros().is_some() { Ok(true) } else { Err(SendError::Gone) }
+}
+
+/// Whether a loss instead of a delete may explain that a write has no object (INV-REPAIR-2).
+async fn may_be_lost(transfer: &ChangeTransfer<'_>, copy: HybridTime) -> SendResult<bool> {
+    let change = transfer.change;
+    let store = &transfer.context.store;
+    if change.kind == ChangeKind::Removed || change.is_delete_marker || store.losses() == 0 {
+        return Ok(false);
+    }
+    match store.version_state(&change.bucket, &change.key, None).await {
+        Err(StoreError::NoSuchBucket { .. }) => Ok(true),
+        latest => Ok(latest?.1.is_none_or(|latest| latest.order < copy)),
+    }
 }
 
 /// For a mirror without deletes, replaces a delete marker with the key's newest object.
@@ -149,16 +170,18 @@ fn current_object(state: SourceState) -> Option<LocalVersion> {
 /// Returns whether it wrote anything.
 async fn copy(
     transfer: &ChangeTransfer<'_>,
+    source: &MirrorSource,
     state: &LocalVersion,
     found: Option<HeaderMap>,
 ) -> SendResult<bool> {
     let change = transfer.change;
     let meta = &state.meta;
     let found = found.unwrap_or_default();
+    let copied = source.origin(&found, &change.key).order();
     // A later write has arrived, and the current one has its own change. This lets the backlog of
     // a key shrink while the key is overwritten all the time.
     let is_later = |order| (change.order..state.order).contains(&order);
-    if change.kind == ChangeKind::Written && recorded_order(&found).is_some_and(is_later) {
+    if change.kind == ChangeKind::Written && copied.is_some_and(is_later) {
         return Ok(false);
     }
     transfer.note_sending(meta)?;
@@ -167,13 +190,14 @@ async fn copy(
     let is_suspect = change.kind == ChangeKind::Repair
         && !headers::is_later(&found, change.time_micros + CLOCK_SKEW_MICROS_MAX);
     let needs_body = is_suspect
-        || recorded_order(&found) != Some(state.order)
+        || copied != Some(state.order)
         || !is_copy_of(&found, meta.size, &meta.etag, &attributes);
     if needs_body {
-        let names_bucket = transfer.context.store.level() >= ClusterLevel::INTEGRITY;
-        let bucket = names_bucket.then_some(change.bucket.as_str());
-        let source = source_value(bucket, state.order, meta.size, &meta.etag, &attributes);
-        Box::pin(put(transfer, state, source)).await?;
+        let mut value = source_value(state, &attributes);
+        if transfer.context.store.level() >= ClusterLevel::INTEGRITY {
+            value += &source.suffix(&change.key, state, body::stored_md5(meta).map(hex::encode));
+        }
+        Box::pin(put(transfer, state, value)).await?;
     }
     // Tags have a request of their own, because some servers refuse a PUT that has any.
     let call = |method| transfer.key_call(method).query("tagging", "");
@@ -239,7 +263,7 @@ async fn delete(
     let change = transfer.change;
     let was_deleted = change.kind == ChangeKind::Removed || change.is_delete_marker;
     // The forced deletion of a bucket stays local.
-    if !transfer.destination.deletes || (is_bucket_gone && !was_deleted) {
+    if is_bucket_gone && !was_deleted {
         return Ok(false);
     }
     let Some(found) = found else { return transfer.check_bucket().await.map(|()| false) };

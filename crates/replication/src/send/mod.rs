@@ -43,7 +43,7 @@ use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
 pub use self::counters::SendCounters;
-pub(crate) use self::minio_attributes::has_lock_at_minio;
+pub(crate) use self::minio_attributes::{has_lock_at_minio, lock_in};
 use self::{
     error::{SendError, SendResult},
     link::{DestinationLink, ServerBudget},
@@ -67,8 +67,9 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    /// Starts to send the changes in `feed`.
+    /// Starts to send the changes in `feed`. `cluster` is the ID of this cluster.
     pub fn start(
+        cluster: String,
         store: Arc<dyn ObjectStore>,
         feed: &Arc<ChangeFeed>,
         registry: Arc<DestinationRegistry>,
@@ -76,12 +77,16 @@ impl Replicator {
     ) -> Arc<Self> {
         let uploads = SavedUploads::new(store.clone(), clock.clone());
         let replicator = Arc::new(Self {
-            context: SenderContext { store, registry, clock, uploads },
+            context: SenderContext { cluster, store, registry, clock, uploads },
             feed: Arc::downgrade(feed),
             links: Mutex::default(),
         });
         feed.start(replicator.clone());
         replicator
+    }
+
+    pub(crate) fn cluster(&self) -> &str {
+        &self.context.cluster
     }
 
     /// This node's statistics for the destination with this ID.

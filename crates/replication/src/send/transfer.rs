@@ -27,6 +27,7 @@ use crate::client::{is_listed, object_call, object_path};
 
 /// What all transfers of a node use.
 pub(super) struct SenderContext {
+    pub(super) cluster: String,
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) registry: Arc<DestinationRegistry>,
     pub(super) clock: Arc<dyn Clock>,

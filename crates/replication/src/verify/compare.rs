@@ -50,6 +50,8 @@ pub(super) enum VersionVerdict {
     /// It is current at the source, and missing as the destination's lifecycle rules demand.
     Expired,
     Extra,
+    /// A mirror has a copy of a later object, which the source has deleted or lost.
+    Later,
     /// A delete marker at the destination, which hides the source's current object.
     Hiding,
     /// The named property differs.
@@ -212,9 +214,10 @@ fn classify_extra(
     let hides = copy.is_marker
         && is_current_there
         && current.is_some_and(|it| scope.must_serve(it, now_micros));
+    let was_deleted = !scope.restores_kept && (scope.keeps_deleted(key) || has_expired_here);
     if !scope.covers(key) {
         VersionVerdict::OutsidePrefix
-    } else if !(scope.keeps_deleted(key) || has_expired_here || has_expired_there) {
+    } else if !(was_deleted || has_expired_there) {
         VersionVerdict::Extra
     } else if hides {
         VersionVerdict::Hiding

@@ -9,7 +9,6 @@ use holdfast_engine::{
 use holdfast_hashes::Md5;
 use holdfast_jobs::{JobError, retry_outages};
 use holdfast_remote::s3::{CallBody, CallError, S3Call, retrying};
-use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::PARTS_MAX;
 use http::{HeaderMap, Method};
 use sha2::{Digest as _, Sha256};
@@ -29,11 +28,7 @@ pub(super) struct ContentCheck<'a> {
 impl ContentCheck<'_> {
     /// A request about the copy.
     pub(super) fn call(&self, method: Method) -> S3Call {
-        let call = self.pair.call(method, self.key);
-        match self.pair.is(DestinationKind::Mirror) {
-            true => call,
-            false => call.query("versionId", self.object.version.to_string()),
-        }
+        self.pair.version_call(method, self.key, self.object.version)
     }
 
     /// Reads both bodies, and stores their hashes.

@@ -1,62 +1,65 @@
-//! Copies a version that the source has lost back from a Holdfast destination, as a replica write.
+//! Copies a version that the source has lost back from a destination, as a replica write.
 
 use std::{
     ops::Range,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::{
     ObjectMeta, StoreError,
     api::{
         Body, BodyDigest, BoxBody, ByteStream, CompleteUpload, CompletedPart, CreateUpload,
-        NamedChecksum, PutObject, PutPart, Replica, ReplicaSender, SinglePart,
+        NamedChecksum, PutObject, PutPart, SinglePart,
     },
     checksum::{Algorithm, Digester},
     meta::{Checksum, PartMeta},
-    shared_settings::SITE_BUCKET,
 };
+use holdfast_hashes::Md5;
 use holdfast_jobs::JobError;
-use holdfast_remote::s3::{CallBody, S3Call, retrying};
-use holdfast_s3_gateway::replica_record::{RECORD_HEADER, VersionRecord};
-use holdfast_services::destinations::DestinationKind;
-use holdfast_types::{HybridTime, OperationId, VersionId, limits::PARTS_MAX};
+use holdfast_remote::s3::{CallBody, retrying};
+use holdfast_types::{OperationId, limits::PARTS_MAX};
 use http::Method;
+use parking_lot::Mutex;
 
-use super::pair::{BucketPair, remote_error};
+use super::{
+    compare::VersionSummary,
+    pair::{BucketPair, remote_error},
+    remote_version::{RemoteCopy, RemoteVersion, failure},
+};
 
 /// A larger body is fetched in parts, because a replica write must end within a minute.
 const PART_BYTES: u64 = 8 << 20;
 
 pub(super) struct VersionFetch<'a> {
-    pub(super) pair: &'a BucketPair,
-    pub(super) key: &'a str,
-    pub(super) id: VersionId,
+    copy: RemoteCopy<'a>,
+    /// The MD5 of all bytes so far, if the version has one to compare it with.
+    hash: Arc<Mutex<Md5>>,
 }
 
-/// A version as the destination describes it.
-struct RemoteVersion {
-    record: VersionRecord,
-    meta: ObjectMeta,
-    replica: Box<Replica>,
-}
+impl<'a> VersionFetch<'a> {
+    pub(super) fn new(pair: &'a BucketPair, key: &'a str, listed: &'a VersionSummary) -> Self {
+        Self { copy: RemoteCopy { pair, key, listed }, hash: Arc::new(Mutex::new(Md5::new())) }
+    }
 
-impl VersionFetch<'_> {
-    /// Stores the version with its ID, order, time, ETag, parts, attributes and encryption mode.
+    /// Stores the version with everything that the destination knows about it.
     pub(super) async fn run(self) -> Result<(), JobError> {
-        let store = &self.pair.context.store;
-        let bucket = self.pair.bucket.clone();
-        let key = Bytes::from(self.key.to_owned());
-        let RemoteVersion { record, meta, replica } = self.describe().await?;
-        if record.is_delete_marker {
+        let store = &self.copy.pair.context.store;
+        let bucket = self.copy.pair.bucket.clone();
+        let key = Bytes::from(self.copy.key.to_owned());
+        let version = Box::pin(self.copy.describe()).await?;
+        let meta = &version.meta;
+        let replica = version.replica.clone();
+        if version.is_delete_marker {
             return Ok(store.put_replica_marker(&bucket, &key, &replica).await?);
         }
         let attributes = meta.clone().into();
-        let encryption = record.encryption();
+        let encryption = version.encryption.clone();
         if meta.parts.is_empty() && meta.size <= PART_BYTES {
-            let body = self.read(&meta, 0..meta.size, meta.checksum.clone()).await?;
+            let body = self.read(&version, 0..meta.size, meta.checksum.clone()).await?;
             let put = PutObject {
                 bucket,
                 key,
@@ -69,7 +72,7 @@ impl VersionFetch<'_> {
             store.put_object(put, body).await?;
             return Ok(());
         }
-        let parts = plan_parts(&meta);
+        let parts = plan_parts(meta);
         let checksum = meta.checksum.as_ref().filter(|whole| {
             parts
                 .iter()
@@ -85,7 +88,7 @@ impl VersionFetch<'_> {
             ..CreateUpload::default()
         };
         let upload = store.create_upload(create).await?.upload;
-        let outcome = Box::pin(self.fill_upload(upload, &record, &meta, parts)).await;
+        let outcome = Box::pin(self.fill_upload(upload, &version, parts)).await;
         if outcome.is_err()
             && let Err(error) = store.abort_upload(&bucket, &key, upload).await
         {
@@ -94,50 +97,16 @@ impl VersionFetch<'_> {
         outcome
     }
 
-    async fn describe(&self) -> Result<RemoteVersion, JobError> {
-        let BucketPair { context, client, bucket, .. } = self.pair;
-        let read_micros = context.clock.wall_micros();
-        let call = self.call().header(RECORD_HEADER, "true");
-        let response = retrying(|| client.send(&call, CallBody::Whole(Bytes::new())));
-        let response = Box::pin(response).await.map_err(remote_error)?;
-        if !response.headers().contains_key(RECORD_HEADER) {
-            return Err(failure("the destination is not a current Holdfast; use an S3 client"));
-        }
-        let json = client.read_whole(response.into_body()).await.map_err(remote_error)?;
-        let malformed = || failure("the destination's record of it is malformed");
-        let record: VersionRecord = serde_json::from_slice(&json).map_err(|_| malformed())?;
-        let mut meta = record.meta().ok_or_else(malformed)?;
-        let settings = context.store.known_settings(bucket).await?;
-        if !self.pair.is(DestinationKind::Site) {
-            // Only sites have the same users.
-            meta.owner = None;
-        } else if settings.get(SITE_BUCKET) != record.site_bucket.as_deref() {
-            return Err(failure(
-                "it is in another bucket of this name; see `adminctl site status`",
-            ));
-        }
-        let replica = Box::new(Replica {
-            version: self.id,
-            order: HybridTime(record.order),
-            modified_micros: meta.modified_micros,
-            etag: (!record.is_delete_marker).then(|| meta.etag.clone()),
-            sender: ReplicaSender::Holdfast { read_micros },
-            state: (!record.is_delete_marker).then(|| (&meta).into()),
-            ..Replica::default()
-        });
-        Ok(RemoteVersion { record, meta, replica })
-    }
-
     async fn fill_upload(
         &self,
         upload: OperationId,
-        record: &VersionRecord,
-        meta: &ObjectMeta,
+        version: &RemoteVersion,
         parts: Vec<PartMeta>,
     ) -> Result<(), JobError> {
-        let store = &self.pair.context.store;
-        let bucket = self.pair.bucket.clone();
-        let key = Bytes::from(self.key.to_owned());
+        let meta = &version.meta;
+        let store = &self.copy.pair.context.store;
+        let bucket = self.copy.pair.bucket.clone();
+        let key = Bytes::from(self.copy.key.to_owned());
         let mut complete = CompleteUpload { bucket, key, upload, ..CompleteUpload::default() };
         let mut start = 0_u64;
         for PartMeta { number, size, checksum, .. } in parts {
@@ -153,7 +122,7 @@ impl VersionFetch<'_> {
                 customer_key: None,
             };
             let end = start.saturating_add(size);
-            let body = self.read(meta, start..end, checksum.clone()).await?;
+            let body = self.read(version, start..end, checksum.clone()).await?;
             let etag = store.put_part(put, body).await?.part.etag;
             let checksum = algorithm
                 .zip(checksum)
@@ -161,8 +130,8 @@ impl VersionFetch<'_> {
             complete.parts.push(CompletedPart { number, etag, checksum });
             start = end;
         }
-        let mut now = self.describe().await?;
-        if now.record.order != record.order || now.meta != *meta {
+        let mut now = Box::pin(self.copy.describe()).await?;
+        if now.replica.order != version.replica.order || now.meta != *meta {
             return Err(failure("it has changed at the destination; repair again"));
         }
         now.replica.single_part =
@@ -173,14 +142,16 @@ impl VersionFetch<'_> {
 
     async fn read(
         &self,
-        meta: &ObjectMeta,
+        version: &RemoteVersion,
         range: Range<u64>,
         expected: Option<Checksum>,
     ) -> Result<BoxBody, JobError> {
+        let meta = &version.meta;
         let mut chunks: ByteStream = stream::empty().boxed();
         if !range.is_empty() {
-            let client = &self.pair.client;
-            let call = self.call().header("if-match", format!("\"{}\"", meta.etag));
+            let client = &self.copy.pair.client;
+            let call = self.copy.call(Method::GET).accepting_gzip(version.is_gzip());
+            let call = call.header("if-match", format!("\"{}\"", meta.etag));
             let call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
             let response = retrying(|| client.send(&call, CallBody::Whole(Bytes::new())));
             let body = Box::pin(response).await.map_err(remote_error)?.into_body();
@@ -192,6 +163,9 @@ impl VersionFetch<'_> {
             })
             .boxed();
         }
+        if version.has_md5_etag {
+            chunks = self.hashed(chunks, (range.end == meta.size).then(|| meta.etag.clone()));
+        }
         Ok(Box::pin(FetchedBody {
             chunks,
             remaining: Some(range.end - range.start),
@@ -201,8 +175,18 @@ impl VersionFetch<'_> {
         }))
     }
 
-    fn call(&self) -> S3Call {
-        self.pair.call(Method::GET, self.key).query("versionId", self.id.to_string())
+    /// Adds a part to the MD5. The last part has the `expected` value, and fails if that differs.
+    fn hashed(&self, chunks: ByteStream, expected: Option<String>) -> ByteStream {
+        let hash = self.hash.clone();
+        let chunks = chunks.inspect_ok(move |chunk| hash.lock().update(chunk));
+        let hash = self.hash.clone();
+        let mismatch = expected.into_iter().filter_map(move |expected| {
+            let found = std::mem::take(&mut *hash.lock()).finish();
+            let message = "the destination's bytes do not match their ETag".to_owned();
+            let is_intact = hex::encode(found).eq_ignore_ascii_case(&expected);
+            (!is_intact).then_some(Err(StoreError::InvalidRequest { message }))
+        });
+        chunks.chain(stream::iter(mismatch)).boxed()
     }
 }
 
@@ -264,8 +248,4 @@ fn plan_parts(meta: &ObjectMeta) -> Vec<PartMeta> {
 
 fn algorithm_of(checksum: Option<&Checksum>) -> Option<Algorithm> {
     Algorithm::by_name(&checksum?.algorithm)
-}
-
-fn failure(why: &str) -> JobError {
-    JobError::Other(why.to_owned())
 }

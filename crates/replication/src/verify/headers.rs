@@ -1,6 +1,10 @@
-//! What the response to a HEAD says about a copy. Pure.
+//! What the responses to HEAD and GetObjectTagging say about a copy. Pure.
 
-use holdfast_engine::{api::ListedObject, attributes::ObjectAttributes};
+use holdfast_engine::{
+    api::ListedObject,
+    attributes::{ObjectAttributes, Tags},
+};
+use holdfast_remote::s3::XmlElement;
 use http::HeaderMap;
 
 use crate::mirror_state::SOURCE_HEADER;
@@ -12,6 +16,13 @@ pub(super) fn header_text<'a>(found: &'a HeaderMap, name: &str) -> &'a str {
 
 pub(super) fn etag_of(found: &HeaderMap) -> &str {
     header_text(found, "etag").trim_start_matches("W/").trim_matches('"')
+}
+
+/// The ETag, if it is the MD5 of the body.
+pub(super) fn md5_of(found: &HeaderMap) -> Option<&str> {
+    let is_plain = ["", "AES256"].contains(&header_text(found, "x-amz-server-side-encryption"));
+    let is_md5 = |etag: &&str| etag.len() == 32 && etag.bytes().all(|it| it.is_ascii_hexdigit());
+    Some(etag_of(found)).filter(|etag| is_plain && is_md5(etag))
 }
 
 /// Some clouds leave it out for a compressed object.
@@ -42,4 +53,9 @@ pub(super) fn has_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> 
         && (!is_encoded || attributes.headers.contains_key("content-encoding"))
         && attributes.user.iter().all(|(name, value)| is_kept(&format!("x-amz-meta-{name}"), value))
         && attributes.headers.iter().all(|(name, value)| !is_compared(name) || is_kept(name, value))
+}
+
+pub(super) fn tags_in(tagging: &XmlElement) -> Tags {
+    let tags = tagging.items("TagSet").iter();
+    tags.map(|it| (it.text_of("Key").into(), it.text_of("Value").into())).collect()
 }

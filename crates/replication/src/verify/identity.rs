@@ -7,19 +7,23 @@ use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
     replication::{ReplicaProgress, ReplicationConfig},
+    shared_settings::check_writable,
 };
 use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};
 use holdfast_s3_gateway::replica_headers::LOSSES;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
-use holdfast_types::replica;
+use holdfast_types::{ClusterLevel, replica};
 use http::Method;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Verifier;
-use crate::client::{first_key_call, object_call};
+use crate::{
+    client::{first_key_call, object_call},
+    mirror_state::MIRROR_CLUSTER,
+};
 
 /// How often a destination is checked while nobody asks for its status. Clouds charge for it.
 pub const IDENTITY_CHECK_EVERY: Duration = Duration::from_secs(60);
@@ -111,6 +115,27 @@ impl Verifier {
         checked.retain(|id, _| context.registry.get(id).is_some());
         checked.insert(id.to_owned(), now);
         Ok(())
+    }
+
+    /// Stores the cluster that a mirror's objects name, so that a standby learns it.
+    pub(super) async fn share_mirror_cluster(
+        &self,
+        destination: &RemoteDestination,
+    ) -> Result<(), StoreError> {
+        let store = &self.context.store;
+        if destination.kind != DestinationKind::Mirror || store.level() < ClusterLevel::INTEGRITY {
+            return Ok(());
+        }
+        let settings = store.known_settings(&destination.bucket).await?;
+        if settings.get(MIRROR_CLUSTER).is_some() || check_writable(&settings.texts).is_err() {
+            return Ok(());
+        }
+        let cluster = self.context.replicator.cluster();
+        let edit = |texts: &mut BTreeMap<String, String>| {
+            texts.entry(MIRROR_CLUSTER.to_owned()).or_insert_with(|| cluster.to_owned());
+            Ok(())
+        };
+        store.configure(&destination.bucket, &edit).await
     }
 
     /// The identity is stored last, so that an interrupted call is repeated.

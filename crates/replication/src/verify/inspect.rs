@@ -4,7 +4,6 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine::{
     StoreError,
     api::{ListedObject, ListedVersion},
-    attributes::Tags,
     meta::ReplicationStatus,
 };
 use holdfast_jobs::JobError;
@@ -15,15 +14,15 @@ use http::{HeaderMap, Method};
 use super::{
     compare::{ComparedVersion, PairedVersions, VersionSummary, VersionVerdict, compare_listed},
     content::ContentCheck,
-    headers::{has_metadata, header_text, is_gzip, stored_size},
+    headers::{has_metadata, header_text, is_gzip, md5_of, stored_size, tags_in},
     listing::look_up,
     pair::{BucketPair, remote_error},
 };
 use crate::{
     client::is_listed,
-    mirror_state::{is_bare_directory, is_copy_of, recorded_order},
+    mirror_state::{CopyOrigin, is_altered, is_bare_directory, is_copy_of},
     refused_keys::{misreads_key, refuses_key},
-    send::has_lock_at_minio,
+    send::{has_lock_at_minio, lock_in},
 };
 
 /// Keys that are compared concurrently.
@@ -71,7 +70,7 @@ async fn compare_key(
         retrying(|| misreads_key(&pair.client, &pair.destination, &listed.key).boxed());
     let mut is_unstorable = is_misread.await.map_err(remote_error)?;
     let mut mirrored = None;
-    let may_be_extra = !listed.copies.is_empty() && !pair.is_repair;
+    let may_be_extra = !listed.copies.is_empty() && (!pair.is_repair || pair.restores);
     if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra) {
         if !is_unstorable {
             (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed)).await?;
@@ -112,7 +111,9 @@ async fn check_origin(
     let Some(copy) = version.copy.as_ref().filter(|_| matters) else { return Ok(()) };
     version.was_shared = if pair.is(DestinationKind::Mirror) {
         mirrored.is_none_or(|found| {
-            recorded_order(found).is_some() || is_bare_directory(found, key.as_bytes(), copy.size)
+            let has_original = pair.mirror_source.origin(found, key.as_bytes()).order().is_some();
+            (has_original && is_as_sent(found))
+                || is_bare_directory(found, key.as_bytes(), copy.size)
         })
     } else if copy.is_marker || pair.is(DestinationKind::Site) {
         true
@@ -121,12 +122,23 @@ async fn check_origin(
         let call = pair.call(Method::HEAD, key).query("versionId", copy.id.to_string());
         let found = pair.client.probe(&call, &[400, 403, 404, 405]).await.map_err(remote_error)?;
         let status = header_text(&found.headers, "x-amz-replication-status");
+        // The destination's own retention outlasts a delete. One from the source would prevent it.
+        let now = pair.context.clock.wall_micros();
+        let is_retained = lock_in(&found.headers).retention.is_some_and(|it| it.until_micros > now);
+        if is_retained && !pair.has_object_lock && !pair.restores {
+            version.verdict = VersionVerdict::Kept;
+        }
         status == "REPLICA" || (pair.is_two_way && status == "COMPLETED")
     };
     if !version.was_shared {
         version.verdict = VersionVerdict::Extra;
     }
     Ok(())
+}
+
+/// Checks a mirror's object whose original is gone.
+fn is_as_sent(found: &HeaderMap) -> bool {
+    !is_altered(found, stored_size(found), md5_of(found))
 }
 
 /// Also returns whether the mirror refuses the key, which does not end the job.
@@ -230,10 +242,7 @@ impl VersionCheck<'_> {
                 _ => return Err(remote_error(error)),
             },
         };
-        let tags = tagging.items("TagSet").iter();
-        let tags: Tags =
-            tags.map(|it| (it.text_of("Key").into(), it.text_of("Value").into())).collect();
-        Ok(Some(tags == expected))
+        Ok(Some(tags_in(&tagging) == expected))
     }
 
     /// Reads the stored record of a version that differs, where the verdict depends on it.
@@ -258,8 +267,13 @@ impl VersionCheck<'_> {
             && (state.meta.origin.is_some() || status == Some(ReplicationStatus::Completed));
         if is_doubtful && status.is_none() {
             version.verdict = VersionVerdict::Skipped;
-        } else if scope.keeps_newer() && mirrored.and_then(recorded_order) > Some(state.order) {
-            version.verdict = VersionVerdict::Kept;
+        } else if let Some(found) = mirrored
+            && let origin = self.pair.mirror_source.origin(found, &object.key)
+            && origin.order() > Some(state.order)
+            && is_as_sent(found)
+        {
+            let is_kept = scope.keeps_newer() && matches!(origin, CopyOrigin::Own(_));
+            version.verdict = if is_kept { VersionVerdict::Kept } else { VersionVerdict::Later };
         }
         Ok(())
     }

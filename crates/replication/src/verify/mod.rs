@@ -6,6 +6,7 @@
 //! | `verify_job` | the job that reports the differences that last |
 //! | `repair_job` | the job that queues a change for each difference |
 //! | `unmatched`, `fetch` | versions that one side has deleted or lost, and copying them back |
+//! | `remote_version` | such a version as each kind of destination describes it |
 //! | `losses` | the end of a recovery point when the destination has lost a version |
 //! | `confirm` | separating lasting differences from changes in flight |
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
@@ -28,6 +29,7 @@ mod ledger;
 mod listing;
 mod losses;
 mod pair;
+mod remote_version;
 mod repair_job;
 mod scope;
 mod unmatched;
@@ -45,10 +47,9 @@ pub(crate) use self::verify_job::SiteCheck;
 pub use self::{identity::IDENTITY_CHECK_EVERY, pair::REPAIR, unmatched::Unmatched};
 use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
-    pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION},
+    pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION, UNMATCHED},
     repair_job::RepairWork,
     scope::DestinationScope,
-    unmatched::UNMATCHED,
     verify_job::VerifyWork,
 };
 use crate::send::Replicator;
@@ -327,6 +328,7 @@ impl Verifier {
                 Ok(None) if old.is_some() => String::new(),
                 _ => continue,
             };
+            Box::pin(self.share_mirror_cluster(&destination)).await?;
             let mut job = self.draft(REPAIR, &destination, false);
             let mut complete_micros = old.and_then(|old| old.complete_micros);
             job.arguments.insert(AUTOMATIC.into(), "true".into());

@@ -3,16 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine::{ChangeFeed, ObjectStore, StoreError};
+use holdfast_engine::{ChangeFeed, ObjectStore, StoreError, settings::OBJECT_LOCK};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
-use holdfast_types::{seam::Clock, view::JobView};
+use holdfast_types::{VersionId, seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 
 use super::scope::DestinationScope;
-use crate::{client::object_call, send::Replicator};
+use crate::{client::object_call, mirror_state::MirrorSource, send::Replicator};
 
 /// The arguments of a job: the destination's ID, and whether bodies are compared.
 pub(super) const DESTINATION: &str = "destination";
@@ -21,6 +21,11 @@ pub(super) const CONTENT: &str = "content";
 /// The argument that is `true` for a repair that nobody asked for. Without it, a node of an older
 /// release that resumes the job removes a standby's extra versions.
 pub(super) const AUTOMATIC: &str = "automatic";
+
+/// The argument of a repair that decides about unmatched versions, and the values that fetch them.
+pub(super) const UNMATCHED: &str = "unmatched";
+pub(super) const RESTORE: &str = "restore";
+pub(super) const RESTORE_ALL: &str = "restore-all";
 
 /// The kind of the jobs that repair differences.
 pub const REPAIR: &str = "repair";
@@ -54,6 +59,10 @@ pub(super) struct BucketPair {
     pub(super) is_automatic: bool,
     /// Whether the destination also replicates into this bucket.
     pub(super) is_two_way: bool,
+    /// Whether the job fetches versions that only the destination has.
+    pub(super) restores: bool,
+    pub(super) has_object_lock: bool,
+    pub(super) mirror_source: MirrorSource,
 }
 
 impl BucketPair {
@@ -65,7 +74,11 @@ impl BucketPair {
         let destination = context.destination(job.argument(DESTINATION)).await?;
         // After this read, no write can still succeed under older rules.
         let settings = context.store.settings(bucket).await?;
+        let cluster = context.replicator.cluster();
         let mut pair = Self {
+            mirror_source: MirrorSource::new(cluster, &destination, Some(&*settings)),
+            restores: [RESTORE, RESTORE_ALL].contains(&job.argument(UNMATCHED)),
+            has_object_lock: settings.get(OBJECT_LOCK).is_some(),
             context: context.clone(),
             client: context.replicator.client(&destination).map_err(JobError::Other)?,
             scope: DestinationScope::of(&destination, &settings, context.day),
@@ -76,6 +89,7 @@ impl BucketPair {
             is_automatic: job.argument(AUTOMATIC) == "true",
             is_two_way: false,
         };
+        pair.scope.restores_kept = job.argument(UNMATCHED) == RESTORE_ALL;
         // The rules of a standby are paused.
         if pair.scope.idle_reason.is_none() && !pair.is(DestinationKind::Site) {
             pair.scope.remote_expiry = pair.read_remote_expiry().await.map_err(remote_error)?;
@@ -94,6 +108,15 @@ impl BucketPair {
     /// A request about a copy, or about the remote bucket if `key` is empty.
     pub(super) fn call(&self, method: Method, key: &str) -> S3Call {
         object_call(&self.destination, method, &self.bucket, key)
+    }
+
+    /// A request about the copy of a version. A mirror has only one for each key.
+    pub(super) fn version_call(&self, method: Method, key: &str, id: VersionId) -> S3Call {
+        let call = self.call(method, key);
+        match self.is(DestinationKind::Mirror) {
+            true => call,
+            false => call.query("versionId", id.to_string()),
+        }
     }
 
     pub(super) async fn fetch_xml(

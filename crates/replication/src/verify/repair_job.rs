@@ -63,6 +63,7 @@ impl JobWork for RepairWork {
             };
             let changes = plan_changes(run, &keys, &blank, |version| {
                 unmatched.withholds(version)
+                    || version.verdict == VersionVerdict::Later
                     || (is_weekly && version.verdict == VersionVerdict::Expired)
             });
             if !changes.is_empty() {

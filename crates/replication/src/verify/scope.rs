@@ -23,6 +23,8 @@ pub(super) struct DestinationScope {
     pub(super) may_have_paused: bool,
     /// The destination's lifecycle rules, once they are read.
     pub(super) remote_expiry: Option<ExpiryForecast>,
+    /// Whether no deletion at the source explains a version, so that a repair fetches them all.
+    pub(super) restores_kept: bool,
     local_expiry: Option<ExpiryForecast>,
     id: String,
     /// With only the enabled rules of this destination.
@@ -126,7 +128,9 @@ impl DestinationScope {
 
     /// Whether a mirror keeps an object when its deletion makes an older version current.
     pub(super) fn keeps_newer(&self) -> bool {
-        self.has_versions && self.mirror.as_ref().is_some_and(|mirror| !mirror.deletes)
+        !self.restores_kept
+            && self.has_versions
+            && self.mirror.as_ref().is_some_and(|mirror| !mirror.deletes)
     }
 
     /// The source's lifecycle rules, if their deletions are not sent.

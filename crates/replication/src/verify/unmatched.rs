@@ -8,12 +8,14 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use holdfast_engine::{
     StoreError,
-    replication::{ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome, VersionChange},
+    replication::{
+        ChangeKind, ChangeQueue, ChangeSink as _, ReplicationConfig, SendOutcome, VersionChange,
+    },
 };
 use holdfast_jobs::{JobError, JobRun};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{
-    HybridTime,
+    HybridTime, VersionId,
     limits::CLOCK_SKEW_MICROS_MAX,
     sabotage::{Bug, planted},
     view::JobView,
@@ -25,11 +27,8 @@ use super::{
     fetch::VersionFetch,
     inspect::ComparedKey,
     ledger::{REPEATED, UNDECIDED},
-    pair::{BucketPair, ComparisonContext},
+    pair::{BucketPair, ComparisonContext, RESTORE, RESTORE_ALL, UNMATCHED},
 };
-
-/// The argument of a repair with the name of an [`Unmatched`].
-pub(super) const UNMATCHED: &str = "unmatched";
 
 const FETCHES_AT_ONCE: usize = 8;
 
@@ -45,6 +44,8 @@ pub enum Unmatched {
     Keep,
     /// Copies it to the side that lacks it.
     Restore,
+    /// As `Restore`, and also fetches the versions whose deletion is not replicated.
+    RestoreAll,
     /// Removes it if only the destination has it.
     Remove,
 }
@@ -53,7 +54,7 @@ impl Unmatched {
     /// The choice with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Report, Self::Keep, Self::Restore, Self::Remove]
+        [Self::Report, Self::Keep, Self::Restore, Self::RestoreAll, Self::Remove]
             .into_iter()
             .find(|choice| choice.name() == name)
     }
@@ -62,7 +63,8 @@ impl Unmatched {
         match self {
             Self::Report => "report",
             Self::Keep => "keep",
-            Self::Restore => "restore",
+            Self::Restore => RESTORE,
+            Self::RestoreAll => RESTORE_ALL,
             Self::Remove => "remove",
         }
     }
@@ -84,6 +86,7 @@ pub(super) struct UnmatchedRepair<'a> {
 impl<'a> UnmatchedRepair<'a> {
     pub(super) fn new(pair: &'a BucketPair, job: &JobView) -> Self {
         let choice = Unmatched::named(job.argument(UNMATCHED)).unwrap_or(Unmatched::Report);
+        let choice = if pair.restores { Unmatched::Restore } else { choice };
         let choice = if planted(Bug::RepairRemovesLost) { Unmatched::Remove } else { choice };
         Self { pair, choice, is_repeated: job.argument(REPEATED) == "true" }
     }
@@ -103,6 +106,7 @@ impl<'a> UnmatchedRepair<'a> {
         keys: Vec<ComparedKey>,
         blank: &VersionChange,
     ) -> Result<(), JobError> {
+        let keys = Box::pin(self.without_shared(run, keys)).await?;
         let keys = self.lasting(run, keys).await?;
         let mut removals = Vec::new();
         for ComparedKey { key, versions } in &keys {
@@ -137,27 +141,63 @@ impl<'a> UnmatchedRepair<'a> {
     }
 
     fn step(&self, version: &ComparedVersion) -> Option<UnmatchedStep> {
-        use VersionVerdict::{Different, Extra, Hiding};
+        use VersionVerdict::{Different, Extra, Hiding, Later};
         let pair = self.pair;
         if self.withholds(version) {
             let problem = "deleted or lost at the destination";
             return (self.choice != Unmatched::Keep).then_some(UnmatchedStep::Report(problem));
         }
-        let copy = version.copy.as_ref().filter(|_| !pair.is(DestinationKind::Mirror))?;
+        let copy = version.copy.as_ref()?;
         match (&version.verdict, self.choice) {
             // The primary has lost an overwrite.
             (Different(_), Unmatched::Restore) if pair.is(DestinationKind::Site) => {
                 let is_newer = copy.modified_millis > version.original.as_ref()?.modified_millis;
                 (is_newer && copy.id.is_null()).then_some(UnmatchedStep::Fetch)
             }
+            (Later, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
+            (Later, Unmatched::Keep) => None,
+            (Later, _) => Some(UnmatchedStep::Report("the mirror has a later object")),
             _ if !version.was_shared => None,
             (Extra, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
+            _ if pair.is(DestinationKind::Mirror) => None,
             (Extra | Hiding, Unmatched::Remove) => Some(UnmatchedStep::Remove),
             (Extra, Unmatched::Report) if self.is_repeated && pair.scope.may_have_paused => {
                 Some(UnmatchedStep::Report("deleted or lost at the source"))
             }
             _ => None,
         }
+    }
+
+    /// Leaves out the keys that another bucket replicates there too. A replica names no source.
+    async fn without_shared(
+        &self,
+        run: &mut JobRun,
+        mut keys: Vec<ComparedKey>,
+    ) -> Result<Vec<ComparedKey>, StoreError> {
+        let BucketPair { context, destination, bucket, .. } = self.pair;
+        let changes_versions = matches!(self.choice, Unmatched::Restore | Unmatched::Remove);
+        if !changes_versions || self.pair.is(DestinationKind::Mirror) {
+            return Ok(keys);
+        }
+        for other in context.registry.all() {
+            if other.bucket == *bucket || !other.has_same_remote_bucket(destination) {
+                continue;
+            }
+            let config = match context.store.settings(&other.bucket).await {
+                Err(StoreError::NoSuchBucket { .. }) => continue,
+                settings => ReplicationConfig::of(&settings?.texts),
+            };
+            let prefixes = config.prefixes(&other.id);
+            let is_shared = |it: &mut ComparedKey| {
+                prefixes.iter().any(|prefix| it.key.starts_with(&other.remote_key(prefix)))
+                    && it.versions.iter().any(|version| self.step(version).is_some())
+            };
+            for ComparedKey { key, .. } in keys.extract_if(.., is_shared) {
+                let why = format!("bucket {} replicates there too", other.bucket);
+                run.report("shared", format!("{bucket}/{key}: left alone, because {why}"));
+            }
+        }
+        Ok(keys)
     }
 
     /// The keys with unmatched versions that no change in flight explains.
@@ -184,7 +224,10 @@ impl<'a> UnmatchedRepair<'a> {
             let deletes = waiting
                 .iter()
                 .filter(|it| it.kind == ChangeKind::Removed && it.bucket == pair.bucket);
-            let deleted: BTreeSet<_> = deletes.map(|it| (it.key.clone(), it.version)).collect();
+            let is_mirror = pair.is(DestinationKind::Mirror);
+            let deleted: BTreeSet<_> = deletes
+                .map(|it| (it.key.clone(), if is_mirror { VersionId::NULL } else { it.version }))
+                .collect();
             for ComparedKey { key, versions } in &mut keys {
                 versions.retain(|version| !deleted.contains(&(key.clone().into(), version.id())));
             }
@@ -205,10 +248,11 @@ impl<'a> UnmatchedRepair<'a> {
         let key = compared.key.as_str();
         let mut outcomes = Vec::new();
         for version in &compared.versions {
-            if !matches!(self.step(version), Some(UnmatchedStep::Fetch)) {
+            let (Some(UnmatchedStep::Fetch), Some(copy)) = (self.step(version), &version.copy)
+            else {
                 continue;
-            }
-            match (VersionFetch { pair: self.pair, key, id: version.id() }).run().boxed().await {
+            };
+            match VersionFetch::new(self.pair, key, copy).run().boxed().await {
                 // The source has it, or a later `null`.
                 Err(JobError::Store(StoreError::PreconditionFailed { .. })) => {}
                 outcome => {

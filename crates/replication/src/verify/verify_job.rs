@@ -107,6 +107,7 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
             Some(("unstorable", "the destination cannot store this key".to_owned()))
         }
         VersionVerdict::Extra => Some(("extra", "only at the destination".to_owned())),
+        VersionVerdict::Later => Some(("later", "the mirror has a later object".to_owned())),
         VersionVerdict::Different(what) => Some(("different", format!("different {what}"))),
         VersionVerdict::Unreadable(why) => Some(("unreadable", format!("unreadable ({why})"))),
     };

@@ -75,6 +75,8 @@ pub struct RemoteDestination {
     pub remote_bucket_id: String,
     /// When it was added, in microseconds since the Unix epoch.
     pub created_micros: u64,
+    /// A mirror's copies from other sources count as its own if their originals are older.
+    pub taken_over_micros: u64,
     /// By `BUCKET/PREFIX`, the time before which failing versions hold back no deletes.
     pub unblocked: BTreeMap<String, u64>,
 }
