@@ -248,6 +248,7 @@ impl DestinationRequest {
             // Priority 0 stays free, because it is the default of `mc`.
             let priority =
                 rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
+            let deletes = rules.iter().all(|rule| rule.destination != id || rule.deletes);
             rules.push(ReplicationRule {
                 id: format!("{id}-{priority}"),
                 destination: id.to_owned(),
@@ -255,7 +256,7 @@ impl DestinationRequest {
                 priority,
                 prefix: self.prefix.clone().unwrap_or_default(),
                 delete_markers: true,
-                deletes: true,
+                deletes,
                 existing_objects: true,
                 replica_changes: true,
                 ..ReplicationRule::default()

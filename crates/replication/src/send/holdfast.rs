@@ -16,12 +16,15 @@ use http::Method;
 use super::{
     body,
     error::{SendResult, was_stored},
-    headers,
+    headers, own_null,
     transfer::{ChangeTransfer, SourceState},
     upload,
 };
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    if !own_null::may_send(transfer).await? {
+        return Ok(());
+    }
     let change = transfer.change;
     let is_site = transfer.destination.kind == DestinationKind::Site;
     let is_removal = change.kind == ChangeKind::Removed;

@@ -17,6 +17,7 @@ use super::{
     error::{SendError, SendResult, was_stored},
     headers::{self, is_later, text},
     minio_attributes::{self, as_replica, without_time},
+    own_null,
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
@@ -34,6 +35,9 @@ enum MinioCopy {
 }
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
+    if !own_null::may_send(transfer).await? {
+        return Ok(Arrival::Current);
+    }
     let change = transfer.change;
     let is_removal = change.kind == ChangeKind::Removed;
     let sent = match transfer.read_for_sending().await? {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `attempts` | one delivery: locks, limits, retries and the version's status |
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
+//! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
 //! | `transfer` | the reads and requests that all kinds use |
@@ -21,6 +22,7 @@ mod link;
 mod minio;
 mod minio_attributes;
 mod mirror;
+mod own_null;
 mod parts;
 mod saved_uploads;
 mod transfer;
