@@ -123,6 +123,7 @@ def test_a_destinations_default_retention_protects_replicas(pair):
     pair.source.adminctl("replicate", "verify", "vault")
     purge(source, "vault")
     wait_replicated(pair.source, "vault")
+    assert "not compared: 2 versions only" in pair.source.adminctl("replicate", "verify", "vault").stdout
     for key in ("whole", "parts"):
         head = destination.head_object(Bucket="vault", Key=key)
         assert (head["ObjectLockRetainUntilDate"] - head["LastModified"]) // datetime.timedelta(hours=1) == 72

@@ -38,7 +38,7 @@ const FIXES: [(&str, &str); 10] = [
     ("unstorable", "Rename keys that the destination cannot store, and do so only at the source."),
     ("different", "If --repair leaves a different version, delete that copy and repair again."),
     ("extra", "For extra versions that came from the source, see --unmatched in the help."),
-    ("later", "Fetch later objects with --repair --unmatched restore, or delete them there."),
+    ("later", "If the source has lost later objects, --repair --unmatched restore fetches them."),
     ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),
 ];
 
@@ -57,7 +57,7 @@ pub(crate) struct VerifyArgs {
     repair: bool,
     /// What to do with versions that one side has deleted or lost: copy them back to that side,
     /// remove those that only the destination has, or accept the difference. `restore-all` also
-    /// fetches those whose deletion is not replicated. Nothing is removed from a mirror.
+    /// fetches those whose deletion is not replicated.
     #[arg(long, requires = "repair", value_parser = ["restore", "restore-all", "remove", "keep"])]
     unmatched: Option<String>,
 }

@@ -70,7 +70,8 @@ async fn compare_key(
         retrying(|| misreads_key(&pair.client, &pair.destination, &listed.key).boxed());
     let mut is_unstorable = is_misread.await.map_err(remote_error)?;
     let mut mirrored = None;
-    let may_be_extra = !listed.copies.is_empty() && (!pair.is_repair || pair.restores);
+    let may_be_extra =
+        !listed.copies.is_empty() && (!pair.is_repair || pair.restores || pair.destination.deletes);
     if pair.is(DestinationKind::Mirror) && (!listed.originals.is_empty() || may_be_extra) {
         if !is_unstorable {
             (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed)).await?;

@@ -20,6 +20,7 @@ pub(super) struct DestinationScope {
     /// Why the destination gets nothing from this bucket.
     pub(super) idle_reason: Option<&'static str>,
     /// Whether the rules have changed often enough to have been disabled and enabled again.
+    /// A mirror pauses without a trace while its site is the standby.
     pub(super) may_have_paused: bool,
     /// The destination's lifecycle rules, once they are read.
     pub(super) remote_expiry: Option<ExpiryForecast>,
@@ -62,7 +63,7 @@ impl DestinationScope {
         Self {
             kind,
             revision: format!("{}{phase}", entry.scope),
-            may_have_paused: entry.scope >= 2,
+            may_have_paused: entry.scope >= 2 || entry.mirror.is_some(),
             has_versions: settings.versioning() != Versioning::Unversioned,
             local_expiry: ExpiryForecast::of(settings, day),
             id,

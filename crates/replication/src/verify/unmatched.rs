@@ -20,6 +20,7 @@ use holdfast_types::{
     sabotage::{Bug, planted},
     view::JobView,
 };
+use http::Method;
 
 use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
@@ -29,6 +30,7 @@ use super::{
     ledger::{REPEATED, UNDECIDED},
     pair::{BucketPair, ComparisonContext, RESTORE, RESTORE_ALL, UNMATCHED},
 };
+use crate::mirror_state::CopyOrigin;
 
 const FETCHES_AT_ONCE: usize = 8;
 
@@ -155,11 +157,11 @@ impl<'a> UnmatchedRepair<'a> {
                 (is_newer && copy.id.is_null()).then_some(UnmatchedStep::Fetch)
             }
             (Later, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
+            (Later, Unmatched::Remove) if pair.destination.deletes => Some(UnmatchedStep::Remove),
             (Later, Unmatched::Keep) => None,
             (Later, _) => Some(UnmatchedStep::Report("the mirror has a later object")),
             _ if !version.was_shared => None,
             (Extra, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
-            _ if pair.is(DestinationKind::Mirror) => None,
             (Extra | Hiding, Unmatched::Remove) => Some(UnmatchedStep::Remove),
             (Extra, Unmatched::Report) if self.is_repeated && pair.scope.may_have_paused => {
                 Some(UnmatchedStep::Report("deleted or lost at the source"))
@@ -277,6 +279,16 @@ async fn remove_extra(
     change: VersionChange,
 ) -> Result<Option<VersionChange>, JobError> {
     let ComparisonContext { store, replicator, .. } = &*pair.context;
+    if pair.is(DestinationKind::Mirror) {
+        // The sender leaves a later copy, and sends the source's object if there is one.
+        let call = pair.call(Method::HEAD, &String::from_utf8_lossy(&change.key));
+        let found = pair.head(&call).await?.unwrap_or_default();
+        let CopyOrigin::Own(order) = pair.mirror_source.origin(&found, &change.key) else {
+            return Ok(None);
+        };
+        let time_micros = pair.context.clock.wall_micros();
+        return Ok(Some(VersionChange { kind: ChangeKind::Removed, order, time_micros, ..change }));
+    }
     if store.version_state(&pair.bucket, &change.key, Some(copy.id)).await?.1.is_some() {
         return Ok(None);
     }
