@@ -38,7 +38,7 @@ impl CheckedRuns {
         let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes: RunSizes::default() });
         let mut checked = Self::default();
         for meta in listed.unwrap_or_else(|| unlisted_runs(&**disk, drive)) {
-            let run = Arc::new(Run::open(env.clone(), meta)?);
+            let run = Arc::new(Run::open_paged(env.clone(), meta)?);
             let mut cursor = RunCursor::new(run.clone(), &[], None, false, ReadMode::Waits);
             while let Some(next) = cursor.next_item().transpose() {
                 match next {

@@ -16,7 +16,7 @@ use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX, shared_bytes
 const GROUP: usize = 16;
 
 /// No fence is longer in the file.
-const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
+pub(super) const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 
 /// What a fence takes in memory, unless names are long and unlike each other.
 const USUAL_FENCE_BYTES: usize = 24;
@@ -61,7 +61,28 @@ pub(crate) struct BlockAt {
     pub len: u32,
 }
 
-/// The fences of a run.
+/// Finds the blocks of a run.
+pub(crate) trait FenceIndex: Send + Sync {
+    /// The number of blocks.
+    fn blocks(&self) -> usize;
+
+    /// Where the blocks end in the file.
+    fn end(&self) -> u64;
+
+    /// Where a block is stored; `None` after the last.
+    fn place(&self, block: usize) -> Option<BlockAt>;
+
+    /// The key of a block's fence; `None` after the last.
+    fn key(&self, block: usize) -> Option<Bytes>;
+
+    /// Blocks whose fence is not above `key`: the last of them holds `key`, if any does.
+    fn upto(&self, key: &[u8]) -> usize;
+
+    /// Bytes in memory.
+    fn memory_bytes(&self) -> usize;
+}
+
+/// The fences of a run, in memory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FenceKeys {
     groups: Vec<FenceGroup>,
@@ -97,18 +118,6 @@ impl FenceKeys {
         self.blocks += 1;
     }
 
-    /// Blocks there are.
-    #[must_use]
-    pub const fn blocks(&self) -> usize {
-        self.blocks
-    }
-
-    /// Where the blocks end in the file.
-    #[must_use]
-    pub const fn end(&self) -> u64 {
-        self.end
-    }
-
     /// The fences from a block on; before the end there is one.
     fn walk(&self, block: usize) -> FenceCursor<'_> {
         let number = block / GROUP;
@@ -125,22 +134,33 @@ impl FenceKeys {
         walk
     }
 
-    /// Where the blocks from a number on lie.
-    pub fn places(&self, block: usize) -> impl Iterator<Item = BlockAt> + '_ {
-        let mut walk = self.walk(block);
-        std::iter::from_fn(move || walk.advance().then_some(walk.at))
+    /// Gives back the room for more.
+    fn shrink(&mut self) {
+        self.bytes.shrink_to_fit();
+        self.groups.shrink_to_fit();
+    }
+}
+
+impl FenceIndex for FenceKeys {
+    fn blocks(&self) -> usize {
+        self.blocks
     }
 
-    /// The key of a block's fence; `None` behind the last.
-    #[must_use]
-    pub fn key(&self, block: usize) -> Option<Bytes> {
+    fn end(&self) -> u64 {
+        self.end
+    }
+
+    fn place(&self, block: usize) -> Option<BlockAt> {
+        let mut walk = self.walk(block);
+        walk.advance().then_some(walk.at)
+    }
+
+    fn key(&self, block: usize) -> Option<Bytes> {
         let mut walk = self.walk(block);
         walk.advance().then(|| walk.key.into())
     }
 
-    /// Blocks whose fence is not above `key`: the last of them holds `key`, if any does.
-    #[must_use]
-    pub fn upto(&self, key: &[u8]) -> usize {
+    fn upto(&self, key: &[u8]) -> usize {
         let whole = |group: &FenceGroup| {
             let mut input = Reader::new(&self.bytes[group.begin as usize..]);
             let held = input.varint().and_then(|_| input.varint()).and_then(|_| input.blob());
@@ -170,16 +190,8 @@ impl FenceKeys {
         count
     }
 
-    /// Bytes in memory.
-    #[must_use]
-    pub const fn memory_bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + self.groups.capacity() * size_of::<FenceGroup>()
-    }
-
-    /// Gives back the room for more.
-    fn shrink(&mut self) {
-        self.bytes.shrink_to_fit();
-        self.groups.shrink_to_fit();
     }
 }
 
@@ -356,16 +368,27 @@ fn take_fence<'a>(
     last: &[u8],
     fences: &mut FenceKeys,
 ) -> Result<&'a [u8], CodecError> {
-    let (offset, len, key) = (input.varint()?, input.varint()?, input.blob()?);
-    Ballot::decode(input)?;
+    let (BlockAt { offset, len }, key) = read_fence(input)?;
     let shared = shared_bytes(last, key);
     let rises = fences.blocks == 0 || last.get(shared) < key.get(shared);
-    let is_sane = (CHECKSUM_BYTES as u64..=BLOCK_BYTES_MAX as u64).contains(&len);
-    if offset != fences.end || !rises || !is_sane {
+    if offset != fences.end || !rises {
         return Err(CodecError::Unknown("fence"));
     }
-    fences.push(len as u32, key, shared);
+    fences.push(len, key, shared);
     Ok(key)
+}
+
+/// Reads one fence in the form of the file.
+#[inline]
+pub(super) fn read_fence<'a>(input: &mut Reader<'a>) -> Result<(BlockAt, &'a [u8]), CodecError> {
+    let offset = input.varint()?;
+    let len = input.varint()?;
+    let key = input.blob()?;
+    Ballot::decode(input)?;
+    if !(CHECKSUM_BYTES as u64..=BLOCK_BYTES_MAX as u64).contains(&len) {
+        return Err(CodecError::Unknown("fence"));
+    }
+    Ok((BlockAt { offset, len: len as u32 }, key))
 }
 
 #[cfg(test)]

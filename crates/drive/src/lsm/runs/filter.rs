@@ -7,6 +7,8 @@
 use holdfast_types::Keyspace;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::device::{DiskFile, salvage::LOST};
+
 /// Bits a key: about 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;
 
@@ -44,6 +46,18 @@ impl Probe {
     #[must_use]
     pub fn of(part: &[u8]) -> Self {
         Self { hash: xxh3_64(part) }
+    }
+
+    /// As [`Filter::may_hold`], for a verified filter of `len` bytes that stays in its file.
+    pub(super) fn passes_in(self, file: &dyn DiskFile, offset: u64, len: usize) -> bool {
+        let mut line = [0; LINE_BYTES as usize];
+        file.read_at(offset + line_of(self.hash, len) as u64, &mut line).is_err()
+            || line == [LOST; LINE_BYTES as usize]
+            || self.passes(&line)
+    }
+
+    fn passes(self, line: &[u8]) -> bool {
+        bits_of(self.hash).all(|bit| line[bit / 8] & (1 << (bit % 8)) != 0)
     }
 }
 
@@ -97,7 +111,7 @@ impl Filter {
     #[must_use]
     pub(crate) fn may_hold(&self, probe: Probe) -> bool {
         let line = line_of(probe.hash, self.lines.len());
-        bits_of(probe.hash).all(|bit| self.lines[line + bit / 8] & (1 << (bit % 8)) != 0)
+        probe.passes(&self.lines[line..])
     }
 
     /// Bytes in memory.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 use super::{
-    fences::{FencesReader, FencesWriter},
+    fences::{FenceIndex, FencesReader, FencesWriter},
     filter::{FilterBuilder, Probe, filtered_part},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt, push_item},
     *,
@@ -94,7 +94,7 @@ fn fences_of_blocks() {
         let mut reader = FencesReader::new(COUNT as u64);
         let is_read = bytes.chunks(300).all(|piece| reader.take(piece).is_ok());
         let Ok(fences) = reader.finish(100 * COUNT as u64) else { return false };
-        let places: Vec<_> = fences.places(0).collect();
+        let places: Vec<_> = (0..).map_while(|number| fences.place(number)).collect();
         let mut again = FencesWriter::default();
         for (number, at) in places.iter().enumerate() {
             let key = fences.key(number).expect("each has a key");

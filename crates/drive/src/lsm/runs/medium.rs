@@ -31,7 +31,7 @@ impl Run {
         let mut found = VerifiedBlocks { next: from, ..VerifiedBlocks::default() };
         let Some(body) = &self.body else { return found };
         let (mut places, mut len) = (Vec::new(), 0);
-        for at in body.fences.places(from) {
+        for at in (from..body.fences.blocks()).map_while(|number| body.fences.place(number)) {
             if len > 0 && len + at.len as usize > self.env.sizes.io_bytes {
                 break;
             }
@@ -186,7 +186,7 @@ impl Run {
         let Some(body) = self.body.as_ref().filter(|_| self.has_spare(number)) else {
             return Ok(None);
         };
-        let Some((spare, at)) = body.spare.as_ref().zip(body.fences.places(number).next()) else {
+        let Some((spare, at)) = body.spare.as_ref().zip(body.fences.place(number)) else {
             return Ok(None);
         };
         let mut bytes = vec![0; at.len as usize];

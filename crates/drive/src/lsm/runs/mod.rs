@@ -20,6 +20,7 @@
 //! | [`cache`] | blocks in memory, within a byte budget |
 //! | [`writer`] | [`RunWriter`]: a run from items in key order |
 //! | [`reader`] | [`Run`], one open run: get and cursor |
+//! | `paged` | fences that stay in the file, for a salvage |
 //! | `reframe` | fences and filter rebuilt from the blocks |
 //! | `spare` | the second copy of the fences and of the blocks with cluster records |
 //! | `decoded` | long values of those blocks, decoded |
@@ -36,6 +37,7 @@ pub(crate) mod filter;
 pub(crate) mod format;
 pub(crate) mod medium;
 pub(crate) mod merging;
+mod paged;
 pub(crate) mod plan;
 pub(crate) mod reader;
 mod reframe;

@@ -15,9 +15,10 @@ use crate::{
 
 use super::{
     ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
-    fences::{FenceKeys, FencesReader},
+    fences::{FenceIndex, FencesReader},
     filter::{Filter, Probe},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt},
+    paged::PagedFences,
     reframe::rebuild_frame,
     section::{SectionSpan, read_section},
     spare::SpareCopy,
@@ -36,11 +37,16 @@ pub struct Run {
 
 pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
-    pub fences: FenceKeys,
-    filter: Option<Filter>,
+    pub fences: Box<dyn FenceIndex>,
+    filter: Option<RunFilter>,
     pub spare: Option<SpareCopy>,
     /// Whether the fences, the filter, the footer or one of two copies are corrupt on the medium.
     has_corrupt_frame: AtomicBool,
+}
+
+enum RunFilter {
+    Resident(Filter),
+    InFile { offset: u64, len: usize },
 }
 
 impl Run {
@@ -50,8 +56,17 @@ impl Run {
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
     pub fn open(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
+        Self::open_with(env, meta, false)
+    }
+
+    /// As [`Self::open`], but intact fences and the filter stay in the file. Every lookup blocks.
+    pub(crate) fn open_paged(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
+        Self::open_with(env, meta, true)
+    }
+
+    fn open_with(env: Arc<RunEnv>, meta: RunMeta, is_paged: bool) -> Result<Self, RunError> {
         let seal = RunSalt { drive: env.drive, run: meta.id };
-        let body = match open_body(&env, seal, &meta) {
+        let body = match open_body(&env, seal, &meta, is_paged) {
             Err(error) if error.means_rot() => None,
             other => other?,
         };
@@ -116,14 +131,21 @@ impl Run {
     #[must_use]
     pub fn resident_bytes(&self) -> usize {
         let Some(body) = &self.body else { return 0 };
-        body.fences.memory_bytes() + body.filter.as_ref().map_or(0, Filter::bytes)
+        let filter = match &body.filter {
+            Some(RunFilter::Resident(filter)) => filter.bytes(),
+            _ => 0,
+        };
+        body.fences.memory_bytes() + filter
     }
 
     /// Whether keys that `probe` was made of may be held.
     #[must_use]
     pub(crate) fn may_hold(&self, probe: Probe) -> bool {
-        let filter = self.body.as_ref().and_then(|body| body.filter.as_ref());
-        filter.is_none_or(|filter| filter.may_hold(probe))
+        self.body.as_ref().is_none_or(|body| match &body.filter {
+            Some(RunFilter::Resident(filter)) => filter.may_hold(probe),
+            Some(RunFilter::InFile { offset, len }) => probe.passes_in(&*body.file, *offset, *len),
+            None => true,
+        })
     }
 
     /// What the run says about `key`, whose filtered part `probe` is made of; `None` when nothing.
@@ -166,7 +188,7 @@ impl Run {
             return Ok(block);
         }
         let body = self.body()?;
-        let at = body.fences.places(number).next().expect("who asks has looked at the fences");
+        let at = body.fences.place(number).expect("who asks has looked at the fences");
         let mut bytes = vec![0; at.len as usize];
         let read = match mode {
             ReadMode::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
@@ -239,9 +261,14 @@ fn just_after(key: &[u8]) -> Bytes {
 }
 
 /// Opens the file; `None` if its blocks cannot be located.
-fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
+fn open_body(
+    env: &RunEnv,
+    seal: RunSalt,
+    meta: &RunMeta,
+    is_paged: bool,
+) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
-    match read_frame(env, &file, seal, meta) {
+    match read_frame(env, &file, seal, meta, is_paged) {
         Err(error) if error.means_rot() => {}
         Ok(None) => {}
         other => return other,
@@ -255,8 +282,8 @@ fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFi
     let has_corrupt_frame = AtomicBool::new(true);
     Ok(frame.map(|(fences, filter)| RunFile {
         file,
-        fences,
-        filter,
+        fences: Box::new(fences),
+        filter: filter.map(RunFilter::Resident),
         spare: None,
         has_corrupt_frame,
     }))
@@ -269,6 +296,7 @@ fn read_frame(
     file: &Arc<dyn DiskFile>,
     seal: RunSalt,
     meta: &RunMeta,
+    is_paged: bool,
 ) -> Result<Option<RunFile>, DiskError> {
     let Some(at) = meta.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
     let mut bytes = vec![0; FOOTER_BYTES];
@@ -277,33 +305,50 @@ fn read_frame(
     let piece = env.sizes.io_bytes;
     let is_inside =
         |(at, len): SectionSpan| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
-    let read_fences = |span: Option<SectionSpan>| -> Result<Option<FenceKeys>, DiskError> {
-        let Some(span) = span.filter(|span| is_inside(*span)) else { return Ok(None) };
-        let mut fences = FencesReader::new(footer.blocks);
-        let take = |piece: &[u8]| fences.take(piece).is_ok();
-        let is_intact = read_section(&**file, (seal, RunPart::FenceKeys), span, piece, take)?;
-        Ok(fences.finish(footer.fences.0).ok().filter(|_| is_intact))
-    };
+    let read_fences =
+        |span: Option<SectionSpan>| -> Result<Option<Box<dyn FenceIndex>>, DiskError> {
+            let Some(span) = span.filter(|span| is_inside(*span)) else { return Ok(None) };
+            let part = (seal, RunPart::FenceKeys);
+            if is_paged {
+                let mut fences = PagedFences::new(file.clone(), &footer, span.0);
+                let is_intact =
+                    read_section(&**file, part, span, piece, |piece| fences.take(piece))?;
+                return Ok((is_intact && fences.is_complete()).then(|| boxed(fences)));
+            }
+            let mut fences = FencesReader::new(footer.blocks);
+            let take = |piece: &[u8]| fences.take(piece).is_ok();
+            let is_intact = read_section(&**file, part, span, piece, take)?;
+            Ok(fences.finish(footer.fences.0).ok().filter(|_| is_intact).map(boxed))
+        };
     let mut fences = read_fences(Some(footer.fences))?;
     let has_corrupt_fences = fences.is_none();
     if has_corrupt_fences {
         fences = read_fences(SpareCopy::fences_span(&footer))?;
     }
     let Some(fences) = fences else { return Ok(None) };
-    let mut lines = Vec::new();
-    let mut is_whole = is_inside(footer.filter);
-    if is_whole {
-        lines.reserve_exact(footer.filter.1 as usize);
+    let part = (seal, RunPart::Filter);
+    let filter = if !is_inside(footer.filter) {
+        None
+    } else if is_paged {
+        let len = (footer.filter.1 as usize).saturating_sub(CHECKSUM_BYTES);
+        let is_intact = len > 0 && read_section(&**file, part, footer.filter, piece, |_| true)?;
+        is_intact.then_some(RunFilter::InFile { offset: footer.filter.0, len })
+    } else {
+        let mut lines = Vec::with_capacity(footer.filter.1 as usize);
         let take = |piece: &[u8]| {
             lines.extend_from_slice(piece);
             true
         };
-        is_whole = read_section(&**file, (seal, RunPart::Filter), footer.filter, piece, take)?;
-    }
-    let filter = is_whole.then(|| Filter::from_bytes(lines)).flatten();
-    let spare = SpareCopy::plan(&footer, &fences).filter(|spare| spare.fits(meta.bytes));
+        let is_intact = read_section(&**file, part, footer.filter, piece, take)?;
+        Filter::from_bytes(lines).filter(|_| is_intact).map(RunFilter::Resident)
+    };
+    let spare = SpareCopy::plan(&footer, &*fences).filter(|spare| spare.fits(meta.bytes));
     let has_corrupt_frame = AtomicBool::new(has_corrupt_fences || filter.is_none());
     Ok(Some(RunFile { file: file.clone(), fences, filter, spare, has_corrupt_frame }))
+}
+
+fn boxed(fences: impl FenceIndex + 'static) -> Box<dyn FenceIndex> {
+    Box::new(fences)
 }
 
 /// Walks a run's items in key order.

@@ -11,7 +11,7 @@ use holdfast_types::Keyspace;
 use crate::device::BLOCK_U64;
 
 use super::{
-    fences::{BlockAt, FenceKeys},
+    fences::{BlockAt, FenceIndex},
     format::{FOOTER_BYTES, Footer},
     section::SectionSpan,
 };
@@ -35,11 +35,10 @@ impl SpareCopy {
 
     /// The places for a run's copies. A block is copied even if its key range only spans the
     /// records, because its loss would hide those of older runs.
-    pub(super) fn plan(footer: &Footer, fences: &FenceKeys) -> Option<Self> {
+    pub(super) fn plan(footer: &Footer, fences: &dyn FenceIndex) -> Option<Self> {
         let first = fences.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
         let end = fences.upto(&[Keyspace::Document as u8 + 1]);
-        let offset =
-            |block| fences.places(block).next().map_or_else(|| fences.end(), |at| at.offset);
+        let offset = |block| fences.place(block).map_or_else(|| fences.end(), |at| at.offset);
         let originals = offset(first)..offset(end);
         Some(Self { fences: Self::fences_span(footer)?, blocks: first..end, originals })
     }

@@ -479,7 +479,11 @@ fn a_corrupt_frame_is_rebuilt_from_the_blocks() {
         let fences = &written.body.as_ref().unwrap().fences;
         disk.rot(&meta.id.path(), fences.end() + (meta.bytes - 1 - fences.end()) * step / 20, 1);
         let store = open_sized(&disk, &[meta], TINY);
-        assert_eq!(store.set().runs()[0].body.as_ref().unwrap().fences, *fences);
+        let listed = |run: &Run| -> Vec<_> {
+            let fences = &run.body.as_ref().unwrap().fences;
+            (0..=fences.blocks()).map(|block| (fences.place(block), fences.key(block))).collect()
+        };
+        assert_eq!(listed(&store.set().runs()[0]), listed(&written));
         check(&store.set(), &model, &random);
         let known = RotRanges::default();
         let (inputs, oldest) = store.next_merge(&known).expect("the run is written again");
@@ -498,7 +502,7 @@ fn keys_that_a_rebuilt_frame_cannot_locate_are_never_called_absent() {
     let meta = written.meta().clone();
     let fences = &written.body.as_ref().unwrap().fences;
     let block = fences.blocks() / 2;
-    for at in [fences.places(block).next().unwrap().offset + 9, meta.bytes - 1] {
+    for at in [fences.place(block).unwrap().offset + 9, meta.bytes - 1] {
         disk.rot(&meta.id.path(), at, 1);
     }
     let set = open_sized(&disk, &[meta], TINY).set();

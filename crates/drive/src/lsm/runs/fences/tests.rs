@@ -68,14 +68,14 @@ fn fences_find_their_blocks() {
             assert_eq!(fences.key(n).as_deref(), Some(&key[..]));
             let before: u64 = (0..n as u64).map(|n| 100 + n).sum();
             let at = BlockAt { offset: before, len: 100 + n as u32 };
-            assert_eq!(fences.places(n).next(), Some(at));
+            assert_eq!(fences.place(n), Some(at));
             let above = [&key[..], &[0]].concat();
             for near in [key.clone(), above, key[..key.len() - 1].to_vec()] {
                 assert_eq!(fences.upto(&near), keys.partition_point(|key| *key <= near));
             }
         }
         assert_eq!((fences.key(keys.len()), fences.upto(&[])), (None, 0));
-        assert_eq!(fences.places(keys.len()).next(), None);
+        assert_eq!(fences.place(keys.len()), None);
     }
 }
 
