@@ -15,6 +15,7 @@ use holdfast_types::amount::show_bytes;
 
 use crate::{
     config::{Config, cli::SalvageArgs},
+    drives::progress,
     failure::FatalError,
     kms,
     observe::output::OutputStream,
@@ -52,6 +53,7 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
         to: args.to.clone(),
         bucket: args.bucket.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
+        read_progress: progress::recorded_on,
         keys: SalvageKeys {
             unwrap: &unwrap,
             exported_ring: args.key_ring.as_deref().map(read_file).transpose()?,

@@ -1,6 +1,7 @@
 """`holdfastd salvage` on intact drives: names, versions, keys, old copies, pools and refusals."""
 
 import base64
+import fcntl
 import os
 import shutil
 import signal
@@ -106,6 +107,18 @@ def test_unsafe_or_mistaken_arguments_are_refused(named, folder):
         assert result.code == 1 and message in result.output, result.output
     assert not out.exists()
     assert "salvage" in run(BIN / "holdfastd", "--help").stdout
+
+
+def test_an_aside_directory_that_cannot_be_opened_is_reported_and_left_out(named, folder):
+    [drive], bodies = named
+    old = folder / "empty/aside/old"
+    old.mkdir(parents=True)
+    locked = os.open(old, os.O_RDONLY)
+    fcntl.flock(locked, fcntl.LOCK_EX)
+    result = Salvage([drive, folder / "empty"], folder / "out")
+    os.close(locked)
+    assert result.code == 0 and f"cannot read drive {old}" in result.output, result.output
+    assert result.current() == bodies
 
 
 def test_versions_keep_their_order_and_metadata(folder):

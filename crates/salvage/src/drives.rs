@@ -6,10 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use holdfast_drive::offline::OfflineDrive;
+use holdfast_drive::{DriveProgress, device::Disk, offline::OfflineDrive};
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_types::{ClusterId, DriveId, Keyspace, Lsn, Quorum, SetIndex, quorum::DRIVES_MAX};
-use sha2::{Digest, Sha256};
 
 use crate::error::SalvageError;
 
@@ -17,6 +16,9 @@ use crate::error::SalvageError;
 pub(crate) const UNKNOWN_SET: SetIndex = SetIndex(u16::MAX);
 /// The range of all registers.
 const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8]];
+
+/// Reads how far the cluster's drives had written, according to the node's files on one drive.
+pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress)>;
 
 /// One drive directory.
 pub(crate) struct SourceDrive {
@@ -76,7 +78,11 @@ impl SourceDrive {
 
 impl SourceDrives {
     /// Opens the drives at `paths`, and the replaced drives in their `aside` directories.
-    pub fn open(paths: &[PathBuf], note: &dyn Fn(&str)) -> Result<Self, SalvageError> {
+    pub fn open(
+        paths: &[PathBuf],
+        read_progress: ProgressReader,
+        note: &dyn Fn(&str),
+    ) -> Result<Self, SalvageError> {
         let mut all = Vec::new();
         for path in paths {
             note(&format!("reading the index of {}", path.display()));
@@ -87,7 +93,10 @@ impl SourceDrives {
         }
         let cluster = all.iter().find_map(SourceDrive::cluster);
         for path in paths.iter().flat_map(|path| aside_directories(path)) {
-            let Some(drive) = SourceDrive::open(&path)? else { continue };
+            // The operator cannot leave it out, and an outdated drive confirms nothing.
+            let opened = SourceDrive::open(&path)
+                .inspect_err(|error| note(&format!("{}; continuing without it", error.cause)));
+            let Ok(Some(drive)) = opened else { continue };
             if drive.cluster().zip(cluster).is_some_and(|(own, given)| own != given) {
                 note(&format!("{}: skipped because it is of another cluster", path.display()));
             } else {
@@ -99,7 +108,7 @@ impl SourceDrives {
         let layout = layouts.reduce(|newest, other| newest.merged(&other));
         let mut drives = Self { has_all_sets: layout.is_some(), all, layout, sets: [].into() };
         drives.assign_sets();
-        drives.find_old_copies();
+        drives.find_old_copies(read_progress);
         for drive in &drives.all {
             for problem in drive.reader.damage().into_iter().chain(drive.outdated) {
                 note(&format!("{}: {problem}", drive.path.display()));
@@ -156,15 +165,18 @@ impl SourceDrives {
         }
     }
 
-    fn find_old_copies(&mut self) {
-        let mut reached: BTreeMap<DriveId, (u64, u64)> = BTreeMap::new();
+    fn find_old_copies(&mut self, read_progress: ProgressReader) {
+        let mut reached: BTreeMap<DriveId, DriveProgress> = BTreeMap::new();
         for drive in &self.all {
-            for (id, progress) in recorded_progress(&drive.path) {
+            for (id, progress) in read_progress(drive.reader.disk()) {
                 let highest = reached.entry(id).or_default();
                 *highest = progress.max(*highest);
             }
         }
-        let age = |it: &SourceDrive| (it.reader.facts().open_count, it.reader.last_batch());
+        let age = |it: &SourceDrive| DriveProgress {
+            open_count: it.reader.facts().open_count,
+            batch: it.reader.last_batch(),
+        };
         self.all.sort_by_key(|drive| (drive.outdated.is_some(), std::cmp::Reverse(age(drive))));
         let mut given = BTreeSet::new();
         for drive in &mut self.all {
@@ -177,30 +189,6 @@ impl SourceDrives {
         }
         self.has_all_sets |= reached.keys().eq(&given);
     }
-}
-
-/// The open counts and batch numbers that the cluster's drives had reached, according to one drive
-/// (docs/internals/format/identity.md).
-fn recorded_progress(drive: &Path) -> Vec<(DriveId, (u64, u64))> {
-    let sum_of = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
-    let open_count = |line: &str| {
-        let mut words = line.split(' ');
-        Some((words.next()?.parse().ok()?, (words.next()?.parse().ok()?, 0)))
-    };
-    let mark = |line: &str| {
-        let (text, checksum) = line.rsplit_once(' ')?;
-        let mut words = text.strip_prefix("mark ")?.split(' ');
-        let id = words.next()?.parse().ok()?;
-        let progress = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        (sum_of(text) == checksum).then_some((id, progress))
-    };
-    let [opens, marks] = ["opens", "manifest/progress"].map(|name| {
-        String::from_utf8_lossy(&fs::read(drive.join(name)).unwrap_or_default()).into_owned()
-    });
-    let parts = opens.strip_prefix("sum ").and_then(|rest| rest.split_once('\n'));
-    let is_intact = parts.is_none_or(|(sum, lines)| sum_of(lines) == sum);
-    let counts = opens.lines().filter(|_| is_intact).filter_map(open_count);
-    counts.chain(marks.lines().filter_map(mark)).collect()
 }
 
 fn aside_directories(drive: &Path) -> BTreeSet<PathBuf> {

@@ -30,6 +30,7 @@ mod target;
 mod versions;
 
 pub use self::{
+    drives::ProgressReader,
     error::SalvageError,
     keys::SalvageKeys,
     report::{SalvageProgress, SalvageTotals},

@@ -17,7 +17,7 @@ use crate::{
     buckets::BucketCatalog,
     choice::{Certainty, ChosenEntry},
     coverage::{keys_with_lost_writes, unknown_ranges},
-    drives::SourceDrives,
+    drives::{ProgressReader, SourceDrives},
     error::{ExtractError, SalvageError},
     keys::{KeyFinder, SalvageKeys},
     merge::{MergedRegisters, PrefixRange},
@@ -39,6 +39,8 @@ pub struct SalvageOptions<'a> {
     pub prefix: String,
     /// The keys for encrypted objects.
     pub keys: SalvageKeys<'a>,
+    /// Reveals the drives that are old copies.
+    pub read_progress: ProgressReader,
 }
 
 /// Writes all selected versions that can be read. Returns the totals and the reports' directory.
@@ -50,7 +52,8 @@ pub fn salvage(
     progress: &dyn SalvageProgress,
 ) -> Result<(SalvageTotals, PathBuf), SalvageError> {
     check_outside(&options.to, &options.drives)?;
-    let drives = &SourceDrives::open(&options.drives, &|text| progress.note(text))?;
+    let drives =
+        &SourceDrives::open(&options.drives, options.read_progress, &|text| progress.note(text))?;
     let buckets = &BucketCatalog::read(drives);
     let range = selected_range(options, buckets)?;
     let keys = KeyFinder::new(drives, &options.keys)?;

@@ -22,7 +22,7 @@ use std::{
 
 use futures::future::join_all;
 use holdfast_admin::reports::cluster::PeerList;
-use holdfast_drive::device::read_file;
+use holdfast_drive::device::{Disk, read_file};
 use holdfast_drive_api::DriveFacts;
 use holdfast_engine::{Engine, Places};
 use holdfast_fabric::RemoteNode;
@@ -129,21 +129,22 @@ impl Incarnations {
 
     /// Reads the files in the folders, also of disks that were mounted since the start. Blocks.
     pub fn read(&self, storage: &dyn Storage, paths: &[String]) {
-        for path in paths {
-            let read =
-                storage.open(path).and_then(|disk| read_file(&*disk, INCARNATIONS, FILE_BYTES_MAX));
-            if let Ok(bytes) = read {
-                let text = String::from_utf8_lossy(&bytes);
-                // The files of earlier releases have no checksum.
-                let parts = text.strip_prefix("sum ").and_then(|rest| rest.split_once('\n'));
-                if parts.is_some_and(|(sum, lines)| checksum(lines) != sum) {
-                    tracing::warn!(%path, "ignoring a corrupt file of open counts");
-                    continue;
-                }
-                self.learn(parse(&bytes));
-                text.lines().for_each(|line| self.known().sites.read(line));
-            }
+        for disk in paths.iter().filter_map(|path| storage.open(path).ok()) {
+            self.read_disk(&*disk);
         }
+    }
+
+    fn read_disk(&self, disk: &dyn Disk) {
+        let Ok(bytes) = read_file(disk, INCARNATIONS, FILE_BYTES_MAX) else { return };
+        let text = String::from_utf8_lossy(&bytes);
+        // The files of earlier releases have no checksum.
+        let parts = text.strip_prefix("sum ").and_then(|rest| rest.split_once('\n'));
+        if parts.is_some_and(|(sum, lines)| checksum(lines) != sum) {
+            tracing::warn!(path = %disk.name(), "ignoring a corrupt file of open counts");
+            return;
+        }
+        self.learn(parse(&bytes));
+        text.lines().for_each(|line| self.known().sites.read(line));
     }
 
     /// The lock guards no value that a panic could leave half changed.
@@ -323,6 +324,13 @@ impl Incarnations {
         self.known().is_dirty = true;
         why.map_or(Ok(()), |why| Err(format!("cannot save the drives' open counts: {why}")))
     }
+}
+
+/// The open counts in the file of one drive.
+pub(super) fn open_counts(disk: &dyn Disk) -> Vec<(DriveId, u64)> {
+    let incarnations = Incarnations::default();
+    incarnations.read_disk(disk);
+    incarnations.known().last.iter().map(|(drive, last)| (*drive, last.count)).collect()
 }
 
 /// The incarnations of the drives that are open at `node`, by their facts. A drive that hangs does not say how often it

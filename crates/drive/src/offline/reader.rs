@@ -90,6 +90,12 @@ impl OfflineDrive {
         }))
     }
 
+    /// Its files, for reading only.
+    #[must_use]
+    pub fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// Describes the damage that was found.
     #[must_use]
     pub fn damage(&self) -> Vec<&'static str> {

@@ -18,7 +18,7 @@ use std::{
 
 use futures::future::join_all;
 use holdfast_admin::reports::cluster::PeerList;
-use holdfast_drive::{DriveProgress, host::supervisor::NodeHandle};
+use holdfast_drive::{DriveProgress, device::Disk, host::supervisor::NodeHandle};
 use holdfast_fabric::{ProgressWitness, RemoteNode};
 use holdfast_placement::Layout;
 use holdfast_proto::{v1, value};
@@ -28,10 +28,10 @@ use tokio::time::timeout;
 
 use self::{
     file::ProgressFile,
-    ledger::{Mark, MarkLedger},
+    ledger::{Mark, MarkLedger, ProgressRecord},
 };
 use crate::drives::{
-    incarnations::{Incarnation, Incarnations},
+    incarnations::{self, Incarnation, Incarnations},
     storage::Storage,
 };
 
@@ -206,6 +206,17 @@ impl ProgressWitness for ProgressWatch {
             }
         });
     }
+}
+
+/// The progress of the cluster's drives, according to the open counts and marks on one drive.
+pub(crate) fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress)> {
+    let opened = incarnations::open_counts(disk).into_iter();
+    let opened = opened.map(|(drive, open_count)| (drive, DriveProgress { open_count, batch: 0 }));
+    let marks = file::read(disk).into_iter().filter_map(|record| match record {
+        ProgressRecord::Mark(drive, mark) => Some((drive, mark.progress)),
+        ProgressRecord::End(..) => None,
+    });
+    opened.chain(marks).collect()
 }
 
 fn to_wire((drive, mark): (DriveId, Mark)) -> v1::ProgressMark {
