@@ -14,5 +14,6 @@ pub(crate) mod scrub;
 pub(crate) mod setback;
 pub(crate) mod space;
 pub(crate) mod tombstone_survey;
+mod unlocated;
 pub(crate) mod usage_count;
 pub(crate) mod verification;

@@ -5,6 +5,7 @@
 //! hidden places, pending items --Recount: void below--> silent still; every register is asked, a page at a time:
 //!                                                Named: it counts what it names, its shards are missing
 //!   --all were: Filled--> answered; the healer brings the shards
+//!   --no entry lacks a shard whose location was lost (`unlocated`)-->
 //!   --registers came back: a walk over them: References--> what nobody names any more goes
 //!   --a walk over all that is left: Tally--> counters, blocks and segments are what there is
 //!   --a manifest says so--> the ranges leave the record (`lsm::retirement`)
@@ -29,13 +30,14 @@ use crate::{
             tally::{END, TallyWalk},
         },
     },
-    value::{Extent, PLACE_SPACE, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
+    value::{Extent, PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
 };
 
 use super::{
     erasing::Erasing,
     job::{Turn, TurnToken},
     pace::{self, Pace},
+    unlocated::{ShardNeed, UnlocatedShards},
 };
 
 /// Records of a page.
@@ -55,6 +57,7 @@ pub(crate) struct Recount {
     pending_of: Vec<RotRange>,
     /// Blocks that nothing names, and the batch that says so.
     leaked: Option<(u64, Vec<Extent>)>,
+    unlocated: UnlocatedShards,
     turn: Turn,
     /// Records left of the piece of work under way.
     left: usize,
@@ -99,7 +102,7 @@ impl Recount {
             } else if core.table.usage.tally.is_some() {
                 self.tally_page(core)?
             } else {
-                self.begin_walk(core)?
+                self.begin_walk(core, erasing)?
             };
             let Some(records) = looked_at else { return Ok(()) };
             self.left = self.left.saturating_sub(records);
@@ -110,8 +113,20 @@ impl Recount {
     }
 
     /// Begins what is due. `None`: nothing is, or not yet.
-    fn begin_walk(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
+    fn begin_walk(
+        &mut self,
+        core: &mut Core,
+        erasing: &mut Erasing,
+    ) -> Result<Option<usize>, Rejection> {
         let rot = core.table.layers.rot();
+        let places = || rot.of_data().filter(|it| it.is_hidden() && !it.is_of_registers());
+        if core.options.is_only_drive && places().next().is_some() {
+            // A recount would void the intact locations too (INV-FILL-3).
+            let Some(opened) = core.saved.opened(places()) else { return Ok(None) };
+            core.record(&Record::Filled(opened), true)?;
+            erasing.again(core);
+            return Ok(Some(0));
+        }
         let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
         let filled: Vec<RotRange> = rot.all().iter().filter(filled).cloned().collect();
         let mut of_registers = filled.iter().filter(|range| range.is_of_registers());
@@ -135,17 +150,20 @@ impl Recount {
         if filled.is_empty() || core.table.tallied.is_some() {
             return Ok(None);
         }
-        if filled.iter().any(RotRange::is_of_registers) && !core.table.is_named_right {
+        match self.unlocated.step(core)? {
+            ShardNeed::Unknown(checked) => return Ok(Some(checked)),
+            ShardNeed::Needed => return Ok(None),
+            ShardNeed::Unneeded => {}
+        }
+        // Replay may have left too many references in the locations that an only drive keeps.
+        let needs_census =
+            core.options.is_only_drive || filled.iter().any(RotRange::is_of_registers);
+        if needs_census && !core.table.is_named_right {
             // What may come back finds its shards here, and is who keeps them until then.
             let rot = core.table.layers.rot().all().iter();
             let is_whole = !rot.clone().any(|range| range.is_of_registers() && range.is_unfilled());
             core.table.census = is_whole.then(|| CensusWalk::new(core.table.facts.shards));
             return Ok(is_whole.then_some(0));
-        }
-        // The tally frees the shards whose locations are lost, which a salvage can still find.
-        let has_places = |range: &RotRange| range.meets(&[PLACE_SPACE], Some(&[PLACE_SPACE + 1]));
-        if filled.iter().any(has_places) && lacks_only_copy(core)? {
-            return Ok(None);
         }
         core.table.usage.tally = Some(TallyWalk::default());
         Ok(Some(0))
@@ -255,31 +273,6 @@ impl Recount {
             runs.into_iter().for_each(|run| core.volumes.reclaim(run));
         }
     }
-}
-
-/// Whether this is the only drive of its set, and an entry may lack its shard (INV-FILL-2).
-fn lacks_only_copy(core: &Core) -> Result<bool, Rejection> {
-    if !core.options.is_only_drive {
-        return Ok(false);
-    }
-    let layers = &core.table.layers;
-    // Intact entries in a corrupt range have no repair records, but may need these shards too.
-    if layers.rot().all().iter().any(RotRange::is_unfilled) {
-        return Ok(true);
-    }
-    let mut next = Some(Bytes::from_static(&[REPAIR_SPACE]));
-    while let Some(start) = next {
-        let page = layers.scan(&start, Some(&[REPAIR_SPACE + 1]), PAGE)?;
-        let registers = page.items.iter().map(|(key, _)| &key[1..]);
-        for register in registers.filter(|register| layers.rot().of(register).is_none()) {
-            let (record, _) = core.table.register(register)?;
-            if !record.notes.is_empty() {
-                return Ok(true);
-            }
-        }
-        next = page.next;
-    }
-    Ok(false)
 }
 
 /// A page of registers, or of the places that these name: how many.

@@ -9,7 +9,7 @@ use holdfast_drive_api::{
     Begin, DriveReply, Filled, Issue, Issued, MemberReply, MemberRequest, Standing, rot::RANGES_MAX,
 };
 use holdfast_register::{Refusal, decide::newer_stamp};
-use holdfast_types::{ErrorClass, SetEpoch};
+use holdfast_types::{Ballot, ErrorClass, SetEpoch};
 
 use crate::{
     log::record::Record,
@@ -137,13 +137,32 @@ impl DriveMembership {
         }
         let known = core.table.highest.max(core.table.facts.floor);
         let floor = core.promises.highest().max(known);
-        basis.add(core.record(&Record::Fill { epoch: issue.epoch, floor }, true)?.batch);
+        basis.add(match core.options.is_only_drive {
+            true => open_with_intact_keys(core, issue.epoch, floor)?,
+            false => core.record(&Record::Fill { epoch: issue.epoch, floor }, true)?.batch,
+        });
         core.promises.floor = core.promises.floor.max(floor);
         // What it accepted in these ranges it does not have any more (INV-REG-4).
         core.promises.forget_all(core.now());
         core.rechecks.cancel_all();
         Ok(DriveReply::Done)
     }
+}
+
+/// Raises the floor, and then opens the ranges (INV-FILL-3). Returns the batch that does so.
+fn open_with_intact_keys(
+    core: &mut Core,
+    epoch: SetEpoch,
+    floor: Ballot,
+) -> Result<u64, Rejection> {
+    let Some(opened) = core.saved.opened(core.table.layers.rot().to_open(epoch)) else {
+        let message = "it is still copying the intact keys of its corrupt ranges; retry later";
+        return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
+    };
+    let facts = core.table.facts;
+    let stand = Record::Stand { standing: facts.standing, floor, purge_floor: facts.purge_floor };
+    core.record(&stand, true)?;
+    Ok(core.record(&Record::Filled(opened), true)?.batch)
 }
 
 /// Ranges of registers that are hidden or open.

@@ -63,7 +63,8 @@ fn of_rot(core: &Core) -> Option<String> {
     (filled > 0).then(|| {
         format!(
             "its metadata was corrupt for {filled} key ranges; they are restored, and missing \
-             shards are being healed; `holdfastd salvage` may find those that stay missing; if \
+             shards are being healed; their old space is freed once their objects are healed or \
+             deleted, and until then `holdfastd salvage` may find them; if the drive fills up or \
              this happens again, replace the drive"
         )
     })

@@ -5,12 +5,15 @@
 //! look-up, walk, merge, replay --RottenRange--> met -> tick: Rot logged -> hidden; checkpoint; merges
 //! ```
 
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::{Gap, RotRange};
 use holdfast_types::OperationId;
 
 use crate::{
     log::record::Record,
-    lsm::{layers::BaseError, runs::RottenRange},
+    lsm::{
+        layers::BaseError,
+        runs::{RottenRange, RunSet},
+    },
     state::table::Table,
     value::{PLACE_SPACE, PlaceRecord, Value},
     volume::VolumeSet,
@@ -36,7 +39,13 @@ pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
 /// blocks had a new owner later in the log. Were the old claim kept, moving or dropping it would give
 /// away blocks that are in use (INV-VOL-1). The same goes for claims in a volume that was given back since:
 /// nothing was left in it (INV-VOL-3), but what said so is hidden.
-pub(crate) fn disown(table: &mut Table, volumes: &VolumeSet) -> Result<(), BaseError> {
+///
+/// `kept_runs` are the runs of a drive that keeps the intact locations of corrupt ranges.
+pub(crate) fn disown(
+    table: &mut Table,
+    volumes: &VolumeSet,
+    kept_runs: Option<&RunSet>,
+) -> Result<(), BaseError> {
     if table.layers.is_rotten() {
         let held = table.usage.recorded.volumes().map(|(volume, _)| volume);
         for volume in held.filter(|volume| volumes.gave_back(*volume)) {
@@ -51,15 +60,21 @@ pub(crate) fn disown(table: &mut Table, volumes: &VolumeSet) -> Result<(), BaseE
     let mut void: Vec<(OperationId, PlaceRecord)> = Vec::new();
     let mut start = bytes::Bytes::from(vec![PLACE_SPACE]);
     let end = [PLACE_SPACE + 1];
+    let mut check = |key: &[u8], value: &Value| {
+        let Value::Place(record) = value else { return };
+        let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { return };
+        let operation = OperationId::from_bytes(id);
+        if contested.voids(operation, &record.place) {
+            void.push((operation, record.clone()));
+        }
+    };
     loop {
         let page = table.layers.scan_blocking(&start, Some(&end))?;
         for (key, value) in &page.items {
-            let Value::Place(record) = &**value else { continue };
-            let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { continue };
-            let operation = OperationId::from_bytes(id);
-            if contested.voids(operation, &record.place) {
-                void.push((operation, record.clone()));
-            }
+            check(key, value);
+        }
+        if let (Some(gap), Some(runs)) = (&page.gap, kept_runs) {
+            visit_intact(table, runs, gap, &mut check)?;
         }
         match page.next {
             Some(next) => start = next,
@@ -70,6 +85,31 @@ pub(crate) fn disown(table: &mut Table, volumes: &VolumeSet) -> Result<(), BaseE
         tracing::warn!(%operation, "a shard location left over from corruption has since been \
                                     reused");
         table.disown(operation, &record);
+    }
+    Ok(())
+}
+
+/// Visits the current values in the range of a corrupt block, right after replay.
+fn visit_intact(
+    table: &Table,
+    runs: &RunSet,
+    gap: &Gap,
+    mut visit: impl FnMut(&[u8], &Value),
+) -> Result<(), BaseError> {
+    let memtable = table.layers.memtable();
+    for (key, slot) in memtable.range(&gap.first, gap.end.as_deref()) {
+        if let Some(value) = slot.value.as_deref() {
+            visit(key, value);
+        }
+    }
+    let (base, _) = table.layers.base();
+    for item in runs.intact_items(&gap.first, gap.end.as_deref()) {
+        let item = item?;
+        let key = item.key.clone();
+        if let Some(bytes) = item.into_value().filter(|_| memtable.get(&key).is_none()) {
+            let value = base.decode(&key, &bytes)?;
+            visit(&key, &value);
+        }
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::{
         base::RunsBase,
         checkpoint::Checkpoint,
         manifest::{ManifestError, ManifestStore},
+        rot::{RotRange, with_intact_keys},
         runs::{RunError, RunStore},
     },
 };
@@ -104,6 +105,8 @@ pub(crate) struct Saved {
     pub last: Checkpoint,
     /// Segments below this number are needed for replay by neither manifest.
     pub first_segment: u32,
+    /// The hidden ranges whose intact keys are in runs that both manifests name (INV-FILL-3).
+    pub copied: Vec<RotRange>,
     /// The bytes of the last one's runs.
     run_bytes: u64,
     /// So many manifests are due, so that none that is kept names what does not read.
@@ -121,6 +124,7 @@ impl Saved {
         let is_whole = !manifests.lacks_blocks() && !manifests.lacks_segments();
         Self {
             first_segment: manifests.first_segment(),
+            copied: Vec::new(),
             run_bytes: bytes_of(&last),
             last,
             store: StateFiles { manifests: Arc::new(Mutex::new(manifests)), runs, keeper },
@@ -131,6 +135,14 @@ impl Saved {
     /// What answers below the memtable once replay is over.
     pub fn base(&self) -> Arc<RunsBase> {
         Arc::new(RunsBase::indexed(self.store.runs.clone(), self.store.keeper.clone()))
+    }
+
+    /// The state of hidden ranges once they are opened. `None` until their intact keys are copied.
+    pub(crate) fn opened<'a>(
+        &self,
+        hidden: impl Iterator<Item = &'a RotRange>,
+    ) -> Option<Vec<RotRange>> {
+        hidden.map(|range| self.copied.contains(range).then(|| with_intact_keys(range))).collect()
     }
 
     /// Bytes of all runs: what a merge of them writes at most.

@@ -12,12 +12,13 @@ use holdfast_drive::{
     index::MemoryMedium,
 };
 use holdfast_drive_api::{
-    DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
-    RotRange, ShardRead, ShardSource, scrub::ScrubPhase,
+    Accept, DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
+    RotRange, Scope, Settle, ShardRead, ShardSource, scrub::ScrubPhase,
 };
-use holdfast_register::{KeyExtent, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
-    DriveState, Geometry, OperationId, RegisterKey, ScrubOrder, SetEpoch, SetIndex,
+    DriveState, EntryKind, Geometry, OperationId, RegisterKey, ScrubOrder, SetEpoch, SetIndex,
+    VersionId,
 };
 
 use crate::{
@@ -186,7 +187,7 @@ impl World {
         let geometry = Geometry { data_shards: 1, total_shards: 1, block_bytes: 8192, size };
         let read = ShardRead {
             drive: DRIVE,
-            scope: self.current_scope(),
+            scope: self.drive_scope(),
             operation,
             shard: SHARD,
             geometry,
@@ -274,6 +275,10 @@ impl World {
             assert_eq!(filled, Ok(DriveReply::Done), "seed {seed}");
         }
         self.background();
+        if !self.ranges().is_empty() {
+            self.delete_objects_without_shards();
+            self.background();
+        }
         if self.drive().audit().is_err_and(|cause| cause.starts_with("what the scrub owes")) {
             self.pass_ends_incomplete();
         }
@@ -286,6 +291,44 @@ impl World {
             self.drive = Some(self.open().unwrap_or_else(|error| panic!("seed {seed}: {error}")));
         }
         RECOUNTED.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A drive keeps its unlocated shards for as long as an entry needs one (INV-FILL-2).
+    fn delete_objects_without_shards(&mut self) {
+        let model = self.model().clone();
+        for (key, state) in &model.keys {
+            for (version, register) in &state.registers {
+                let mut named = register.entries.iter().flat_map(|it| it.entry.data_operations());
+                let is_readable = |operation| {
+                    let shard = model.shards.get(&operation);
+                    shard.is_some_and(|shard| self.read_shard(operation, shard.len()).is_ok())
+                };
+                if !named.all(is_readable) {
+                    self.delete(key, *version);
+                }
+            }
+        }
+    }
+
+    fn delete(&mut self, key: &RegisterKey, version: VersionId) {
+        self.clock.advance_micros(20_000_000);
+        let operation = self.fresh_operation();
+        let entry = self.entry(EntryKind::Tombstone, Geometry::EMPTY, operation);
+        let scope = self.drive_scope();
+        let source = ShardSource::NoData;
+        let key = key.clone();
+        let holders = HolderMask::full(1);
+        let settle = Settle { scope, key: key.clone(), version, operation, holders, set_size: 1 };
+        let accept = Accept { scope, key, version, entry, shard: SHARD, source, guard: None };
+        for request in [DriveRequest::Accept(Box::new(accept)), DriveRequest::Settle(settle)] {
+            self.call(request).unwrap_or_else(|error| panic!("seed {}: {error}", self.seed));
+        }
+    }
+
+    /// The scope with the set epoch that the drive has adopted.
+    fn drive_scope(&mut self) -> Scope {
+        let set_epoch = self.drive().durable_facts().set_epoch;
+        Scope { set_epoch, ..self.current_scope() }
     }
 
     /// The ledger of a pass that was under way when a run rotted may differ from what there is. Such a pass proves nothing, and
@@ -312,10 +355,14 @@ impl World {
     }
 
     fn ask_member(&mut self, request: MemberRequest) -> DriveResult {
+        self.call(DriveRequest::Member(request))
+    }
+
+    fn call(&mut self, request: DriveRequest) -> DriveResult {
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();
         let done = Box::new(move |result| *filled.lock().unwrap() = Some(result));
-        self.drive().handle(DriveRequest::Member(request), done);
+        self.drive().handle(request, done);
         self.look_up();
         self.drive().flush();
         let answer = slot.lock().unwrap().take();

@@ -73,7 +73,7 @@ impl Rig {
     }
 
     /// What is shown of a key; `None` when the drive is silent.
-    fn view(&mut self, object: &Object) -> Option<KeyView> {
+    pub(super) fn view(&mut self, object: &Object) -> Option<KeyView> {
         let read = Read {
             scope: scope(),
             key: object.key.clone(),

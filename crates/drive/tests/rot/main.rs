@@ -4,6 +4,7 @@
 mod counting;
 mod fill;
 mod index;
+mod intact;
 mod lost;
 mod places;
 mod requests;

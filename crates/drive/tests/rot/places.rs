@@ -14,7 +14,7 @@ use holdfast_drive::{
     value::{PLACE_SPACE, REPAIR_SPACE},
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
-use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
+use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
 use super::{Object, Rig, SHARD, made_of, object, patient};
@@ -55,7 +55,7 @@ pub(super) fn indexed() -> DriveOptions {
 }
 
 /// The blocks of a run's file: offset and first key.
-fn blocks_of(sim: &SimDisk, path: &str) -> Vec<(u64, Bytes)> {
+pub(super) fn blocks_of(sim: &SimDisk, path: &str) -> Vec<(u64, Bytes)> {
     let file = sim.open(path, Access::Cached).unwrap();
     let mut bytes = vec![0; file.len().unwrap() as usize];
     file.read_at(0, &mut bytes).unwrap();
@@ -99,6 +99,23 @@ impl Rig {
             }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Deletes the objects that may lack a shard, so that the drive frees its unlocated shards.
+    pub(super) fn delete_objects_without_shards(&mut self) {
+        self.clock.advance_micros(60_000_000);
+        for key in self.index().0 {
+            let deleted = tombstone(&Object { key, ..object(0, 0) }, 45_000_000);
+            let view = self.view(&deleted).unwrap();
+            let mut entries = view.registers.values().flat_map(|register| &register.entries);
+            let is_open = |held: &Held| !held.settled && !held.entry.parts.is_empty();
+            if entries.any(|held| held.shard == ShardStatus::Missing || is_open(held)) {
+                self.put(&deleted);
+            }
+        }
+        // The last Settle causes no flush of its own.
+        self.clock.advance_micros(2_000_000);
+        run_jobs(&mut self.drive);
     }
 
     /// Objects in two layers: all, some of two parts, some not settled; then every third overwritten and every
@@ -209,6 +226,7 @@ fn check_whole(rig: &mut Rig) {
 fn a_range_of_places_is_known_again() {
     for (options, nth) in [(patient(), 1), (patient(), 4), (indexed(), 1)] {
         let mut rig = Rig::two_layers(options, MANY);
+        let used = rig.drive.facts().used_bytes;
         rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, nth);
         rig.reopen();
         for object in all() {
@@ -227,7 +245,7 @@ fn a_range_of_places_is_known_again() {
             };
             (1..=OBJECTS.get()).filter_map(last).for_each(|object| listed(&object));
             assert!(repairs.values().all(|missing| *missing == mask));
-            rig.drive.audit().unwrap();
+            assert_eq!(rig.drive.facts().used_bytes, used, "unhealed shards are not freed");
             rig.drive.audit_blocks().unwrap();
             rig.reopen();
         }

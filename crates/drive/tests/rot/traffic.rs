@@ -100,7 +100,11 @@ fn a_count_goes_on_beside_requests() {
             assert!(facts.state.serves(), "seed {seed}: {}", facts.reason);
         }
         while threads.steps(&mut rig, 100, false) {}
-        for _ in 0..20 {
+        for round in 0..20 {
+            // Objects that were completed from lost parts are found by a later pass.
+            if round >= 10 && !rig.ranges().is_empty() {
+                rig.delete_objects_without_shards();
+            }
             run_jobs(&mut rig.drive);
             // Long enough for uploads that no request took to be given up.
             rig.clock.advance_micros(3_600_000_000);

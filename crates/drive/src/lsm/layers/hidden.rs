@@ -118,12 +118,12 @@ impl Layers {
     /// of it, and `Table::refer` gives nothing back on its word.
     pub(crate) fn replayed_get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
         // What is counted anew is looked up by the count alone.
-        let is_hidden = || self.rot.hides(key) || self.is_met(key);
-        if is_hidden() {
+        if self.rot.hides(key) {
             return Ok(None);
         }
+        // A key that needs no corrupt block is replayed exactly, because it may be kept (INV-FILL-3).
         match self.met_in(self.base.get(key)) {
-            Err(BaseError::Rotten(_)) if is_hidden() => Ok(None),
+            Err(BaseError::Rotten(_)) if self.is_met(key) => Ok(None),
             other => other,
         }
     }

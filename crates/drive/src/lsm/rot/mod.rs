@@ -18,11 +18,17 @@
 //! Ranges of places and pending items need no other drive: what they held follows from the registers (INV-FILL-2).
 //! `Recount` opens them, they stay silent while every register is asked what it names there, and are filled
 //! when all were.
+//!
+//! The only drive of a set voids only what is not newer than the corrupt block, after it has copied
+//! the older items that are provably current (INV-FILL-3).
 
 mod contested;
 
 use bytes::Bytes;
-use holdfast_drive_api::{Gap, rot::RANGES_MAX};
+use holdfast_drive_api::{
+    Gap,
+    rot::{RANGES_MAX, REPAIR_SPACE},
+};
 use holdfast_types::{Lsn, SetEpoch};
 
 pub use contested::Contested;
@@ -54,6 +60,19 @@ impl From<&RotRange> for RottenRange {
     }
 }
 
+/// The first log position that is newer than everything in the range's corrupt blocks.
+pub(crate) const fn first_kept(range: &RotRange) -> Lsn {
+    Lsn(range.upto.0.saturating_add(1))
+}
+
+/// The state of a hidden range once it is opened with its intact keys.
+pub(crate) fn with_intact_keys(range: &RotRange) -> RotRange {
+    let since = first_kept(range);
+    let standing =
+        if range.is_of_registers() { RotStanding::Open(since) } else { RotStanding::Filled(since) };
+    RotRange { standing, ..range.clone() }
+}
+
 /// All ranges of a drive, in key order; none meets another.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RotRanges {
@@ -72,6 +91,11 @@ impl RotRanges {
     #[must_use]
     pub fn all(&self) -> &[RotRange] {
         &self.ranges
+    }
+
+    /// The ranges of registers and of shard locations. Pending items can always be recomputed.
+    pub(crate) fn of_data(&self) -> impl Iterator<Item = &RotRange> {
+        self.ranges.iter().filter(|range| range.start.first() < Some(&REPAIR_SPACE))
     }
 
     /// Whether there are none.
@@ -246,9 +270,15 @@ impl RotRanges {
             .collect()
     }
 
-    /// The open ranges that lie in those named, and stand as these do, are filled.
+    /// The open ranges that lie in those named, and stand as these do, are filled. A hidden range
+    /// is opened with its intact keys if it is named in exactly that state.
     pub fn fill(&mut self, named: &[RotRange]) {
         for range in &mut self.ranges {
+            let kept = with_intact_keys(range);
+            if range.is_hidden() && named.contains(&kept) {
+                *range = kept;
+                continue;
+            }
             let RotStanding::Open(since) = range.standing else { continue };
             if named.iter().any(|n| n.standing == range.standing && range.is_within(n)) {
                 range.standing = RotStanding::Filled(since);

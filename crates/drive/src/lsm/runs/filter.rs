@@ -12,6 +12,12 @@ use crate::device::{DiskFile, salvage::LOST};
 /// Bits a key: about 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;
 
+/// A precise filter is this many times larger: a few in a million absent keys pass.
+const PRECISE_FACTOR: u64 = 5;
+
+/// A filter is not enlarged beyond 1 MiB. The blocks of a larger run span fewer keys of other runs.
+const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
+
 /// Bytes of a line; all bits of a key lie in one.
 const LINE_BYTES: u64 = 64;
 
@@ -81,6 +87,12 @@ impl FilterBuilder {
         Self {
             lines: vec![0; usize::try_from(lines * LINE_BYTES).expect("fits the address space")],
         }
+    }
+
+    /// A larger filter for the only drive of a set, where a false positive in the range of a corrupt
+    /// block costs an intact key (INV-FILL-3).
+    pub(crate) fn precise_for_keys(keys: u64) -> Self {
+        Self::for_keys(keys.max((keys * PRECISE_FACTOR).min(PRECISE_KEYS_MAX)))
     }
 
     /// Adds a key by its [`filtered_part`].

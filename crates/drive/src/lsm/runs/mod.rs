@@ -26,6 +26,7 @@
 //! | `decoded` | long values of those blocks, decoded |
 //! | [`medium`] | a run read back past all caches: by the scrub, and before anything goes that it replaces |
 //! | [`set`] | [`RunSet`]: the runs of a drive, newest first, as one ordered map |
+//! | `intact` | the current items of a corrupt range |
 //! | [`merging`] | [`Merging`]: a merge in steps of bounded size |
 //! | [`store`] | [`RunStore`]: the files: write, merge, swap, remove |
 //! | [`plan`] | which runs to merge, a pure function |
@@ -35,6 +36,7 @@ mod decoded;
 pub(crate) mod fences;
 pub(crate) mod filter;
 pub(crate) mod format;
+mod intact;
 pub(crate) mod medium;
 pub(crate) mod merging;
 mod paged;
@@ -79,7 +81,8 @@ pub struct RunSizes {
     pub step_bytes: u64,
     /// Runs of one tier that are merged into one: each item is written about log(items) times, to this base.
     pub fan_in: usize,
-    /// Whether runs store their fences and the blocks with cluster records twice.
+    /// Whether runs store their fences and the blocks with cluster records twice, and have larger
+    /// filters.
     pub has_spares: bool,
 }
 

@@ -63,7 +63,10 @@ impl RunWriter {
         Ok(Self {
             file,
             seal: RunSalt { drive: env.drive, run: id },
-            filter: FilterBuilder::for_keys(items_max),
+            filter: match env.sizes.has_spares {
+                true => FilterBuilder::precise_for_keys(items_max),
+                false => FilterBuilder::for_keys(items_max),
+            },
             fences: FencesWriter::default(),
             block: Writer::new(),
             block_highest: Ballot::ZERO,

@@ -19,6 +19,7 @@ use crate::{
     device::{DiskError, DiskErrorKind},
     lsm::{
         checkpoint::Checkpoint,
+        rot::RotRange,
         runs::{Merging, Run, RunError, RunId, plan::may_begin_beside},
     },
     state::{
@@ -109,12 +110,17 @@ impl Merges {
         }
         let under_way: Vec<u64> = self.under_way.iter().map(|merge| merge.bytes).collect();
         // What the manifest says of rot is durable: blocks that it names may go.
-        let planned = runs.set().next_merge(
-            &last.rot,
-            runs.sizes().fan_in,
-            |run| self.bars(run.meta().id, now),
-            |bytes| may_begin_beside(&under_way, bytes),
-        );
+        let plan = |protects: fn(&RotRange) -> bool| {
+            runs.set().next_merge(
+                &last.rot,
+                runs.sizes().fan_in,
+                |run| self.bars(run.meta().id, now) || is_evidence(core, run, protects),
+                |bytes| may_begin_beside(&under_way, bytes),
+            )
+        };
+        // A merge that reaches the oldest run leaves no outdated item of a filled range below it.
+        let planned = plan(RotRange::is_unfilled).filter(|(_, reaches_oldest)| *reaches_oldest);
+        let planned = planned.or_else(|| plan(|_| true));
         match planned {
             Some((inputs, reaches_oldest)) => self.begin(core, inputs, reaches_oldest),
             None => self.nothing_at = Some(state),
@@ -223,6 +229,13 @@ impl Merges {
         let worst = self.failed.iter().map(|(_, back)| back).max_by_key(|back| back.times());
         worst.and_then(|worst| worst.notice("a merge of its runs"))
     }
+}
+
+/// Whether a run may be needed to tell the current keys of a corrupt range from outdated ones. A
+/// merge would drop the corrupt block and its filter (INV-FILL-3).
+pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&RotRange) -> bool) -> bool {
+    let mut ranges = core.saved.last.rot.of_data();
+    core.options.is_only_drive && ranges.any(|it| protects(it) && run.meta().lsn_min <= it.upto)
 }
 
 /// Lets a manifest name what came of a merge in the place of its inputs; then it answers, and they go.

@@ -9,15 +9,18 @@
 
 mod checkpoint;
 mod index;
+mod intact_keys;
 mod merges;
 mod retirement;
+
+use std::sync::Arc;
 
 use holdfast_drive_api::RotRange;
 
 pub(crate) use self::checkpoint::CHECKPOINT_JOB;
 
 use crate::{
-    lsm::runs::{Merging, RunError, RunId},
+    lsm::runs::{Merging, Run, RunError, RunId},
     state::{
         core::Core,
         saved::{SaveFailure, Stored},
@@ -27,6 +30,7 @@ use crate::{
 use self::{
     checkpoint::{Checkpoints, Flush},
     index::IndexUpkeep,
+    intact_keys::IntactKeys,
     merges::{Merged, Merges},
     retirement::Retirement,
 };
@@ -37,6 +41,7 @@ pub(crate) struct LsmUpkeep {
     checkpoints: Checkpoints,
     merges: Merges,
     index: IndexUpkeep,
+    intact_keys: IntactKeys,
     retirement: Retirement,
     /// A job that stores a manifest is out.
     is_storing: bool,
@@ -56,6 +61,10 @@ pub(crate) enum LsmOutcome {
     MergeNamed(RunId, u64, Stored),
     /// It was not.
     MergeUnnamed(Box<Merging>, SaveFailure),
+    /// The intact keys of corrupt ranges were copied to a run.
+    Copied(Result<Option<Arc<Run>>, RunError>),
+    /// A manifest was stored for that run.
+    CopyNamed(Stored),
     /// The index was looked at.
     IndexOpened,
     /// The index was built anew, or could not be.
@@ -69,6 +78,7 @@ impl LsmUpkeep {
             checkpoints: Checkpoints::new(core.micros()),
             merges: Merges::new(core.options.volumes.reserve),
             index: IndexUpkeep::default(),
+            intact_keys: IntactKeys::default(),
             retirement: Retirement::default(),
             is_storing: false,
         }
@@ -94,13 +104,15 @@ impl LsmUpkeep {
         }
         jobs.extend(self.checkpoints.freeing_job());
         jobs.extend(self.merges.jobs(core));
+        jobs.extend(self.intact_keys.copy_job(core));
         jobs.extend(self.index.job(core));
         jobs
     }
 
     /// The next job that stores a manifest.
     fn storing_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
-        if let Some(job) = self.checkpoints.job(core).or_else(|| self.merges.naming_job(core)) {
+        let job = self.checkpoints.job(core).or_else(|| self.intact_keys.naming_job(core));
+        if let Some(job) = job.or_else(|| self.merges.naming_job(core)) {
             return Some(job);
         }
         // An index that was not looked at yet may hold what is void.
@@ -132,6 +144,11 @@ impl LsmUpkeep {
             LsmOutcome::MergeUnnamed(merging, failure) => {
                 self.merges.unnamed(core, *merging);
                 self.stored(core, Stored::No(failure));
+            }
+            LsmOutcome::Copied(result) => self.intact_keys.copied(core, result),
+            LsmOutcome::CopyNamed(stored) => {
+                self.intact_keys.named(core, &stored);
+                self.stored(core, stored);
             }
             LsmOutcome::IndexOpened => self.index.opened(),
             LsmOutcome::IndexRebuilt => self.index.rebuilt(core),
@@ -178,7 +195,7 @@ impl LsmUpkeep {
 
     /// What an operator is told of runs that cannot be written.
     pub fn notice(&self) -> Option<String> {
-        let notices = [self.checkpoints.notice(), self.merges.notice()];
+        let notices = [self.checkpoints.notice(), self.merges.notice(), self.intact_keys.notice()];
         let notices: Vec<String> = notices.into_iter().flatten().collect();
         (!notices.is_empty()).then(|| notices.join("; "))
     }

@@ -19,7 +19,11 @@ use crate::{
     state::{core::Core, saved::Saved},
 };
 
-use super::{Job, LsmOutcome, index::IndexUpkeep, merges::Merges};
+use super::{
+    Job, LsmOutcome,
+    index::IndexUpkeep,
+    merges::{Merges, is_evidence},
+};
 
 /// Filled ranges on their way out, if there are any.
 #[derive(Default)]
@@ -86,10 +90,14 @@ impl Retiring {
     ) -> Option<Job<LsmOutcome>> {
         let (last, store) = (&core.saved.last, &core.saved.store);
         let set = store.runs.set();
-        if let Some(at) = set.runs().iter().position(|run| self.concerns(run)) {
+        // Oldest first, so that a corrupt block outlives the outdated items below it (INV-FILL-3).
+        if let Some(at) = set.runs().iter().rposition(|run| self.concerns(run)) {
             let run: &Arc<Run> = &set.runs()[at];
             // Rot in it that is not on record yet: the next manifest names it. One that could not be written anew has its pause.
-            if run.can_merge(&last.rot) && !merges.bars(run.meta().id, core.micros()) {
+            if run.can_merge(&last.rot)
+                && !merges.bars(run.meta().id, core.micros())
+                && !is_evidence(core, run, RotRange::is_unfilled)
+            {
                 merges.begin(core, vec![run.clone()], at + 1 == set.runs().len());
             }
             return None;

@@ -1,0 +1,121 @@
+//! [`IntactKeys`]: the only drive of a set keeps the current keys of its corrupt ranges, because no
+//! other drive can refill them (INV-FILL-3).
+//!
+//! 1. A manifest records the hidden range. Its keys cannot change now, and the runs that tell which
+//!    of them are current are not merged.
+//! 2. The current items are copied to a new run. A crash leaves a file that no manifest names.
+//! 3. Both manifests name the run. After a crash, step 2 is repeated and finds nothing to copy.
+//! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
+//!    registers, this waits until an operator accepts the loss.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use holdfast_drive_api::RotRange;
+
+use crate::{
+    lsm::{
+        checkpoint::Checkpoint,
+        runs::{Run, RunError},
+    },
+    state::{core::Core, saved::Stored},
+};
+
+use super::{super::setback::Setback, Job, LsmOutcome};
+
+/// The first and the longest pause after a failure.
+const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
+
+/// The copy that is in progress.
+#[derive(Default)]
+pub(crate) struct IntactKeys {
+    ranges: Vec<RotRange>,
+    stage: IntactStage,
+    setback: Setback,
+}
+
+#[derive(Default)]
+enum IntactStage {
+    #[default]
+    Idle,
+    Busy,
+    Written(Option<Arc<Run>>),
+    /// The manifest with this number is the first to name the run.
+    Named(u64),
+}
+
+impl IntactKeys {
+    /// Step 2, if a range needs it.
+    pub(crate) fn copy_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
+        if matches!(self.stage, IntactStage::Named(first) if first < core.saved.last.sequence) {
+            core.saved.copied = std::mem::take(self).ranges;
+        }
+        let is_idle = matches!(self.stage, IntactStage::Idle);
+        if !core.options.is_only_drive || !is_idle || self.setback.holds(core.micros()) {
+            return None;
+        }
+        let rot = core.table.layers.rot();
+        let ranges: Vec<RotRange> = rot.of_data().filter(|it| it.is_hidden()).cloned().collect();
+        if *rot != core.saved.last.rot || ranges.iter().all(|it| core.saved.copied.contains(it)) {
+            return None;
+        }
+        self.ranges.clone_from(&ranges);
+        self.stage = IntactStage::Busy;
+        // No range may open meanwhile, because the copy would hide its new writes.
+        core.saved.copied.clear();
+        let runs = core.saved.store.runs.clone();
+        Some(Job::new("copy intact keys", move || LsmOutcome::Copied(runs.copy_intact(&ranges))))
+    }
+
+    /// Takes the result of [`Self::copy_job`].
+    pub(crate) fn copied(&mut self, core: &Core, result: Result<Option<Arc<Run>>, RunError>) {
+        match result {
+            Ok(run) => self.stage = IntactStage::Written(run),
+            Err(error) => self.fail(core, error.to_string()),
+        }
+    }
+
+    /// The first manifest of step 3.
+    pub(crate) fn naming_job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
+        let IntactStage::Written(run) = &mut self.stage else { return None };
+        let run = run.take();
+        self.stage = IntactStage::Busy;
+        let store = core.saved.store.clone();
+        let last = core.saved.last.clone();
+        Some(Job::new("name intact keys", move || {
+            let runs = run.iter().map(|run| run.meta().clone()).chain(store.runs.set().metas());
+            let checkpoint = Checkpoint { runs: runs.collect(), ..last };
+            let stored = store.put(checkpoint, |runs| {
+                if let Some(run) = run {
+                    runs.install_newest(run);
+                }
+            });
+            LsmOutcome::CopyNamed(match stored {
+                Ok((checkpoint, first_segment)) => Stored::Yes(checkpoint, first_segment),
+                Err(failure) => Stored::No(failure),
+            })
+        }))
+    }
+
+    /// Takes the result of [`Self::naming_job`].
+    pub(crate) fn named(&mut self, core: &mut Core, stored: &Stored) {
+        match stored {
+            Stored::Yes(checkpoint, _) => {
+                self.stage = IntactStage::Named(checkpoint.sequence);
+                core.saved.renew();
+            }
+            Stored::No(failure) => self.fail(core, failure.to_string()),
+        }
+    }
+
+    fn fail(&mut self, core: &Core, cause: String) {
+        tracing::error!(drive = %core.id(), %cause, "cannot copy the intact keys of a corrupt \
+             range; this will be retried");
+        self.stage = IntactStage::Idle;
+        self.setback.meet(core.micros(), &RETRY_MICROS, cause);
+    }
+
+    /// Describes a copy that keeps failing.
+    pub(crate) fn notice(&self) -> Option<String> {
+        self.setback.notice("copying the intact keys of a corrupt range")
+    }
+}

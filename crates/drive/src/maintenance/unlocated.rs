@@ -1,0 +1,137 @@
+//! [`UnlocatedShards`]: finds the entries whose shard locations were lost to corruption. The bytes
+//! are still on the drive, where a salvage can find them, so nothing is freed until each of those
+//! entries is healed or deleted (INV-FILL-2).
+
+use bytes::Bytes;
+use holdfast_drive_api::RotRange;
+use holdfast_types::OperationId;
+
+use crate::{
+    log::record::Record,
+    state::{core::Core, decision::Rejection},
+    value::{PLACE_SPACE, Place, PlaceRecord, RegisterRecord, Value},
+};
+
+/// Registers that are checked at once.
+const PAGE: usize = 256;
+
+/// Passes over all registers, until one finds no such entry.
+#[derive(Default)]
+pub(crate) struct UnlocatedShards {
+    /// The drive's ranges when the pass began.
+    ranges: Vec<RotRange>,
+    /// Where the pass continues; `None` after its end.
+    next: Option<Bytes>,
+    /// The last register that lacks a shard. The next pass waits until that changes.
+    lacking: Option<Bytes>,
+    /// The durable batch when that register was last checked.
+    checked_at: u64,
+}
+
+/// Whether an entry needs an unlocated shard.
+pub(crate) enum ShardNeed {
+    /// Not known yet, after checking this many more registers.
+    Unknown(usize),
+    Needed,
+    Unneeded,
+}
+
+impl UnlocatedShards {
+    /// Takes one step. It is safe to repeat after an error.
+    pub(crate) fn step(&mut self, core: &mut Core) -> Result<ShardNeed, Rejection> {
+        let rot = core.table.layers.rot();
+        if rot.of_data().all(RotRange::is_of_registers) {
+            return Ok(ShardNeed::Unneeded);
+        }
+        if self.ranges != rot.all() {
+            self.restart(core);
+        }
+        if let Some(start) = self.next.clone() {
+            return self.check_page(core, &start).map(ShardNeed::Unknown);
+        }
+        let Some(register) = &self.lacking else {
+            // The entries of a range that is not filled yet are unknown.
+            let is_open = self.ranges.iter().any(RotRange::is_unfilled);
+            return Ok(if is_open { ShardNeed::Needed } else { ShardNeed::Unneeded });
+        };
+        let durable = core.commits.durable();
+        if durable != self.checked_at {
+            let (record, _) = core.table.register(register)?;
+            // An entry that lacks a part can be marked only once it is settled.
+            let lacking = unlocated(core, &record)?;
+            if lacking.is_empty() || lacking.iter().any(|it| record.claims_shard(*it)) {
+                self.restart(core);
+                return Ok(ShardNeed::Unknown(0));
+            }
+            self.checked_at = durable;
+        }
+        Ok(ShardNeed::Needed)
+    }
+
+    fn restart(&mut self, core: &Core) {
+        let ranges = core.table.layers.rot().all().to_vec();
+        *self = Self { ranges, next: Some(Bytes::from_static(&[1])), ..Self::default() };
+    }
+
+    fn check_page(&mut self, core: &mut Core, start: &[u8]) -> Result<usize, Rejection> {
+        core.check_room()?;
+        let page = core.table.layers.scan(start, Some(&[PLACE_SPACE]), PAGE)?;
+        let registers = page.items.iter().filter_map(|(key, value)| match &**value {
+            Value::Register(record) => Some((key, record)),
+            _ => None,
+        });
+        let registers: Vec<_> = registers.collect();
+        let operations = registers.iter().flat_map(|(_, record)| affected(core, record));
+        core.table.layers.ready(operations.map(PlaceRecord::key))?;
+        let mut unmarked = Vec::new();
+        for (register, record) in registers {
+            for operation in unlocated(core, record)? {
+                self.lacking = Some(register.clone());
+                unmarked.extend(record.claims_shard(operation).then_some((register, operation)));
+            }
+        }
+        core.table.layers.ready(unmarked.iter().map(|(register, _)| *register))?;
+        for (register, operation) in unmarked {
+            mark_missing(core, register, operation)?;
+        }
+        self.next.clone_from(&page.next);
+        Ok(page.items.len())
+    }
+}
+
+/// The shards of a register whose locations are in a corrupt range. An empty part has no shard.
+fn affected(core: &Core, record: &RegisterRecord) -> Vec<OperationId> {
+    let bodies = record.state.entries.iter().flat_map(|held| {
+        let parts = held.entry.parts.iter().map(|part| (part.operation, part.geometry));
+        parts.chain([(held.entry.operation, held.entry.geometry)])
+    });
+    let ranges = core.table.layers.rot().all();
+    bodies
+        .filter_map(|(operation, geometry)| geometry.has_data().then_some(operation))
+        .filter(|operation| ranges.iter().any(|range| range.holds(&PlaceRecord::key(*operation))))
+        .collect()
+}
+
+fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, Rejection> {
+    let operations = affected(core, record);
+    core.table.layers.ready(operations.iter().copied().map(PlaceRecord::key))?;
+    let mut found = Vec::new();
+    for operation in operations {
+        found.extend(core.table.place(operation)?.0.place.is_none().then_some(operation));
+    }
+    Ok(found)
+}
+
+/// Hands an entry to the healer, which restores its shard or quarantines it.
+fn mark_missing(
+    core: &mut Core,
+    register: &Bytes,
+    operation: OperationId,
+) -> Result<(), Rejection> {
+    core.forget_open(register, operation)?;
+    if core.table.place(operation)?.0.references == 0 {
+        core.record(&Record::References { operation, count: 1 }, false)?;
+    }
+    let lost = Record::Lost { register: register.clone(), operation, place: Place::None };
+    core.record(&lost, true).map(|_| ())
+}

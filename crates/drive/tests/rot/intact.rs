@@ -1,0 +1,177 @@
+//! The only drive of a set keeps the provably current keys of a corrupt range (INV-FILL-3).
+
+use holdfast_drive::value::{PLACE_SPACE, scrub_book::RATE_MAX};
+use holdfast_drive_api::{Issue, Purge};
+use holdfast_types::{ScrubOrder, seam::SeededRandom};
+
+use super::{
+    places::{LATER, Threads, blocks_of, tombstone},
+    *,
+};
+
+const OBJECTS: u64 = 120;
+
+fn rewritten(n: u64, round: u64) -> Object {
+    Object { key: object(n, 100).key, ..object(n + round * LATER, 100) }
+}
+
+fn runs(rig: &Rig) -> Vec<String> {
+    rig.sim.files().into_iter().filter(|path| path.ends_with(".run")).collect()
+}
+
+fn checkpoint(rig: &mut Rig) {
+    rig.drive.begin_checkpoint();
+    rig.drive.flush();
+    run_jobs(&mut rig.drive);
+}
+
+/// Objects in an old run, changes of every fifth in a second run, and more changes in the log.
+/// Returns the path of the second run.
+fn three_layers() -> (Rig, String) {
+    let mut options = DriveOptions { is_only_drive: true, tail_segments_max: 64, ..options() };
+    options.runs.block_bytes = 256;
+    let mut rig = Rig::with(options);
+    EPOCH.set(0);
+    for n in 1..=OBJECTS {
+        rig.uploads_all = n % 4 > 0;
+        rig.accept(&object(n, 100));
+        if n % 10 != 1 {
+            rig.settle(&object(n, 100));
+        }
+    }
+    checkpoint(&mut rig);
+    rig.uploads_all = true;
+    for n in (10..=OBJECTS).step_by(10) {
+        rig.put(&rewritten(n - 5, 1));
+        let deleted = tombstone(&object(n, 100), n + LATER);
+        rig.put(&deleted);
+        let Object { key, entry, .. } = deleted;
+        let purge = Purge { scope: scope(), key, version: VersionId::NULL, ballot: entry.ballot };
+        rig.call(DriveRequest::Purge(purge)).unwrap();
+    }
+    checkpoint(&mut rig);
+    // Each of these writes takes the blocks that the previous one has freed.
+    for n in (0..OBJECTS).step_by(10) {
+        rig.settle(&object(n + 1, 100));
+        rig.put(&rewritten(n + 2, 2));
+    }
+    rig.put(&rewritten(5, 2));
+    rig.put(&rewritten(OBJECTS + 2, 2));
+    let [_, second] = <[String; 2]>::try_from(runs(&rig)).unwrap();
+    (rig, second)
+}
+
+fn corrupt_blocks(rig: &Rig, path: &str, is_wanted: impl Fn(u8) -> bool) {
+    for (offset, _) in blocks_of(&rig.sim, path).iter().filter(|(_, key)| is_wanted(key[0])) {
+        rig.sim.rot(path, offset + 10, 0x10);
+    }
+}
+
+/// Reads everything, so that all damage is recorded.
+fn find_damage(rig: &mut Rig) {
+    rig.scrub(ScrubOrder::Rate(RATE_MAX));
+    rig.scrub_through();
+    run_jobs(&mut rig.drive);
+}
+
+fn accept_loss(rig: &mut Rig, epoch: u64) {
+    find_damage(rig);
+    assert_eq!(rig.fill(epoch), Ok(DriveReply::Done));
+    let ranges = rig.ranges();
+    assert_eq!(rig.filled(epoch, ranges), Ok(DriveReply::Done));
+}
+
+fn assert_current(rig: &mut Rig) {
+    for n in (1..=OBJECTS).chain([OBJECTS + 2]) {
+        let is_rewritten = n % 10 == 2 || n == 5;
+        let is_untouched = n % 5 > 0 && !is_rewritten;
+        assert_eq!(rig.held(&object(n, 100)), Some(is_untouched), "{n}");
+        if is_rewritten || is_untouched {
+            let current = if is_rewritten { rewritten(n, 2) } else { object(n, 100) };
+            assert_eq!(rig.shown(&current).0, ShardStatus::Present, "{n}");
+            assert!(rig.whole(&current), "{n}");
+        }
+    }
+}
+
+/// New shards take the freed blocks, and must not overwrite a kept one.
+fn assert_recovered(rig: &mut Rig) {
+    rig.delete_objects_without_shards();
+    rig.uploads_all = true;
+    rig.clock.advance_micros(60_000_000);
+    (0..30).for_each(|n| rig.put(&object(50_000_000 + n, 100)));
+    assert_eq!(rig.ranges(), []);
+    rig.reopen();
+    assert_current(rig);
+    rig.drive.audit().unwrap();
+    rig.drive.audit_blocks().unwrap();
+}
+
+/// Goal: only the keys of the corrupt blocks are lost, and their older values stay gone, wherever
+/// the power fails. Method: every block of the second run is corrupt, and the loss is accepted as
+/// soon as the drive allows it.
+#[test]
+fn acceptance_keeps_current_keys_despite_a_crash_at_any_step() {
+    let (layers, second) = three_layers();
+    corrupt_blocks(&layers, &second, |_| true);
+    let issue = Issue { set: SetIndex(0), epoch: SetEpoch(1), membership: "members 1".into() };
+    for steps in 0.. {
+        let mut rig = Rig { sim: layers.sim.fork(), options: layers.options.clone(), ..Rig::new() };
+        rig.reopen();
+        let mut threads = Threads::default();
+        let is_busy = (0..steps).all(|_| {
+            rig.only(DriveRequest::Member(MemberRequest::Fill(issue.clone())));
+            threads.steps(&mut rig, 1, steps % 2 == 0)
+        });
+        rig.sim.crash(&SeededRandom::new(steps));
+        rig.reopen();
+        accept_loss(&mut rig, 2);
+        assert_recovered(&mut rig);
+        if !is_busy {
+            assert!(steps > 5, "{steps}");
+            return;
+        }
+    }
+}
+
+/// Goal: merges before the acceptance and a second damaged run revive nothing. Method: enough
+/// checkpoints for a merge of all runs; then a newer run that spans all objects is damaged too.
+#[test]
+fn a_second_damaged_run_revives_no_old_value() {
+    let (mut rig, second) = three_layers();
+    checkpoint(&mut rig);
+    corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+    rig.options.runs.fan_in = 2;
+    rig.reopen();
+    find_damage(&mut rig);
+    rig.options.runs.fan_in = 20;
+    rig.reopen();
+    rig.clock.advance_micros(30_000_000);
+    for (n, name) in [(20_000_000, "a"), (20_000_001, "z")] {
+        let mut marker = Object { key: RegisterKey::object(BUCKET.id, name), ..object(n, 0) };
+        marker.entry.metadata = vec![0; if name == "z" { 300 } else { 0 }].into();
+        rig.put(&marker);
+    }
+    rig.put(&Object { key: RegisterKey::object(BUCKET.id, "zz"), ..object(20_000_002, 0) });
+    checkpoint(&mut rig);
+    rig.sim.rot(runs(&rig).last().unwrap(), 10, 0x10);
+    rig.reopen();
+    accept_loss(&mut rig, 1);
+    assert_recovered(&mut rig);
+}
+
+/// Goal: corrupt locations cost no other shard and need no acceptance, and the unlocated shards
+/// stay until their objects are deleted. Method: the blocks of locations of the second run.
+#[test]
+fn corrupt_locations_cost_only_their_own_shards() {
+    let (mut rig, second) = three_layers();
+    checkpoint(&mut rig);
+    let used = rig.drive.facts().used_bytes;
+    corrupt_blocks(&rig, &second, |space| space == PLACE_SPACE);
+    rig.reopen();
+    find_damage(&mut rig);
+    assert_current(&mut rig);
+    assert_eq!(rig.shown(&rewritten(55, 1)).0, ShardStatus::Missing);
+    assert_eq!(rig.drive.facts().used_bytes, used);
+    assert_recovered(&mut rig);
+}
