@@ -13,15 +13,16 @@ ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-passw
 
 
 class Store:
-    def __init__(self, start, folder):
+    def __init__(self, start, folder, drives=1):
         self.start = start
         self.drive = folder / "drive"
+        self.drives = [self.drive, *(folder / f"drive{n}" for n in range(1, drives))]
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.s3 = client(self.url, *ROOT.values())
 
     def serve(self, secret="the first cluster secret"):
-        options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk", self.drive]
+        options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk", *self.drives]
         daemon = self.start("server", *options, env=ROOT | {"HOLDFAST_CLUSTER_SECRET": secret})
         wait_ready(daemon, self.port)
         return daemon
@@ -77,8 +78,50 @@ def test_a_bad_bit_in_an_open_count_is_not_taken_for_a_rollback(start, folder):
     assert store.s3.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
 
 
-def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
+@pytest.mark.parametrize("policies", [0, pytest.param(20, marks=pytest.mark.long("CI has small records"))])
+def test_buckets_users_and_keys_survive_a_bad_block_and_are_stored_twice_again(start, folder, policies):
+    """With the policies, the users exceed the size of a shard that is stored in the log."""
     store = Store(start, folder)
+    daemon = store.serve()
+    store.s3.create_bucket(Bucket="precious")
+    store.s3.put_object(Bucket="precious", Key="key", Body=b"kept", ServerSideEncryption="AES256")
+    for n in range(policies):
+        resources = [f"arn:aws:s3:::{os.urandom(25).hex()}" for _ in range(80)]
+        statement = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": resources}
+        (folder / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        store.adminctl("policy", "set", f"policy-{n}", folder / "policy")
+    reader = store.client(store.ask("user", "add", "reader", "--policy", "readonly"))
+    store.ask("user", "add", "revoked")
+    daemon.stop()
+    daemon = store.serve()
+    store.adminctl("user", "remove", "revoked")
+    for copy in (bytes.find, bytes.rfind):
+        daemon.stop()
+        shutil.rmtree(store.drive / "index")
+        for path in [*store.drive.glob("log/*.seg"), *store.drive.glob("volumes/*")]:
+            for found in re.finditer(b'HFUSERS|"wrapped"', path.read_bytes()):
+                flip(path, found.start())
+        damaged = []
+        for path in store.drive.glob("runs/*.run"):
+            for text in (b"precious", b"HFUSERS", b'"wrapped"'):
+                if (at := copy(path.read_bytes(), text)) >= 0:
+                    flip(path, at)
+                    damaged.append(path)
+        assert damaged
+        target = folder / copy.__name__
+        secret = {"HOLDFAST_CLUSTER_SECRET": "the first cluster secret"}
+        run(BIN / "holdfastd", "salvage", store.drive, "--to", target, env=os.environ | secret)
+        assert (target / "precious/key").read_bytes() == b"kept"
+
+        daemon = store.serve()
+        assert reader.get_object(Bucket="precious", Key="key")["Body"].read() == b"kept"
+        assert "revoked" not in store.adminctl("user", "list").stdout
+        store.adminctl("scrub", "start")
+        until("the runs should be replaced", lambda damaged=damaged: not any(it.exists() for it in damaged))
+
+
+def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
+    store = Store(start, folder, drives=2)
     daemon = store.serve()
     store.s3.create_bucket(Bucket="data")
     store.s3.put_object(Bucket="data", Key="key", Body=b"kept", ServerSideEncryption="AES256")
@@ -86,13 +129,17 @@ def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
     store.adminctl("kms", "export", folder / "ring")
     assert store.ask("drive", "accept", "--dry-run")["sets"] == []
     daemon.stop()
-    for path in store.drive.glob("log/*.seg"):
+    for path in folder.glob("drive*/log/*.seg"):
         for found in re.finditer(b'HFUSERS|"wrapped"', path.read_bytes()):
             flip(path, found.start())
 
     store.serve()
     store.adminctl("scrub", "start")
     until("both should be quarantined", lambda: len(store.ask("quarantine", "list")[0]["entries"]) == 2)
+    assert "adminctl drive accept" in store.adminctl("status", "problems", check=False).stdout
+    assert "adminctl drive accept" in store.adminctl("user", "list", check=False).stderr
+    with pytest.raises(ClientError, match="adminctl drive accept"):
+        store.s3.get_object(Bucket="data", Key="key")
     plan = store.adminctl("drive", "accept", "--dry-run").stdout
     assert "lost: the cluster record directory" in plan and "lost: the cluster record key-ring" in plan
     store.adminctl("drive", "accept", "--yes")
