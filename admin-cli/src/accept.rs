@@ -82,6 +82,11 @@ pub(crate) async fn run(
     if args.dry_run {
         return print(json, &plan, || describe_plan(&plan));
     }
+    // A later plan would not show that a restored set was left out.
+    if args.restored && !plan.obstacles.is_empty() {
+        let report = AcceptReport { errors: plan.obstacles, ..AcceptReport::default() };
+        return Err(ClientError::PartlyDone(print(json, &report, || report.errors.join("\n"))?));
+    }
     let mut confirmed = BTreeSet::new();
     let mut errors = Vec::new();
     // Opening and comparing the drives can reveal more damage, which is confirmed separately.
@@ -121,6 +126,11 @@ impl AcceptRun {
     }
 
     async fn carry_out(&self, plan: &AcceptPlan) -> Result<(), ClientError> {
+        // The marks make a repeated command include every set, and keep the first drives that open
+        // from starting a rebuild of the others.
+        for set in &plan.sets {
+            self.step(set, "mark", &[]).await?;
+        }
         let reconciled = self.reconcile_all(plan).await;
         // The logs are cut even if a later step has failed.
         let names = reconciled.as_ref().map(|it| it.buckets.clone()).unwrap_or_default();
@@ -139,22 +149,26 @@ impl AcceptRun {
             let drives: Vec<_> = set.drives.iter().map(|it| it.drive.to_string()).collect();
             self.step(set, "open", &[("drives", &drives.join(","))]).await?;
         }
-        let sets = stream::iter(&plan.sets).map(|set| self.reconcile(set));
-        for result in sets.buffer_unordered(SETS_AT_ONCE).collect::<Vec<_>>().await {
-            result?;
+        let epochs = finish_all(plan.sets.iter().map(|set| self.reconcile_records(set))).await?;
+        finish_all(plan.sets.iter().map(|set| self.reconcile(set, "objects"))).await?;
+        for (set, epoch) in plan.sets.iter().zip(epochs).filter(|(set, _)| !set.ranges.is_empty()) {
+            self.step(set, "close-ranges", &[("epoch", &epoch.to_string())]).await?;
         }
         self.post(&[("step", "buckets")]).await
     }
 
-    async fn reconcile(&self, set: &SetAcceptance) -> Result<(), ClientError> {
+    /// Raises the set's epoch first, and returns the new one.
+    async fn reconcile_records(&self, set: &SetAcceptance) -> Result<u64, ClientError> {
         let has_ranges = !set.ranges.is_empty();
         let epoch = self.step(set, "begin", &[("ranges", &has_ranges.to_string())]).await?.epoch;
-        let mut next = self.step(set, "reconcile", &[]).await?.next;
+        self.reconcile(set, "records").await?;
+        Ok(epoch)
+    }
+
+    async fn reconcile(&self, set: &SetAcceptance, step: &str) -> Result<(), ClientError> {
+        let mut next = self.step(set, step, &[]).await?.next;
         while let Some(from) = next {
-            next = self.step(set, "reconcile", &[("from", &from)]).await?.next;
-        }
-        if has_ranges {
-            self.step(set, "close-ranges", &[("epoch", &epoch.to_string())]).await?;
+            next = self.step(set, step, &[("from", &from)]).await?.next;
         }
         Ok(())
     }
@@ -202,6 +216,13 @@ impl AcceptRun {
             false => Ok(writeln!(std::io::stdout(), "{text}")?),
         }
     }
+}
+
+/// Lets the other sets finish if one fails, because their responses name what they have lost.
+async fn finish_all<T>(
+    sets: impl Iterator<Item = impl Future<Output = Result<T, ClientError>>>,
+) -> Result<Vec<T>, ClientError> {
+    stream::iter(sets).buffered(SETS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 
 /// The sets, drives, ranges and records that the operator confirms with a plan.

@@ -58,6 +58,8 @@ impl DriveAcceptance {
         let Reconciler { engine, me, drives, folders, incarnations, peers, .. } = reconciler;
         // The disk of a drive that is still being opened may hang.
         let paths = drives.seats().into_iter().filter(|seat| !seat.is_busy).map(|seat| seat.path);
+        let marked: BTreeSet<_> = paths.filter(|it| folders.is_being_accepted(it)).collect();
+        engine.comparisons.set_suspended(!marked.is_empty());
         Self {
             engine: engine.clone(),
             me: *me,
@@ -65,9 +67,7 @@ impl DriveAcceptance {
             folders: folders.clone(),
             incarnations: incarnations.clone(),
             peers: peers.clone(),
-            marked: Arc::new(Mutex::new(
-                paths.filter(|it| folders.is_being_accepted(it)).collect(),
-            )),
+            marked: Arc::new(Mutex::new(marked)),
             turn: tokio::sync::Mutex::default(),
         }
     }
@@ -88,6 +88,12 @@ impl DriveAcceptance {
         order: AcceptOrder,
     ) -> Result<Vec<InspectedDrive>, String> {
         let _turn = self.turn.lock().await;
+        let result = self.apply(order).await;
+        self.engine.comparisons.set_suspended(!self.marked.lock().is_empty());
+        result
+    }
+
+    async fn apply(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
         let mut own = self.own_drives().await;
         match order {
             AcceptOrder::Inspect => return self.inspect(own).await,

@@ -3,9 +3,10 @@
 //!
 //! | `step=` | Other parameters | Effect |
 //! |---|---|---|
-//! | `open` | `set`, `drives` | Marks the set's drives, then opens the named ones as they are |
+//! | `mark` | `set` | Marks the set's drives, so that none of them is rebuilt meanwhile |
+//! | `open` | `set`, `drives` | Opens the named drives as they are |
 //! | `begin` | `set`, `empty`, `ranges` | Raises the epoch, and gives up corrupt key ranges |
-//! | `reconcile` | `set`, `empty`, `from` | Makes the drives agree on some registers |
+//! | `records`, `objects` | `set`, `empty`, `from` | Makes the drives agree on some registers |
 //! | `close-ranges` | `set`, `empty`, `epoch` | Lets those key ranges count again |
 //! | `buckets` | | Checks the records of all buckets |
 //! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |
@@ -72,24 +73,18 @@ async fn step(
         return Ok(acceptance.check_buckets().await);
     }
     let set = parse(request.required("set")?)?;
+    let from = request.parameter("from").map(hex::decode).transpose();
+    let from = from.map_err(|_| invalid("InvalidArgument", "from is not hexadecimal"))?;
     let step = match name {
+        "mark" => return order(admin, set, AcceptOrder::Mark(set)).await,
         "open" => {
             let drives = request.parameter("drives").unwrap_or_default().split_terminator(',');
             let open = AcceptOrder::Open(drives.map(parse).collect::<AdminResult<_>>()?);
-            // Without the marks, the first drives to open could start a rebuild of the others.
-            let marked = order(admin, set, AcceptOrder::Mark(set)).await?;
-            return if marked.error.is_empty() {
-                order(admin, set, open).await
-            } else {
-                Ok(marked)
-            };
+            return order(admin, set, open).await;
         }
         "begin" => AcceptStep::Begin { has_lost_ranges: parse(request.required("ranges")?)? },
-        "reconcile" => {
-            let from = request.parameter("from").map(hex::decode).transpose();
-            let from = from.map_err(|_| invalid("InvalidArgument", "from is not hexadecimal"))?;
-            AcceptStep::Reconcile(from.map(Into::into))
-        }
+        "records" => AcceptStep::Records(from.map(Into::into)),
+        "objects" => AcceptStep::Objects(from.map(Into::into)),
         "close-ranges" => AcceptStep::CloseRanges(SetEpoch(parse(request.required("epoch")?)?)),
         "finish" => AcceptStep::Verify,
         _ => return Err(invalid("InvalidArgument", format!("there is no step {name}"))),

@@ -24,6 +24,10 @@ use super::{Set, actor::SetActor, owed::RecorderSlot};
 
 /// An accepted loss raises a set's epoch to the next multiple of this. That exceeds the epochs that
 /// the drives have forgotten, and counts the losses in the layout that every node has.
+///
+/// A separate count would not be safe below level 5. The previous release rejects a membership
+/// with an unknown field, and a cluster that needs the command may be unable to raise its level.
+/// A drive also keeps its epoch when the membership itself is lost.
 pub(super) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// An operator waits this long for a node; a healthy one answers in milliseconds.

@@ -57,6 +57,15 @@ impl AllDrives<'_> {
         self.check(&failures).map(|()| replies)
     }
 
+    /// Fails if a drive that may hold something has not replied.
+    pub(super) fn check_replied(
+        self,
+        has_replied: impl Fn(usize) -> bool,
+    ) -> Result<(), StoreError> {
+        let silent = (0..usize::from(self.set.drives.n())).filter(|slot| !has_replied(*slot));
+        self.check(&silent.map(|slot| (slot, "no response".to_owned())).collect::<Vec<_>>())
+    }
+
     /// Fails if a drive that may hold something has failed.
     pub(super) fn check(self, failures: &[(usize, String)]) -> Result<(), StoreError> {
         let drives = &self.set.drives;

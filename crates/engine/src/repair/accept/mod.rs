@@ -36,7 +36,7 @@ use crate::{
     set::membership::{MembersOf, Membership},
 };
 
-/// Buckets and cluster records are reconciled first, because all requests depend on them.
+/// The first register after the objects, uploads and parts.
 const RECORDS: &[u8] = &[Keyspace::Bucket as u8];
 
 /// A step of the comparison returns after about this time.
@@ -53,8 +53,11 @@ pub enum AcceptStep {
         /// Whether the drives also give up their corrupt key ranges.
         has_lost_ranges: bool,
     },
-    /// Reconciles some registers, from the beginning or from where the last step ended.
-    Reconcile(Option<Bytes>),
+    /// Reconciles some buckets, cluster records and events, from the first or from where the last
+    /// step ended. All sets do this before any objects, whose losses are reported by bucket name.
+    Records(Option<Bytes>),
+    /// The same for objects, uploads and parts.
+    Objects(Option<Bytes>),
     /// Lets the key ranges count again that were given up under this epoch.
     CloseRanges(SetEpoch),
     /// Starts the checks of the set's shards.
@@ -116,7 +119,15 @@ impl Acceptance {
             AcceptStep::Begin { has_lost_ranges } => {
                 progress.epoch = begin(all, has_lost_ranges).await?.0;
             }
-            AcceptStep::Reconcile(from) => self.reconcile(all, from, progress).await?,
+            AcceptStep::Records(from) => {
+                let over = Gap { first: from.unwrap_or_else(|| RECORDS.into()), end: None };
+                reconcile(all, over, &BTreeMap::new(), progress).await?;
+            }
+            AcceptStep::Objects(from) => {
+                let first = from.unwrap_or_else(|| vec![Keyspace::Object as u8].into());
+                let over = Gap { first, end: Some(RECORDS.into()) };
+                reconcile(all, over, &buckets::names(&self.buckets).await, progress).await?;
+            }
             AcceptStep::CloseRanges(begun) => {
                 let epoch = all.set.drives.members.epoch();
                 let known = drives::unfilled_ranges(all.set).await;
@@ -134,45 +145,42 @@ impl Acceptance {
         }
         Ok(())
     }
+}
 
-    async fn reconcile(
-        &self,
-        all: AllDrives<'_>,
-        from: Option<Bytes>,
-        progress: &mut AcceptProgress,
-    ) -> Result<(), StoreError> {
-        let records = Bytes::from_static(RECORDS);
-        let first = from.unwrap_or_else(|| records.clone());
-        let has_objects = first < records;
-        let names = if has_objects { buckets::names(&self.buckets).await } else { BTreeMap::new() };
-        let tables = drives::tables(all.set).await;
-        let stamps = buckets::newest_stamps(tables.values());
-        let is_deleted = |it: &Compared| {
-            stamps.get(&it.key.bucket).is_some_and(|stamp| stamp.phase == BucketPhase::Deleted)
+/// Reconciles the registers in `over` until the step's time is up.
+async fn reconcile(
+    all: AllDrives<'_>,
+    over: Gap,
+    names: &BTreeMap<String, String>,
+    progress: &mut AcceptProgress,
+) -> Result<(), StoreError> {
+    let tables = drives::tables(all.set).await;
+    all.check_replied(|slot| tables.contains_key(&slot))?;
+    let stamps = buckets::newest_stamps(tables.values());
+    let is_deleted = |it: &Compared| {
+        stamps.get(&it.key.bucket).is_some_and(|stamp| stamp.phase == BucketPhase::Deleted)
+    };
+    let reconciliation = Reconciliation { all, tables: &tables, names };
+    let mut comparison = Comparison::new(all.set, over);
+    let clock = &all.set.drives.clock;
+    let deadline = clock.monotonic_micros() + STEP_MICROS;
+    loop {
+        let mut batch = comparison.next().await;
+        all.check(&comparison.failures())?;
+        let Some(last) = batch.last() else {
+            progress.next = None;
+            return Ok(());
         };
-        let reconciliation = Reconciliation { all, tables: &tables, names: &names };
-        let over = Gap { first, end: has_objects.then_some(records) };
-        let mut comparison = Comparison::new(all.set, over);
-        let clock = &all.set.drives.clock;
-        let deadline = clock.monotonic_micros() + STEP_MICROS;
-        loop {
-            let mut batch = comparison.next().await;
-            all.check(&comparison.failures())?;
-            let Some(last) = batch.last() else {
-                progress.next = (!has_objects).then(|| hex::encode([Keyspace::Object as u8]));
-                return Ok(());
-            };
-            progress.next = Some(hex::encode(last.key.encode_register(last.version)) + "00");
-            progress.compared += batch.len() as u64;
-            batch.retain(|it| !is_deleted(it) && !reconciliation.is_agreed(it));
-            // An object must refer to its parts on every drive before their registers are deleted.
-            let keyspaces: Vec<_> = batch.chunk_by(|a, b| a.key.space == b.key.space).collect();
-            for keyspace in keyspaces {
-                reconcile_keys(&reconciliation, keyspace, progress).await?;
-            }
-            if clock.monotonic_micros() > deadline {
-                return Ok(());
-            }
+        progress.next = Some(hex::encode(last.key.encode_register(last.version)) + "00");
+        progress.compared += batch.len() as u64;
+        batch.retain(|it| !is_deleted(it) && !reconciliation.is_agreed(it));
+        // An object must refer to its parts on every drive before their registers are deleted.
+        let keyspaces: Vec<_> = batch.chunk_by(|a, b| a.key.space == b.key.space).collect();
+        for keyspace in keyspaces {
+            reconcile_keys(&reconciliation, keyspace, progress).await?;
+        }
+        if clock.monotonic_micros() > deadline {
+            return Ok(());
         }
     }
 }

@@ -45,6 +45,8 @@ struct RegisterWork {
     version: VersionId,
     /// The highest ballot that a drive has named in a refusal.
     floor: HybridTime,
+    /// The operations that the comparison has found.
+    listed: Vec<OperationId>,
     /// Operations that have too few shards of a part.
     incomplete: Vec<OperationId>,
     loss: Option<LossKind>,
@@ -85,6 +87,7 @@ impl Reconciliation<'_> {
             route: self.all.set.drives.route(&compared.key)?,
             version: compared.version,
             floor: HybridTime::default(),
+            listed: compared.held.iter().flat_map(|(_, it)| it).map(|it| it.operation).collect(),
             incomplete: Vec::new(),
             loss: None,
         };
@@ -137,9 +140,7 @@ impl Reconciliation<'_> {
         self.all.ask(&accept).await?;
         // Only drives that hold an entry report which of its parts they have.
         let census = Census::take(set, STAMP, (&route.key, *version), operation).await?;
-        let silent = (0..set.drives.n()).filter(|shard| !census.heard.has(*shard));
-        let silent: Vec<_> = silent.map(|it| (route.slot_of(it), "no response".into())).collect();
-        self.all.check(&silent)?;
+        self.all.check_replied(|slot| census.heard.has(route.shard_of(slot)))?;
         if census.good < census.need && !work.incomplete.contains(&operation) {
             work.incomplete.push(operation);
             return Ok(false);
@@ -195,7 +196,9 @@ impl Reconciliation<'_> {
         });
         let (passed, rest) = candidates.split_at(intact.unwrap_or(candidates.len()));
         let space = work.route.key.space;
-        let has_loss = !passed.is_empty();
+        // Any other entry is a write in flight, which its client is yet to finish or retry.
+        let has_loss =
+            passed.iter().any(|it| it.flagged || work.listed.contains(&it.entry.operation));
         let loss = match rest.first().filter(|it| it.entry.kind != EntryKind::Tombstone) {
             _ if space == Keyspace::Bucket && was_deleted(rest) => Some(LossKind::Deleted),
             Some(_) if has_loss => Some(LossKind::Reverted),

@@ -19,7 +19,14 @@ mod schedule;
 mod suspects;
 mod view;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
@@ -57,6 +64,7 @@ pub struct Comparisons {
     throttle: Arc<Throttle>,
     /// The records as they were last read.
     known: Mutex<BTreeMap<SetIndex, ComparisonRecord>>,
+    is_suspended: AtomicBool,
 }
 
 impl Comparisons {
@@ -72,6 +80,7 @@ impl Comparisons {
             quarantine: quarantine.clone(),
             throttle: throttle.clone(),
             known: Mutex::default(),
+            is_suspended: AtomicBool::new(false),
         })
     }
 
@@ -83,6 +92,16 @@ impl Comparisons {
             set.schedule_repair(Box::new(ComparisonSchedule::new(comparisons.clone(), set)));
             set.schedule_repair(Box::new(ReadRepair { comparisons, set: set.index() }));
         });
+    }
+
+    /// Keeps this node from starting passes and read repairs during `adminctl drive accept`. They
+    /// would remove differences between the drives before the command has reported them.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
     }
 
     /// Requests a pass in every set. A pass that is in progress finishes first.

@@ -28,6 +28,9 @@ pub(super) struct ReadRepair {
 impl RepairJob for ReadRepair {
     async fn pass(&mut self, _: bool) -> NextPass {
         let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
+        if comparisons.is_suspended() {
+            return NextPass::Usual;
+        }
         let set = &comparisons.sets.every()[self.set.get()].for_repair();
         let stamps = &Stamps::default();
         for (key, version) in set.drives.missed_entries.take() {

@@ -73,7 +73,7 @@ impl RepairJob for ComparisonSchedule {
         self.note_returns(set);
         let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
         let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
-        let (is_paused, _) = comparisons.throttle.bounds();
+        let is_paused = comparisons.throttle.bounds().0 || comparisons.is_suspended();
         if is_poll_due && !is_paused && set.drives.is_active() && set.drives.is_writable() {
             self.next_poll = task::after(POLL_EVERY);
             if let Err(error) = self.poll(&comparisons, set).await {
