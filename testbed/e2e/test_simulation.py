@@ -89,9 +89,10 @@ def test_sites_converge_after_a_failover_under_faults(failover):
 
 @pytest.mark.long("CI cuts a node of a real cluster off")
 @pytest.mark.timeout(3600)
-def test_a_switch_finishes_while_one_node_cannot_reach_the_standby():
-    summary = simulate("--seeds 1 --replication switch --shapes 3x1 --faults none --wan-faults node-cut")
-    assert summary["faults"]["wan-node-cut"] == 1, summary
+@pytest.mark.parametrize("fault", ["node-cut", "node-stall"])
+def test_a_switch_finishes_while_one_node_cannot_reach_the_standby(fault):
+    summary = simulate(f"--seeds 1 --replication switch --shapes 3x1 --faults none --wan-faults {fault}")
+    assert summary["faults"][f"wan-{fault}"] == 1, summary
 
 
 @pytest.mark.long("CI runs three seeds")

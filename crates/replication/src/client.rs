@@ -49,9 +49,12 @@ pub fn connect(
 /// Whether any node of another Holdfast cluster responds soon.
 pub(crate) async fn responds(client: &PooledClient, destination: &RemoteDestination) -> bool {
     let call = S3Call::new(Method::HEAD, "/_health/live");
+    let probe = || async {
+        let response = client.exchange(&call, CallBody::Whole(Bytes::new())).await;
+        response.is_ok_and(|it| !it.status().is_server_error()).then_some(()).ok_or(())
+    };
     // The client takes its endpoints in turn. One more request covers a closed pooled connection.
-    let probes = (0..=destination.endpoints.len())
-        .map(|_| client.send(&call, CallBody::Whole(Bytes::new())).boxed());
+    let probes = (0..=destination.endpoints.len()).map(|_| probe().boxed());
     matches!(tokio::time::timeout(PROBE_TIMEOUT, select_ok(probes)).await, Ok(Ok(_)))
 }
 

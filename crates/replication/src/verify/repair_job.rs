@@ -1,9 +1,9 @@
 //! The job that queues a change for each version that a destination lacks or has in another state.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine::replication::{ChangeKind, VersionChange};
+use holdfast_engine::replication::{ChangeKind, ChangeSink as _, VersionChange};
 use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -21,6 +21,9 @@ use super::{
     unmatched::UnmatchedRepair,
 };
 
+/// Longer than the retries of a refused request, whose error says more.
+const PROBE_EVERY: Duration = Duration::from_secs(20);
+
 pub(super) struct RepairWork {
     pub(super) context: Arc<ComparisonContext>,
     pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
@@ -33,6 +36,33 @@ impl JobWork for RepairWork {
     }
 
     async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
+        let destination = run.job.argument(DESTINATION).to_owned();
+        tokio::select! {
+            biased;
+            outcome = Box::pin(self.repair_bucket(run, bucket)) => outcome,
+            error = self.wait_until_cut_off(&destination) => Err(error),
+        }
+    }
+
+    async fn finish(&self, run: &mut JobRun) -> Result<(), JobError> {
+        let now = self.context.clock.wall_micros();
+        let done = JobView { state: JobState::Done, updated_micros: now, ..run.job.clone() };
+        let complete = |ledger: &mut RepairLedger| {
+            let record = ledger.get_mut(done.argument(DESTINATION));
+            if let Some(record) = record.filter(|record| record.job.id == done.id) {
+                record.job.clone_from(&done);
+                if done.count(UNDECIDED) == 0 {
+                    record.complete_micros.get_or_insert(now);
+                }
+            }
+        };
+        self.ledger.change(&complete).await?;
+        Ok(())
+    }
+}
+
+impl RepairWork {
+    async fn repair_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
         let ComparisonContext { store, feed, clock, .. } = &*self.context;
         // The ID is read before the settings, so no change is sent for a later bucket of this name.
         let (bucket_id, _) = store.version_state(bucket, &Bytes::from_static(b"-"), None).await?;
@@ -75,20 +105,15 @@ impl JobWork for RepairWork {
         Ok(())
     }
 
-    async fn finish(&self, run: &mut JobRun) -> Result<(), JobError> {
-        let now = self.context.clock.wall_micros();
-        let done = JobView { state: JobState::Done, updated_micros: now, ..run.job.clone() };
-        let complete = |ledger: &mut RepairLedger| {
-            let record = ledger.get_mut(done.argument(DESTINATION));
-            if let Some(record) = record.filter(|record| record.job.id == done.id) {
-                record.job.clone_from(&done);
-                if done.count(UNDECIDED) == 0 {
-                    record.complete_micros.get_or_insert(now);
-                }
+    /// Requests without a response fail only after many minutes, which another node may not need.
+    async fn wait_until_cut_off(&self, destination: &str) -> JobError {
+        let ComparisonContext { feed, replicator, .. } = &*self.context;
+        loop {
+            tokio::time::sleep(PROBE_EVERY).await;
+            if feed.live_nodes() > 1 && replicator.is_cut_off(destination).await {
+                return JobError::Other("the standby does not respond to this node".to_owned());
             }
-        };
-        self.ledger.change(&complete).await?;
-        Ok(())
+        }
     }
 }
 
