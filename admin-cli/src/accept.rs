@@ -34,8 +34,9 @@ This cannot be undone. If these drives are your only copy, first copy them or ru
 `holdfastd salvage`, which can still read some of what is given up here.";
 
 const RANGE_CONSEQUENCES: &str = "\
-A drive gives up everything in a corrupt key range, including intact objects and records. That can
-be most of its data. To keep the intact objects, stop the nodes and run `holdfastd salvage` first.";
+The only drive of a set keeps the keys of a corrupt range that are provably current. It gives up
+those that the corrupt blocks may have held, with their older values, and all older keys of the
+range if a whole file is lost. A drive of a larger set gives up all its keys in the range.";
 
 const FINISHED: &str = "\
 The drives are accepted. Their shards are now verified and healed: follow that with

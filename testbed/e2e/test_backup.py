@@ -398,7 +398,7 @@ def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives,
     nodes.assert_contents(expected)
 
 
-def test_intact_objects_in_a_lost_range_can_be_salvaged_until_it_is_accepted(form, folder):
+def test_intact_objects_in_a_lost_range_can_be_salvaged_and_survive_its_acceptance(form, folder):
     nodes = form(1, 1)
     intact = {}
     for number in range(20):
@@ -408,9 +408,12 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_until_it_is_accepted(for
     nodes.wait_healthy()
     # The next run has one block, which spans all older objects and most shard locations.
     for number in range(8):
-        nodes.put(f"damaged-{number}", 20_000)
+        nodes.put(f"damaged-{number}", 20_000, Metadata={"note": f"marker-{number}"})
+    nodes.put("intact-3", 100)
+    nodes.s3().delete_object(Bucket="data", Key="intact-4")
+    del intact["intact-3"], intact["intact-4"]
     nodes.stop()
-    damage_first(nodes.data(0).glob("0/runs/*.run"), b"damaged-0")
+    damage_first(nodes.data(0).glob("0/runs/*.run"), b"marker-0")
     nodes.start()
     assert_command_is_named(nodes)
     plan = nodes.admin("drive", "accept", "--dry-run").stdout
@@ -423,11 +426,17 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_until_it_is_accepted(for
 
     saved = {path.name: path.read_bytes() for path in target.glob("data/*")}
     assert [key for key, body in intact.items() if saved.get(key) != body] == []
-    assert "including intact objects" in plan
     nodes.start()
     nodes.accept()
+    nodes.assert_contents(intact)
+    assert "provably current" in plan
+    until("space should return", lambda: "blocks are freed" in nodes.running[0].output())
     nodes.s3().create_bucket(Bucket="again")
     nodes.assert_contents(nodes.put("new", 300_000, "again"), "again")
+    nodes.stop(how=signal.SIGKILL)
+    nodes.start()
+    nodes.wait_healthy()
+    nodes.assert_contents(intact)
 
 
 def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):

@@ -158,7 +158,8 @@ def test_shards_whose_locations_are_lost_are_kept_until_they_are_uploaded_again(
     daemon.stop()
     # The locations are the last records of a run.
     path = max(store.drive.glob("runs/*.run"), key=lambda path: path.stat().st_size)
-    flip(path, path.stat().st_size * 93 // 100)
+    blocks_end = int.from_bytes(path.read_bytes()[-88:-80], "big")
+    flip(path, blocks_end - 100)
     shutil.rmtree(store.drive / "index")
 
     daemon = store.serve()
