@@ -143,6 +143,31 @@ async fn a_delete_is_in_the_feed_when_its_retry_is_acknowledged() {
     }
 }
 
+/// Drives that have just restarted cannot say whether they took a write that got no reply. That
+/// once failed a request whose only uncertain write was its record, which may be stored twice.
+#[tokio::test(start_paused = true)]
+async fn a_record_whose_outcome_is_unknown_is_stored_again() {
+    for is_record in [false, true] {
+        let cluster = Cluster::new(4, 1);
+        let engine = cluster.engine(None, 1, Knobs::default());
+        engine.store.create_bucket("b", "").await.unwrap();
+        engine.store.put_object(request("earlier"), body("data")).await.unwrap();
+        // The restarted drives refuse the first ballot, and the last drive does not reply.
+        cluster.nodes.iter().for_each(|node| node.restart(node.drives()[0]));
+        cluster.nodes[3].set_fuse(Some(Fuse::new(0, 0, false)));
+        if is_record {
+            let feed = engine.feed.changes();
+            let change = VersionChange { key: KEY.clone(), ..VersionChange::default() };
+            assert_eq!(feed.enqueue("rule", vec![change]).await, Ok(()));
+            assert_eq!(feed.waiting("rule", 1).await.unwrap()[0].key, KEY);
+        } else {
+            // A write that must not happen twice shows that the fault has this effect.
+            let error = engine.store.put_object(request("k"), body("data")).await.unwrap_err();
+            assert!(error.to_string().contains("no longer be determined"), "{error}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_replica_delete_is_passed_on_once_and_only_by_rules_with_deletes() {
     let rules = r#"{"destinations": [{"id": "deletes"}, {"id": "keeps"}], "rules": [
