@@ -48,6 +48,20 @@ RECEIVER_BUGS = [
     "replica-delete-any-null",
     "replica-delete-not-echoed",
 ]
+LAST_COPY_BUGS = {
+    "delete-overtakes-write": "under none of its names",
+    "unsent-version-expires": "the last copy is gone",
+    "repair-removes-lost": "the last copy is gone",
+    "restore-unnoticed": "side 1 lacks",
+    "lost-set-unreported": "side 1 lacks",
+}
+# The number of cases of each incident, and the count that shows that it happened.
+INCIDENTS = {
+    "restore": (10, "copy lost"),
+    "abandon": (10, "copy lost"),
+    "rename": (3, "rename arrived"),
+    "expire": (3, "expired after replication"),
+}
 
 
 def run(command):
@@ -58,10 +72,10 @@ def run(command):
     return json.loads(done.stdout), done.stderr
 
 
-def simulate(options):
+def simulate(options, requests=100):
     summary, printed = run(f"testbed simulate --jobs 1 {options}")
     assert not summary["failures"], printed
-    assert summary["requests"] > 100 * summary["seeds"], summary
+    assert summary["requests"] > requests * summary["seeds"], summary
     return summary
 
 
@@ -98,9 +112,42 @@ def test_a_switch_finishes_while_one_node_cannot_reach_the_standby(fault):
 @pytest.mark.long("CI runs three seeds")
 @pytest.mark.timeout(3600)
 def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
-    summary = simulate("--seeds 1..48 --replication")
+    summary = simulate("--seeds 1..48 --replication one-way,two-way,mirror,site,switch,promote")
     assert len(summary["workloads"]) == 6, summary
     assert all(summary["rare_paths"].get(path) for path in REPLICATION_PATHS), summary
+
+
+def test_the_last_copy_survives_each_incident():
+    """INV-REPLICA-5. These seeds restore a primary, abandon a primary's pool, and rename and expire objects."""
+    summary = simulate("--seeds 106..109 --replication --shapes 1x4 --faults none --wan-faults none", requests=50)
+    assert summary["workloads"].keys() == INCIDENTS.keys(), summary
+    assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
+
+
+@pytest.mark.long("CI runs one case of each incident")
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("incident", INCIDENTS)
+def test_the_last_copy_survives_every_case_of_an_incident_under_faults(incident):
+    cases, count = INCIDENTS[incident]
+    summary = simulate(f"--seeds 1..{cases} --replication {incident} --shapes 1x4", requests=50)
+    assert summary["rare_paths"][count] >= cases, summary
+
+
+@pytest.mark.long("each bug takes several runs of two clusters")
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("bug", LAST_COPY_BUGS)
+def test_a_missing_guard_of_the_last_copy_is_caught_by_reading_the_objects(folder, bug):
+    (report,), printed = run(f"testbed reliability --only controls --bugs {bug} --evidence {folder}")
+    assert LAST_COPY_BUGS[bug] in report["violations"][0], printed
+
+
+@pytest.mark.long("CI runs another two-way pair")
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("seed", [800071, 800101])
+def test_two_way_seeds_that_once_failed_pass(seed):
+    """In the first, a request failed because the outcome of its feed record was unknown after a blackout.
+    In the second, a client deleted a replica before its side had a rule."""
+    simulate(f"--seeds {seed} --replication two-way")
 
 
 @pytest.mark.parametrize(

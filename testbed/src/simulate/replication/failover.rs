@@ -39,6 +39,7 @@ pub(super) async fn switch(pair: &Pair) -> Result<()> {
 /// promotion reports.
 pub(super) async fn promote(pair: &Pair) -> Result<Unsent> {
     run_operations(&pair.sides[0], OPERATIONS).await;
+    pair.note("promotion");
     pair.cut_wan();
     wait_for("the promotion", async || post(pair, 1, "v1/site/promote", &[]).await).await?;
     // The old primary does not know of the promotion yet.

@@ -16,12 +16,13 @@ pub(super) enum Incident {
 /// How the operator recovers from a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
-    /// The destination has the loss, and gets the objects again. In all other cases, the source
-    /// has the loss.
+    /// The destination has the loss, and gets the objects again.
     Resend,
-    /// A repair fetches the lost versions.
+    /// The standby has the loss, and is promoted before it gets them.
+    FailOver,
+    /// A repair fetches the versions that the source has lost.
     Fetch,
-    /// The standby is promoted, and the primary rejoins.
+    /// The primary has the loss, and rejoins after the standby is promoted.
     KeepStandby,
     /// The source continues without the lost objects.
     KeepSource,
@@ -29,13 +30,13 @@ pub(super) enum Remedy {
 
 impl Remedy {
     pub(super) fn losing_side(self) -> usize {
-        usize::from(self == Self::Resend)
+        usize::from(matches!(self, Self::Resend | Self::FailOver))
     }
 }
 
 /// The setup and the incident of a kind of run. Consecutive turns cover all its cases.
 pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<Incident>) {
-    use Remedy::{Fetch, KeepSource, KeepStandby, Resend};
+    use Remedy::{FailOver, Fetch, KeepSource, KeepStandby, Resend};
     use Replication::{Mirror, OneWay, Site, TwoWay};
     let losses = [
         (Site, KeepSource),
@@ -51,9 +52,9 @@ pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<In
     ];
     let (setup, remedy) = losses[turn % losses.len()];
     match kind {
-        // A restored primary is read-only, so it cannot fetch.
+        // A restored primary is read-only, so it cannot fetch. Another case takes that turn.
         Replication::Restore if (setup, remedy) == (Site, Fetch) => {
-            (Site, Some(Incident::Restore(KeepStandby)))
+            (Site, Some(Incident::Restore(FailOver)))
         }
         Replication::Restore => (setup, Some(Incident::Restore(remedy))),
         Replication::Abandon => (setup, Some(Incident::Abandon(remedy))),

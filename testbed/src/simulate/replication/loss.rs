@@ -26,24 +26,31 @@ const OBJECTS: usize = 6;
 const UNATTENDED: Duration = Duration::from_secs(12);
 
 pub(super) async fn run(pair: &Pair, remedy: Remedy) -> Result<()> {
-    let side = remedy.losing_side();
     let mut objects = TrackedObjects::new(pair);
     objects.add("old/", OBJECTS).await?;
     operator::connect(pair).await?;
     wait_caught_up(pair).await?;
     pair.source.set(Some(0));
+    let old: Vec<_> = objects.paths.values().cloned().collect();
     if is_restore(pair) {
-        pair.sides[side].take_snapshot().await?;
+        // A restored source sends the backlog in its snapshot again, over later changes.
+        if objects.random.random() {
+            pair.cut_wan();
+            change_keys(&mut objects, &old).await?;
+        }
+        pair.sides[remedy.losing_side()].take_snapshot().await?;
+        pair.wan.set_fault(None);
     }
-    change_objects(&mut objects).await?;
+    change_keys(&mut objects, &old).await?;
+    add_keys(&mut objects).await?;
     wait_caught_up(pair).await?;
-    lose_objects(&mut objects, side).boxed_local().await?;
+    lose_objects(&mut objects, remedy).boxed_local().await?;
     sleep(UNATTENDED).await;
     let found = objects.check_last_copies().await?;
     let mut expected: ObjectSizes = match remedy {
         Remedy::Resend | Remedy::Fetch => objects.paths.keys().copied().collect(),
         Remedy::KeepSource => found[0].in_place.clone(),
-        Remedy::KeepStandby => found[1].in_place.clone(),
+        Remedy::KeepStandby | Remedy::FailOver => found[1].in_place.clone(),
     };
     pair.note("recovery");
     let recovery = async {
@@ -59,16 +66,19 @@ fn is_restore(pair: &Pair) -> bool {
     matches!(pair.plan.incident, Some(Incident::Restore(_)))
 }
 
-/// Overwrites, deletes and adds keys. A site also gets a new bucket with a locked object.
-async fn change_objects(objects: &mut TrackedObjects<'_>) -> Result<()> {
-    let old: Vec<_> = objects.paths.values().cloned().collect();
-    for path in old {
+async fn change_keys(objects: &mut TrackedObjects<'_>, paths: &[ObjectPath]) -> Result<()> {
+    for path in paths {
         match objects.random.random_range(0..4) {
-            0 => objects.delete(&path).await?,
+            0 => objects.delete(path).await?,
             1 => {}
-            _ => objects.put(path, false).await.map(drop)?,
+            _ => objects.put(path.clone(), false).await.map(drop)?,
         }
     }
+    Ok(())
+}
+
+/// A site may also get a new bucket with a locked object.
+async fn add_keys(objects: &mut TrackedObjects<'_>) -> Result<()> {
     // A missing bucket reveals a restore by itself, so some runs have none.
     if objects.pair.is_site() && objects.random.random() {
         let path = |key: &str| ObjectPath { bucket: "later", key: key.to_owned() };
@@ -81,9 +91,10 @@ async fn change_objects(objects: &mut TrackedObjects<'_>) -> Result<()> {
 }
 
 /// Causes the loss. In half of the runs, clients write before the sides can reach each other again.
-async fn lose_objects(objects: &mut TrackedObjects<'_>, side: usize) -> Result<()> {
+async fn lose_objects(objects: &mut TrackedObjects<'_>, remedy: Remedy) -> Result<()> {
+    let side = remedy.losing_side();
     let pair = objects.pair;
-    let is_cut: bool = objects.random.random();
+    let is_cut = remedy == Remedy::FailOver || objects.random.random();
     if is_cut {
         pair.cut_wan();
     }
@@ -98,14 +109,18 @@ async fn lose_objects(objects: &mut TrackedObjects<'_>, side: usize) -> Result<(
     pair.count("copy lost", objects.paths.len() - found[side].anywhere.len());
     if is_cut {
         objects.add("unsent/", OBJECTS).await?;
-        pair.wan.set_fault(None);
     }
+    if remedy == Remedy::FailOver {
+        operator::promote(pair, 1).await?;
+    }
+    pair.wan.set_fault(None);
     Ok(())
 }
 
 async fn recover(pair: &Pair, remedy: Remedy) -> Result<()> {
     match (pair.plan.mode, remedy) {
         (Replication::Site, Remedy::Resend) => Ok(()),
+        (_, Remedy::FailOver) => failover::rejoin(pair, &Vec::new()).await,
         (Replication::Site, _) => recover_primary(pair, remedy).await,
         (Replication::TwoWay, _) | (_, Remedy::Fetch) => operator::restore_unmatched(pair).await,
         (Replication::OneWay, Remedy::Resend) if !is_restore(pair) => Ok(()),
@@ -125,8 +140,7 @@ async fn recover_primary(pair: &Pair, remedy: Remedy) -> Result<()> {
         operator::restore_unmatched(pair).await?;
     }
     let primary = usize::from(remedy == Remedy::KeepStandby);
-    insist(pair, primary, "v1/site/promote", &[]).await?;
-    pair.source.set(Some(primary));
+    operator::promote(pair, primary).await?;
     if primary == 1 {
         failover::rejoin(pair, &Vec::new()).await?;
     }

@@ -148,6 +148,13 @@ pub(super) async fn restore_unmatched(pair: &Pair) -> Result<()> {
     .await
 }
 
+/// Promotes a site, and sends the clients there.
+pub(super) async fn promote(pair: &Pair, side: usize) -> Result<()> {
+    insist(pair, side, "v1/site/promote", &[]).await?;
+    pair.source.set(Some(side));
+    Ok(())
+}
+
 /// Repeats a command until it succeeds.
 pub(super) async fn insist(
     pair: &Pair,

@@ -115,7 +115,6 @@ impl Pair {
 
     /// Cuts the WAN until its next fault is set.
     pub(super) fn cut_wan(&self) {
-        self.note("the WAN is cut");
         let cut = WanFault { number: 0, kind: WanFaultKind::Cut, length: Duration::ZERO, side: 0 };
         self.wan.set_fault(Some(cut));
     }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{
     copies::{ObjectPath, TrackedObjects, send},
     failover,
-    operator::{self, insist, wait_caught_up},
+    operator::{self, wait_caught_up},
     pair::{Pair, require_success, wait_for},
     waves::run_waves,
 };
@@ -46,8 +46,7 @@ pub(super) async fn run(pair: &Pair) -> Result<()> {
         outcome = watch(pair, &renamed).boxed_local() => outcome?,
     }
     if pair.is_site() {
-        insist(pair, 1, "v1/site/promote", &[]).await?;
-        pair.source.set(Some(1));
+        operator::promote(pair, 1).await?;
     }
     check_names(pair, &renamed).await?;
     pair.wan.set_fault(None);
@@ -76,8 +75,7 @@ async fn rename_until_cut(
         anyhow::Ok(())
     };
     tokio::try_join!(run_waves(pair, 0), during_faults)?;
-    // The backlog of the faults is often on its way by then.
-    sleep(Duration::from_millis(objects.random.random_range(0..10_000))).await;
+    wait_caught_up(pair).await?;
     pair.wan.set_fault(Some(pair.plan.wan_faults[1]));
     try_join_all(renamed.iter().map(|object| object.rename(pair, RENAMES))).await?;
     sleep(Duration::from_millis(objects.random.random_range(0..300))).await;

@@ -1,4 +1,4 @@
-//! One run of two clusters: existing objects, waves of faults, and convergence.
+//! One run of two clusters: existing objects, waves of faults, and convergence; or an incident.
 
 use std::{
     collections::BTreeSet,
