@@ -61,6 +61,19 @@ fn three_layers() -> (Rig, String) {
     (rig, second)
 }
 
+/// Writes a run of two blocks, of which the first spans all objects. Returns its path.
+fn write_spanning_run(rig: &mut Rig) -> String {
+    rig.clock.advance_micros(30_000_000);
+    for (n, name) in [(20_000_000, "a"), (20_000_001, "z")] {
+        let mut marker = Object { key: RegisterKey::object(BUCKET.id, name), ..object(n, 0) };
+        marker.entry.metadata = vec![0; if name == "z" { 300 } else { 0 }].into();
+        rig.put(&marker);
+    }
+    rig.put(&Object { key: RegisterKey::object(BUCKET.id, "zz"), ..object(20_000_002, 0) });
+    checkpoint(rig);
+    runs(rig).pop().unwrap()
+}
+
 fn corrupt_blocks(rig: &Rig, path: &str, is_wanted: impl Fn(u8) -> bool) {
     for (offset, _) in blocks_of(&rig.sim, path).iter().filter(|(_, key)| is_wanted(key[0])) {
         rig.sim.rot(path, offset + 10, 0x10);
@@ -146,15 +159,8 @@ fn a_second_damaged_run_revives_no_old_value() {
     find_damage(&mut rig);
     rig.options.runs.fan_in = 20;
     rig.reopen();
-    rig.clock.advance_micros(30_000_000);
-    for (n, name) in [(20_000_000, "a"), (20_000_001, "z")] {
-        let mut marker = Object { key: RegisterKey::object(BUCKET.id, name), ..object(n, 0) };
-        marker.entry.metadata = vec![0; if name == "z" { 300 } else { 0 }].into();
-        rig.put(&marker);
-    }
-    rig.put(&Object { key: RegisterKey::object(BUCKET.id, "zz"), ..object(20_000_002, 0) });
-    checkpoint(&mut rig);
-    rig.sim.rot(runs(&rig).last().unwrap(), 10, 0x10);
+    let path = write_spanning_run(&mut rig);
+    rig.sim.rot(&path, 10, 0x10);
     rig.reopen();
     accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
@@ -173,5 +179,20 @@ fn corrupt_locations_cost_only_their_own_shards() {
     assert_current(&mut rig);
     assert_eq!(rig.shown(&rewritten(55, 1)).0, ShardStatus::Missing);
     assert_eq!(rig.drive.facts().used_bytes, used);
+    assert_recovered(&mut rig);
+}
+
+/// Goal: one bad sector does not take a block and its filter. Method: a run so short that its
+/// blocks and fences end in the first sector, and whose first block spans all objects.
+#[test]
+fn a_bad_sector_spares_the_filter_of_its_blocks() {
+    let (mut rig, _) = three_layers();
+    rig.options.runs.fan_in = 20;
+    rig.reopen();
+    checkpoint(&mut rig);
+    let path = write_spanning_run(&mut rig);
+    (0..4096).step_by(16).for_each(|offset| rig.sim.rot(&path, offset, 0x10));
+    rig.reopen();
+    accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
 }

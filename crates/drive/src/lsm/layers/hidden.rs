@@ -121,7 +121,7 @@ impl Layers {
         if self.rot.hides(key) {
             return Ok(None);
         }
-        // A key that needs no corrupt block is replayed exactly, because it may be kept (INV-FILL-3).
+        // A key that needs no corrupt block is replayed exactly, so it can be kept (INV-FILL-3).
         match self.met_in(self.base.get(key)) {
             Err(BaseError::Rotten(_)) if self.is_met(key) => Ok(None),
             other => other,

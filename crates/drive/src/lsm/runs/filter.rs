@@ -89,8 +89,8 @@ impl FilterBuilder {
         }
     }
 
-    /// A larger filter for the only drive of a set, where a false positive in the range of a corrupt
-    /// block costs an intact key (INV-FILL-3).
+    /// A larger filter for the only drive of a set, where a false positive in the range of a
+    /// corrupt block costs an intact key (INV-FILL-3).
     pub(crate) fn precise_for_keys(keys: u64) -> Self {
         Self::for_keys(keys.max((keys * PRECISE_FACTOR).min(PRECISE_KEYS_MAX)))
     }

@@ -72,8 +72,8 @@ impl RunSet {
 }
 
 impl RunStore {
-    /// Writes the current items that opening these hidden ranges would void to a new run, with a log
-    /// position that stays valid. Returns `None` if there are none.
+    /// Writes the current items that opening these hidden ranges would void to a new run, with a
+    /// log position that stays valid. Returns `None` if there are none.
     pub(crate) fn copy_intact(&self, ranges: &[RotRange]) -> Result<Option<Arc<Run>>, RunError> {
         let set = self.set();
         let mut provable = Vec::new();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_types::{Ballot, Lsn, codec::Writer};
 
 use crate::{
-    device::{Access, DiskFile},
+    device::{Access, BLOCK_U64, DiskFile},
     lsm::checkpoint::VALUE_BYTES_MAX,
 };
 
@@ -186,6 +186,11 @@ impl RunWriter {
                 run.put(piece)
             })
         })?;
+        if self.env.sizes.has_spares {
+            // The filter limits the loss of a block, so they must not share a sector (INV-FILL-3).
+            let start = (fences.0 + fences.1).next_multiple_of(BLOCK_U64);
+            self.buffer.resize((start - self.written) as usize, 0);
+        }
         let filter = std::mem::replace(&mut self.filter, FilterBuilder::for_keys(0)).into_bytes();
         let filter = self.section(RunPart::Filter, |run, sealing| {
             sealing.update(&filter);
