@@ -49,8 +49,8 @@ pub(crate) struct Merges {
     failed: Vec<(Vec<RunId>, Setback)>,
     /// Naming a merged run failed.
     unnamed: Setback,
-    /// Changes of the runs, and the manifest, with which nothing was worth merging.
-    nothing_at: Option<(u64, u64)>,
+    /// Changes of the runs, the manifest and the runs to rewrite, when nothing could be merged.
+    nothing_at: Option<(u64, u64, usize)>,
     /// Inputs of so many bytes are not left until the next manifest comes by itself.
     tidy_bytes: u64,
     /// One more manifest is due, so that neither names the inputs of the last merge.
@@ -104,7 +104,8 @@ impl Merges {
 
     fn plan(&mut self, core: &Core) {
         let (runs, last, now) = (&core.saved.store.runs, &core.saved.last, core.micros());
-        let state = (runs.changes(), last.sequence);
+        let rewrites = runs.set().runs().iter().filter(|run| run.needs_rewrite()).count();
+        let state = (runs.changes(), last.sequence, rewrites);
         if self.nothing_at == Some(state) && self.failed.is_empty() {
             return;
         }
