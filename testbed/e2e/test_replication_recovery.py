@@ -212,3 +212,15 @@ def test_another_buckets_archived_replica_survives_a_new_prefix_and_a_repair(pai
     done = pair.source.adminctl("replicate", "verify", bucket, "--repair", "--unmatched", "remove", check=False)
     assert f"{other} replicates there too" in done.stdout
     assert listed(pair.destination.s3(), bucket) == ["b/k"]
+
+
+def test_an_unreadable_replica_ends_the_recovery_point(pair):
+    """INV-REPAIR-1."""
+    bucket = pair.new_bucket()
+    with proxy_to(pair.destination.endpoints[0]) as proxy:
+        replicate(*pair, bucket, endpoint=proxy.url)
+        put(pair.source.s3(), bucket, "k")
+        wait_replicated(pair.source, bucket)
+        proxy.intercept = lambda it: (it.method, it.key) == ("GET", "k") and setattr(it, "refusal", (409, "Corrupt"))
+        assert "unreadable" in verify(pair.source, bucket, "--content")["found"]["k"]
+        assert status(pair.source, bucket)["recovery_point_micros"] is None

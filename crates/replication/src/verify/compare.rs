@@ -56,7 +56,9 @@ pub(super) enum VersionVerdict {
     Hiding,
     /// The named property differs.
     Different(&'static str),
-    /// One side cannot read the body.
+    /// The source cannot read the body.
+    UnreadableOriginal(String),
+    /// The destination cannot read the body.
     Unreadable(String),
 }
 

@@ -47,7 +47,9 @@ impl ContentCheck<'_> {
                 copy.content = there;
                 original.compare(copy)
             }
-            (Err(error), _) => VersionVerdict::Unreadable(format!("at the source: {error}")),
+            (Err(error), _) => {
+                VersionVerdict::UnreadableOriginal(format!("at the source: {error}"))
+            }
             (_, Err(error)) => {
                 // Ends the job if the whole destination is gone.
                 self.pair.head(&self.call(Method::HEAD)).await?;

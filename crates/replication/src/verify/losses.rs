@@ -57,6 +57,7 @@ fn is_lost(pair: &BucketPair, version: &ComparedVersion) -> bool {
     match version.verdict {
         VersionVerdict::Missing => !version.was_shared,
         VersionVerdict::Different(_) => !pair.is_two_way,
+        VersionVerdict::Unreadable(_) => true,
         _ => false,
     }
 }

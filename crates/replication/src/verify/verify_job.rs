@@ -109,7 +109,9 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
         VersionVerdict::Extra => Some(("extra", "only at the destination".to_owned())),
         VersionVerdict::Later => Some(("later", "the mirror has a later object".to_owned())),
         VersionVerdict::Different(what) => Some(("different", format!("different {what}"))),
-        VersionVerdict::Unreadable(why) => Some(("unreadable", format!("unreadable ({why})"))),
+        VersionVerdict::Unreadable(why) | VersionVerdict::UnreadableOriginal(why) => {
+            Some(("unreadable", format!("unreadable ({why})")))
+        }
     };
     let is_unread =
         version.original.as_ref().is_some_and(|it| it.size > 0 && it.content == [0; 32]);
