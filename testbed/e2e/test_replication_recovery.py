@@ -48,6 +48,7 @@ def test_a_mirrors_later_or_extra_object_passes_only_as_it_was_sent(pair):
     assert read(pair.destination, bucket, "overwritten") == b"mine"
 
 
+@pytest.mark.long("CI has two buckets of one cluster")
 def test_a_bucket_of_the_same_name_in_another_cluster_must_take_the_mirror_over(pair):
     bucket = pair.new_bucket()
     for key in ("written", "deleted"):
@@ -75,7 +76,7 @@ def test_a_standby_continues_a_mirror_and_its_unsent_deletes_need_a_decision(pai
         for key in ("written", "deleted"):
             sites.a.s3().put_object(Bucket="data", Key=key)
         start_mirror(Pair(sites.a, pair.destination), "data", "--delete")
-        wait_caught_up(sites.a)
+        sites.add()
         sites.a.adminctl("site", "switch")
         sites.b.s3().put_object(Bucket="data", Key="written", Body=b"new")
         sites.b.s3().delete_object(Bucket="data", Key="deleted")

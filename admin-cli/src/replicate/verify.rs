@@ -76,7 +76,9 @@ pub(super) async fn run(
         ended.extend(run_jobs(client, arguments, "false").await?);
     }
     let text = print(json, &ended, || ended.iter().map(report).collect::<Vec<_>>().join("\n\n"))?;
-    if ended.iter().all(has_passed) { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
+    // A version that could not be fetched is no difference if a deletion may explain it.
+    let is_complete = ended.iter().all(|job| has_passed(job) && job.count("failed") == 0);
+    if is_complete { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
 async fn run_jobs(
