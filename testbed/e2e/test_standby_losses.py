@@ -332,3 +332,25 @@ def test_a_bucket_is_deleted_only_after_the_writes_to_a_recreated_bucket_have_ar
             assert read(b.s3(), "data", "key") == b"first"
     wait_caught_up(b)
     assert (bucket_names(b), keys_in(b, "target")) == ({"later", "target"}, {"key"})
+
+
+@pytest.mark.long
+def test_a_switch_is_refused_while_the_standby_cannot_read_a_version(sites):
+    a, b = sites.a, sites.b
+    body = os.urandom(300_000)
+    put(a, "corrupt", body)
+    sites.add()
+    flip(*next(places(b.drive(1, 1), body[1000:1032])))
+    with pytest.raises(ClientError):
+        read(b.s3(), "data", "corrupt")
+
+    def is_quarantined():
+        b.adminctl("heal", "start")
+        return "data/corrupt" in b.adminctl("quarantine", "list").stdout
+
+    until("the copy should be quarantined", is_quarantined)
+    assert "data/corrupt" in refusal(a.adminctl("site", "switch", check=False))
+    put(a, "corrupt", body)
+    until("the copy should be replaced", lambda: not is_quarantined())
+    a.adminctl("site", "switch")
+    assert read(b.s3(), "data", "corrupt") == body

@@ -28,7 +28,6 @@ use holdfast_s3_gateway::{
     service,
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
-use holdfast_types::view::NodeQuestion;
 
 use super::Process;
 use crate::{
@@ -177,11 +176,9 @@ impl Process {
             region: gateway.region.clone(),
             lifecycle_day: gateway.lifecycle_day,
             provisioning: holdfast_admin::provision::shared_ledger(),
-            announce_destinations: Box::new(move || {
+            ask_nodes: Box::new(move |question| {
                 let reports = reports.clone();
-                Box::pin(async move {
-                    first_documents(&*reports, &NodeQuestion::Destinations).await;
-                })
+                Box::pin(async move { first_documents(&*reports, &question).await })
             }),
         };
         site::start(&sources.services, &sources.engine, replicator, self.random.clone(), config)

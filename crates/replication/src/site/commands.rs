@@ -36,6 +36,7 @@ pub async fn switch(site: &LocalSite) -> Result<(), StoreError> {
     let history = losses::current(site, &state).await?;
     losses::check_primary(history.loss.as_ref())?;
     losses::check_standby(history.peer.loss.as_ref())?;
+    Box::pin(switch_check::check_readable(site, &peer)).await?;
     if site.status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
         return Err(refused(
             "the standby has not caught up; wait until `adminctl site status` shows a recent \

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use holdfast_engine::StoreError;
 use holdfast_services::{
     destinations::{DestinationKind, RemoteDestination},
     site::{SiteState, link_access_key},
     users::fill,
 };
+use holdfast_types::view::NodeQuestion;
 
 use super::{buckets::unless_deleted, local::LocalSite, refused};
 use crate::removal::discard_destination;
@@ -88,7 +90,7 @@ pub(super) async fn discard_old(site: &LocalSite, state: &SiteState) -> Result<(
     let mut old = site.services.destinations.all();
     old.retain(is_old);
     for destination in old {
-        let announce = (site.config.announce_destinations)();
+        let announce = (site.config.ask_nodes)(NodeQuestion::Destinations).map(drop).boxed();
         discard_destination(&site.services, site.changes(), &destination, announce).await?;
     }
     Ok(())

@@ -51,6 +51,9 @@ pub(super) struct SiteReport {
     /// The sender's mirrors and bucket destinations, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) destinations: Vec<String>,
+    /// The bucket, key and ID of the sender's unreadable versions; only before a switch.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) quarantined: Vec<(String, String, String)>,
 }
 
 /// Outlasts terms and `site remove`, because a restore can cross both.
@@ -103,7 +106,14 @@ impl SiteHistory {
     pub(super) fn report(&self, destinations: Vec<String>) -> SiteReport {
         let Self { position, resynced, .. } = *self;
         let loss = self.loss.clone();
-        SiteReport { position, seen: self.peer.position, resynced, loss, destinations }
+        SiteReport {
+            position,
+            seen: self.peer.position,
+            resynced,
+            loss,
+            destinations,
+            quarantined: Vec::new(),
+        }
     }
 
     pub(super) fn add_loss(&mut self, cause: LossCause) {

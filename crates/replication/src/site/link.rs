@@ -31,6 +31,7 @@ pub(super) enum LinkRequest {
     /// Only exchanges the roles and reports.
     Hello,
     /// Makes the other site send [`Self::Hello`], and returns the error if it cannot.
+    /// The reply's report lists the quarantined versions.
     CallBack,
     /// Returns a digest of each user and setting.
     Describe,

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_engine::{ChangeFeed, Engine, ObjectStore, StoreError};
 use holdfast_jobs::JsonDocument;
@@ -9,11 +10,13 @@ use holdfast_macros::dyn_async;
 use holdfast_services::{Services, destinations::DestinationKind, site::SiteDocument};
 use holdfast_types::{
     seam::{Clock, Random},
-    view::SiteView,
+    view::{NodeQuestion, SiteView},
 };
 
 use super::{history::SiteHistory, progress::ProgressDocument};
 use crate::verify::Verifier;
+
+type NodeBroadcast = Box<dyn Fn(NodeQuestion) -> BoxFuture<'static, Vec<Bytes>> + Send + Sync>;
 
 /// What the daemon gives the site.
 pub struct SiteConfig {
@@ -25,8 +28,8 @@ pub struct SiteConfig {
     pub lifecycle_day: Duration,
     /// The record of the applied provisioning files, which both sites have.
     pub provisioning: SealedDocument,
-    /// Makes all nodes that are online read the destinations again.
-    pub announce_destinations: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
+    /// Sends a request to all nodes, and returns the replies of those that are online.
+    pub ask_nodes: NodeBroadcast,
 }
 
 /// A cluster document that is encrypted as a whole, with its name as the context.

@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::{
     buckets, compare, destination, documents,
+    history::SiteReport,
     link::{
         self, DocumentUpdate, LinkRequest, SitePeer, StandbyBucket, StandbyRequest, StandbySummary,
         to_json,
@@ -22,7 +23,7 @@ use super::{
     local::LocalSite,
     losses, message_of,
     progress::SiteProgress,
-    refused, rescue, standby_buckets, worker,
+    refused, rescue, standby_buckets, switch_check, worker,
 };
 
 /// The reply to a request that was signed with the link key.
@@ -40,9 +41,13 @@ pub async fn answer(site: &LocalSite, body: &[u8]) -> Result<Vec<u8>, StoreError
         Box::pin(worker::apply_role(site)).await?;
     }
     let is_from_primary = message.role.sends() && message.term == state.term;
+    let mut quarantined = Vec::new();
     let content = match link::parse(message.content)? {
         LinkRequest::Hello => Value::Null,
         LinkRequest::CallBack => {
+            if message.report.is_some() {
+                quarantined = switch_check::list_quarantined(site).await;
+            }
             let peer = SitePeer::new(site, state.clone()).await?;
             to_json(&peer.hello(site).await.err().map(message_of))
         }
@@ -71,7 +76,7 @@ pub async fn answer(site: &LocalSite, body: &[u8]) -> Result<Vec<u8>, StoreError
         }
     };
     let report = match message.report {
-        Some(_) => Some(losses::report(site, &state).await?),
+        Some(_) => Some(SiteReport { quarantined, ..losses::report(site, &state).await? }),
         None => None,
     };
     Ok(link::encrypt(site, &keys, &link::reply_context(body), &state, content, report))

@@ -1,14 +1,51 @@
 //! The comparison before a switch. An empty backlog does not show that the standby still has what
 //! it was sent, so a repair job lists both sites while clients keep writing (INV-SITE-3).
 
+use bytes::Bytes;
 use holdfast_engine::StoreError;
 use holdfast_services::site::SiteState;
-use holdfast_types::view::{ClusterRole, JobProgress, JobState};
+use holdfast_types::view::{ClusterRole, JobProgress, JobState, NodeConditionView, NodeQuestion};
 
-use super::{local::LocalSite, refused};
+use super::{
+    buckets::unless_deleted,
+    link::{LinkRequest, SitePeer},
+    local::LocalSite,
+    losses, refused,
+};
 
 /// A comparison that ended early continues after this time.
 const RETRY_MICROS: u64 = 5_000_000;
+
+/// Keeps the reply that lists quarantined versions near 1 MiB.
+const QUARANTINED_MAX: usize = 1000;
+
+/// Fails if the standby knows that it cannot read a version, which no listing shows.
+pub(super) async fn check_readable(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+    let report = losses::report(site, &peer.state).await?;
+    let reply = peer.exchange(site, LinkRequest::CallBack, Some(report)).await?;
+    for (bucket, key, version) in reply.report.unwrap_or_default().quarantined {
+        let name = Bytes::from(key.clone());
+        let id = version.parse().ok();
+        let own = unless_deleted(site.store.version_state(&bucket, &name, id).await)?;
+        if own.is_some_and(|(_, state)| state.is_some()) {
+            return Err(refused(format!(
+                "the standby cannot read version {version} of {bucket}/{key}; see `adminctl \
+                 quarantine list` there. At the primary, upload those objects again and delete \
+                 the listed versions, unless their ID is null"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The bucket, key and ID of the versions that this cluster's nodes have quarantined.
+pub(super) async fn list_quarantined(site: &LocalSite) -> Vec<(String, String, String)> {
+    let replies = (site.config.ask_nodes)(NodeQuestion::Condition).await;
+    let nodes =
+        replies.iter().filter_map(|json| serde_json::from_slice::<NodeConditionView>(json).ok());
+    let rows = nodes.flat_map(|node| node.quarantine.entries).take(QUARANTINED_MAX);
+    rows.map(|row| (row.bucket, row.key, row.version)).collect()
+}
 
 /// Starts a comparison at `progress`, in place of the one that `before` names.
 pub(super) async fn start(
