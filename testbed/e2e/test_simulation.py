@@ -57,8 +57,8 @@ LAST_COPY_BUGS = {
 }
 # The number of cases of each incident, and the count that shows that it happened.
 INCIDENTS = {
-    "restore": (10, "copy lost"),
-    "abandon": (10, "copy lost"),
+    "restore": (11, "copy lost"),
+    "abandon": (11, "copy lost"),
     "rename": (3, "rename arrived"),
     "expire": (3, "expired after replication"),
 }
@@ -119,7 +119,7 @@ def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
 
 def test_the_last_copy_survives_each_incident():
     """INV-REPLICA-5. These seeds restore a primary, abandon a primary's pool, and rename and expire objects."""
-    summary = simulate("--seeds 106..109 --replication --shapes 1x4 --faults none --wan-faults none", requests=50)
+    summary = simulate("--seeds 226..229 --replication --shapes 1x4 --faults none --wan-faults none", requests=50)
     assert summary["workloads"].keys() == INCIDENTS.keys(), summary
     assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
 

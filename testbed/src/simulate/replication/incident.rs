@@ -28,6 +28,17 @@ pub(super) enum Remedy {
     KeepSource,
 }
 
+impl Incident {
+    /// Whether a mirror has `--delete`. Without it, the mirror keeps what the source has given up.
+    pub(super) fn mirrors_deletes(self) -> bool {
+        match self {
+            Self::Restore(remedy) | Self::Abandon(remedy) => remedy == Remedy::Fetch,
+            Self::Rename => true,
+            Self::Expire => false,
+        }
+    }
+}
+
 impl Remedy {
     pub(super) fn losing_side(self) -> usize {
         usize::from(matches!(self, Self::Resend | Self::FailOver))
@@ -49,6 +60,7 @@ pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<In
         (TwoWay, Fetch),
         (TwoWay, Resend),
         (Site, Fetch),
+        (Mirror, Fetch),
     ];
     let (setup, remedy) = losses[turn % losses.len()];
     match kind {

@@ -122,7 +122,8 @@ async fn recover(pair: &Pair, remedy: Remedy) -> Result<()> {
         (Replication::Site, Remedy::Resend) => Ok(()),
         (_, Remedy::FailOver) => failover::rejoin(pair, &Vec::new()).await,
         (Replication::Site, _) => recover_primary(pair, remedy).await,
-        (Replication::TwoWay, _) | (_, Remedy::Fetch) => operator::restore_unmatched(pair).await,
+        (Replication::TwoWay, _) | (_, Remedy::Fetch) => operator::repair(pair, "restore").await,
+        (_, Remedy::KeepSource) => operator::repair(pair, "keep").await,
         (Replication::OneWay, Remedy::Resend) if !is_restore(pair) => Ok(()),
         _ => insist(pair, 0, "v1/replication/resync", &[("bucket", pair.buckets()[0])]).await,
     }
@@ -137,7 +138,7 @@ async fn recover_primary(pair: &Pair, remedy: Remedy) -> Result<()> {
     })
     .await?;
     if remedy == Remedy::Fetch {
-        operator::restore_unmatched(pair).await?;
+        operator::repair(pair, "restore").await?;
     }
     let primary = usize::from(remedy == Remedy::KeepStandby);
     operator::promote(pair, primary).await?;

@@ -54,8 +54,7 @@ pub(super) async fn connect(pair: &Pair) -> Result<()> {
         let mut request = if pair.is_site() {
             json!({"own_endpoints": urls[source]})
         } else if pair.plan.mode == Replication::Mirror {
-            // Only a mirror without deletes keeps what its source has lost or expired.
-            let deletes = matches!(pair.plan.incident, None | Some(Incident::Rename));
+            let deletes = pair.plan.incident.is_none_or(Incident::mirrors_deletes);
             json!({"bucket": bucket, "remote_bucket": bucket, "mirror": true, "deletes": deletes})
         } else {
             let query = [("bucket", bucket), ("access_key", &keys.access_key)];
@@ -128,10 +127,10 @@ pub(super) async fn verify(pair: &Pair, source: usize) -> Result<Json> {
     .await
 }
 
-/// Repeats the first side's `verify --repair --unmatched restore` until its job reports no failure.
-pub(super) async fn restore_unmatched(pair: &Pair) -> Result<()> {
+/// Repeats the first side's `verify --repair --unmatched CHOICE` until its job reports no failure.
+pub(super) async fn repair(pair: &Pair, choice: &str) -> Result<()> {
     wait_for("a repair without failures", async || {
-        let started = post(pair, 0, "v1/replication/verify", &[("repair", "restore")]).await?;
+        let started = post(pair, 0, "v1/replication/verify", &[("repair", choice)]).await?;
         let jobs: Json = serde_json::from_str(&started)?;
         let id = jobs[0]["id"].as_str().context("the repair started no job")?;
         let job = wait_for("the end of the repair", async || {
