@@ -179,7 +179,7 @@ impl Verifier {
     /// # Errors
     /// When that cannot be stored.
     #[dyn_async]
-    pub async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
+    pub(crate) async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
         let losses = self.context.feed.losses();
         let record = RepairRecord { scope: String::new(), losses, job, complete_micros: Some(0) };
@@ -194,7 +194,11 @@ impl Verifier {
     /// # Errors
     /// As [`Self::verify`].
     #[dyn_async]
-    pub async fn recheck(&self, id: &str, progress: JobProgress) -> Result<JobView, StoreError> {
+    pub(crate) async fn recheck(
+        &self,
+        id: &str,
+        progress: JobProgress,
+    ) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         let mut job = JobView { progress, ..self.draft(REPAIR, &destination, false) };
         job.arguments.insert(AUTOMATIC.into(), "true".into());
@@ -217,7 +221,7 @@ impl Verifier {
     /// # Errors
     /// When a set or a document cannot be read.
     #[dyn_async]
-    pub async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
+    pub(crate) async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
         let destination = self.context.destination(id).await?;
         // The repair must have ended before the scan, and its scope must still apply after it.
