@@ -23,6 +23,7 @@ pub(crate) struct Chosen {
     pub(crate) scope: BucketStamp,
     pub(crate) version: VersionId,
     pub(crate) operation: OperationId,
+    /// Empty for a revision of a version whose shards are all lost (INV-REF-2).
     pub(crate) holders: HolderMask,
 }
 
@@ -46,7 +47,6 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
 async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
     let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
     for note in notes {
-        debug_assert!(!note.holders.is_empty(), "what was chosen has holders");
         let scope = drives.scope(note.scope);
         for shard in drives.seen(&note.route).up.iter() {
             let settle = Settle {
