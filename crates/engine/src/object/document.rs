@@ -8,7 +8,11 @@
 //! The content is therefore embedded in the entry there. Larger sets do not do that, because every
 //! check for a change would send the content over the network.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -67,9 +71,25 @@ fn needs_rewrite(set: &Set, level: ClusterLevel, entry: &Entry) -> bool {
 pub(super) struct DocumentUpgrades {
     /// By name: when the next rewrite may begin.
     next_at: Mutex<HashMap<String, Instant>>,
+    /// The documents of a single drive that were read before the level allowed embedding them.
+    deferred: Mutex<BTreeSet<String>>,
 }
 
 impl DocumentUpgrades {
+    /// Some documents are read only at startup, before the level is known. A later read of any
+    /// document starts their rewrites.
+    fn follow_level(&self, objects: &Arc<Objects>, name: &str) {
+        let sets = &objects.sets;
+        if sets.level() >= ClusterLevel::INTEGRITY {
+            let deferred = std::mem::take(&mut *self.deferred.lock());
+            for name in deferred {
+                self.start(objects, &name);
+            }
+        } else if sets.at(sets.layout().registry).is_ok_and(|set| set.drives.n() == 1) {
+            self.deferred.lock().insert(name.to_owned());
+        }
+    }
+
     /// Starts to rewrite a document in the current form, unless that was tried a moment ago.
     fn start(&self, objects: &Arc<Objects>, name: &str) {
         let mut next_at = self.next_at.lock();
@@ -104,6 +124,7 @@ pub(super) async fn read(
     name: &str,
     known: OperationId,
 ) -> Result<Document, StoreError> {
+    upgrades.follow_level(objects, name);
     let mut looks = 1;
     loop {
         match look(objects, name, known).await {
