@@ -22,6 +22,8 @@ pub(super) enum SendError {
     Gone,
     #[error("another change of this key is being sent")]
     KeyBusy,
+    #[error("the key's last object may have been renamed, and its new name must arrive first")]
+    KeyReused,
     #[error(
         "the object is encrypted with SSE-C, so the server cannot read it; delete it, or add the \
          destination again with --exclude-sse-c"

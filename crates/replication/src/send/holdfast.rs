@@ -2,6 +2,7 @@
 //!
 //! The receiver orders duplicates and late requests itself, so a small change is one request.
 
+use futures::FutureExt as _;
 use holdfast_engine::{
     ObjectMeta,
     api::ObjectRead,
@@ -16,7 +17,7 @@ use http::Method;
 use super::{
     body,
     error::{SendResult, was_stored},
-    headers, own_null,
+    headers, own_null, reused_keys,
     transfer::{ChangeTransfer, SourceState},
     upload,
 };
@@ -71,6 +72,9 @@ async fn send_state(
     read_micros: u64,
 ) -> SendResult<()> {
     let describe = |method| replica_call(transfer, method, &state.meta, state.order, read_micros);
+    if transfer.destination.kind == DestinationKind::Site {
+        reused_keys::check_standby(transfer, state).boxed().await?;
+    }
     transfer.note_sending(&state.meta)?;
     if state.is_delete_marker {
         let call = describe(Method::DELETE).await?.header(replica::DELETE_MARKER, "true");

@@ -20,6 +20,7 @@ use super::{
     bandwidth::{BandwidthLimit, RateSource},
     counters::SendCounters,
     error::{SendError, SendResult},
+    reuse_scan::ReusedKeys,
 };
 
 /// Bytes of small bodies in flight to one server.
@@ -61,6 +62,7 @@ impl ServerBudget {
 }
 
 pub(super) struct DestinationLink {
+    pub(super) reused_keys: ReusedKeys,
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
@@ -77,6 +79,7 @@ impl DestinationLink {
             server,
             bandwidth: BandwidthLimit::new(rate, clock.clone()),
             counters: Mutex::default(),
+            reused_keys: ReusedKeys::default(),
             client: Mutex::default(),
             clock,
             key_locks: Mutex::default(),

@@ -3,6 +3,7 @@
 //! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror.
 //! A mirror without deletes follows the newest object instead, and never returns to an older one.
 
+use futures::FutureExt as _;
 use holdfast_engine::{
     StoreError,
     api::{ListObjects, ListVersions},
@@ -18,7 +19,7 @@ use http::{HeaderMap, Method};
 use super::{
     body,
     error::{SendError, SendResult},
-    headers,
+    headers, reused_keys,
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
@@ -184,6 +185,8 @@ async fn copy(
     if change.kind == ChangeKind::Written && copied.is_some_and(is_later) {
         return Ok(false);
     }
+    let other = (!found.is_empty() && copied != Some(state.order)).then_some(&found);
+    reused_keys::check(transfer, state, other).boxed().await?;
     transfer.note_sending(meta)?;
     let attributes = ObjectAttributes::from(meta.clone());
     // A repair may be about the bytes, but must not send them with every retry of the tags.

@@ -5,6 +5,7 @@
 //! | `attempts` | one delivery: locks, limits, retries and the version's status |
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
+//! | `reused_keys`, `reuse_scan` | the wait of a new object under a key with an unsent delete |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
 //! | `transfer` | the reads and requests that all kinds use |
@@ -24,14 +25,13 @@ mod minio_attributes;
 mod mirror;
 mod own_null;
 mod parts;
+mod reuse_scan;
+mod reused_keys;
 mod saved_uploads;
 mod transfer;
 mod upload;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt as _;
 use holdfast_engine::{
@@ -63,7 +63,6 @@ const LOG_EVERY_MICROS: u64 = 60_000_000;
 /// Sends this node's share of the changes to their destinations.
 pub struct Replicator {
     context: SenderContext,
-    feed: Weak<ChangeFeed>,
     /// By destination ID.
     links: Mutex<BTreeMap<String, Arc<DestinationLink>>>,
 }
@@ -79,8 +78,14 @@ impl Replicator {
     ) -> Arc<Self> {
         let uploads = SavedUploads::new(store.clone(), clock.clone());
         let replicator = Arc::new(Self {
-            context: SenderContext { cluster, store, registry, clock, uploads },
-            feed: Arc::downgrade(feed),
+            context: SenderContext {
+                cluster,
+                store,
+                registry,
+                clock,
+                uploads,
+                feed: Arc::downgrade(feed),
+            },
             links: Mutex::default(),
         });
         feed.start(replicator.clone());
@@ -129,7 +134,7 @@ impl Replicator {
             None => Arc::new(ServerBudget::new(destination.endpoints.clone())),
         };
         let id = destination.id.clone();
-        let feed = self.feed.clone();
+        let feed = self.context.feed.clone();
         let rate = Box::new(move || {
             let limit = Some(registry.get(&id)?.bandwidth).filter(|limit| *limit > 0)?;
             Some(limit.div_ceil(feed.upgrade()?.live_nodes() as u64))
@@ -188,7 +193,7 @@ impl Replicator {
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
             SendError::Gone => return as_delete(),
-            SendError::KeyBusy => return SendOutcome::Failed,
+            SendError::KeyBusy | SendError::KeyReused => return SendOutcome::Failed,
             _ if error.is_race() && is_recent => return SendOutcome::Failed,
             SendError::LockConflict(_) => SendOutcome::Done,
             _ if error.affects_all_keys(destination.kind) => SendOutcome::Unavailable,

@@ -1,11 +1,14 @@
 //! One change on its way: the reads at the source and the requests that all protocols use.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_engine::{
-    ObjectMeta, ObjectStore, StoreError,
+    ChangeFeed, ObjectMeta, ObjectStore, StoreError,
     api::{GetObject, KeyAccess, ObjectRead, Wanted},
     meta::Mode,
     replication::{ChangeKind, ChangeQueue, LocalVersion, VersionChange},
@@ -32,6 +35,7 @@ pub(super) struct SenderContext {
     pub(super) registry: Arc<DestinationRegistry>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) uploads: SavedUploads,
+    pub(super) feed: Weak<ChangeFeed>,
 }
 
 /// What the source has now in the place of a change.

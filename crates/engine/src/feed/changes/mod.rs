@@ -199,6 +199,31 @@ impl ChangeFeed {
         Ok(changes)
     }
 
+    /// Visits each change that waits for a destination throughout the call, at least once.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn visit_waiting(
+        &self,
+        destination: &str,
+        visit: &mut (dyn FnMut(VersionChange) + Send),
+    ) -> Result<(), StoreError> {
+        for queue in scan_order(&self.sets).await? {
+            for set in self.sets.all() {
+                let mut next = Some(RecordRange::of(&queue.target(destination), CLAIM_TIME_BASE));
+                while let Some(range) = next {
+                    let (records, rest) = range.peek(set, PAGE_KEYS_MAX).await?;
+                    next = rest;
+                    for record in &records {
+                        changes_in(record)?.into_iter().for_each(&mut *visit);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The oldest unsent write, for which all later deletes wait (INV-FEED-5).
     ///
     /// # Errors
