@@ -39,7 +39,10 @@ const FIXES: [(&str, &str); 10] = [
     ("different", "If --repair leaves a different version, delete that copy and repair again."),
     ("extra", "For extra versions that came from the source, see --unmatched in the help."),
     ("later", "If the source has lost later objects, --repair --unmatched restore fetches them."),
-    ("unreadable", "For unreadable versions, check that side's drives, keys and permissions."),
+    (
+        "unreadable",
+        "If --content --repair leaves an unreadable version, check that side's drives and keys.",
+    ),
 ];
 
 #[derive(Args)]

@@ -36,7 +36,7 @@ use crate::{
     events::ObjectChange,
     meta::ObjectMeta,
     replica::{
-        check_named,
+        IS_THERE, check_named,
         merge::{merged, raise_times},
         register_of,
     },
@@ -109,7 +109,18 @@ pub(super) async fn revise(
         if matches!(revision, Revision::Retention { .. } | Revision::LegalHold(_)) {
             BucketLock::required(&live.settings.texts)?;
         }
-        rewriting.under(live).await
+        let outcome = rewriting.under(live.clone()).await;
+        if let Revision::Merge { replica, .. } = revision
+            && outcome.as_ref().is_err_and(|error| *error == IS_THERE)
+        {
+            let set = objects.buckets.set_of(&live, key).await?;
+            let key = RegisterKey::object(live.stamp.id, key.clone());
+            // This makes the sender send the body.
+            if replica.find_lost(set, live.stamp, &key).await?.is_some() {
+                return Err(StoreError::NoSuchVersion);
+            }
+        }
+        outcome
     };
     objects.buckets.with_live(bucket, work).await
 }

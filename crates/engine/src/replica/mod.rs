@@ -9,6 +9,7 @@
 //! A foreign ID is kept in the version's metadata. Clients see and name only that ID, so a request
 //! that names one searches the versions of its key.
 
+mod lost_body;
 pub(crate) mod merge;
 
 use std::time::Duration;
@@ -222,6 +223,7 @@ impl Replica {
             EntryKind::DeleteMarker => ObjectChange::MarkerCreated,
             _ => ObjectChange::Created,
         };
+        let without_note = Box::new(draft.clone());
         let draft = draft.noting_as(&key.name, change, WriteCause::Replica);
         let decide = |current: Option<&Candidate>| {
             if current.is_some_and(|own| own.entry.operation == draft.operation) {
@@ -234,6 +236,9 @@ impl Replica {
         match set.update(live.stamp, key.clone(), register, decide).await {
             Err(StoreError::ObjectLocked { reason }) if !is_import => {
                 Err(StoreError::ReplicaLockConflict { reason })
+            }
+            Err(error) if error == IS_THERE && draft.kind == EntryKind::Put => {
+                self.restore_body(set, live.stamp, &key, *without_note).await.map(|()| register)
             }
             outcome => outcome.map(|()| register),
         }

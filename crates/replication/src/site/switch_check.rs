@@ -30,8 +30,8 @@ pub(super) async fn check_readable(site: &LocalSite, peer: &SitePeer) -> Result<
         if own.is_some_and(|(_, state)| state.is_some()) {
             return Err(refused(format!(
                 "the standby cannot read version {version} of {bucket}/{key}; see `adminctl \
-                 quarantine list` there. At the primary, upload those objects again and delete \
-                 the listed versions, unless their ID is null"
+                 quarantine list` there. To replace those copies, run `adminctl replicate \
+                 verify --content --repair` at the primary"
             )));
         }
     }

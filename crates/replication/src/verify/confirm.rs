@@ -67,7 +67,7 @@ fn excuse_changes(now: &mut ComparedKey, before: &ComparedKey) {
 }
 
 /// Waits until all changes up to now are sent. Returns `false` if the feed stalls before that.
-async fn wait_for_feed(pair: &BucketPair) -> Result<bool, StoreError> {
+pub(super) async fn wait_for_feed(pair: &BucketPair) -> Result<bool, StoreError> {
     let ComparisonContext { feed, clock, .. } = &*pair.context;
     let goal = clock.wall_micros();
     let mut reached = 0;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::view::{JobState, JobView, JobsView};
+use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
 use serde::{Deserialize, Serialize};
+
+use super::pair::CONTENT;
 
 pub(super) const DOCUMENT: &str = "replication-repairs";
 
@@ -40,6 +42,8 @@ pub(super) struct RepairRecord {
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
+    /// Whether a copy had bad bytes, which no listing shows, and no repair has read all since.
+    pub(super) has_corrupt_copy: bool,
 }
 
 /// The repair that a destination needs now.
@@ -98,6 +102,11 @@ impl RepairRecord {
                 && ((has_ended && !old.scope.is_empty()) || old.job.argument(REPEATED) == "true")
         });
         let mut new = self.clone();
+        new.has_corrupt_copy = old.is_some_and(|old| old.has_corrupt_copy);
+        // A continued job has passed some bodies already.
+        if new.has_corrupt_copy && new.job.progress == JobProgress::default() {
+            new.job.arguments.insert(CONTENT.to_owned(), "true".to_owned());
+        }
         new.job.arguments.insert(REPEATED.to_owned(), has_copied.to_string());
         new
     }

@@ -5,11 +5,14 @@ use holdfast_jobs::{JobError, JobRun, JsonDocument};
 
 use super::{
     compare::{ComparedVersion, VersionVerdict},
-    confirm::{STALLED, confirm},
+    confirm::{STALLED, confirm, wait_for_feed},
     inspect::{ComparedKey, compare_again},
     ledger::RepairLedger,
     pair::BucketPair,
 };
+
+/// The counter of the corrupt copies that a repair has not made good.
+pub(super) const CORRUPT: &str = "corrupt";
 
 /// Ends the recovery point until the next repair has ended, if confirmed `keys` show a loss.
 /// Returns whether they do.
@@ -22,10 +25,13 @@ pub(super) async fn record_loss(
     // A stalled backlog may have the changes, and holds the recovery point back itself.
     let has_loss = run.job.count(STALLED) == 0
         && keys.iter().any(|key| key.versions.iter().any(|version| is_lost(pair, version)));
+    let has_corrupt_copy = keys.iter().any(|key| is_corrupt(pair, key));
+    let has_loss = has_loss || has_corrupt_copy;
     if has_loss {
         let withdraw = |ledger: &mut RepairLedger| {
             if let Some(record) = ledger.get_mut(&pair.destination.id) {
                 record.complete_micros = None;
+                record.has_corrupt_copy |= has_corrupt_copy;
             }
         };
         Box::pin(ledger.change(&withdraw)).await?;
@@ -50,6 +56,43 @@ pub(super) async fn confirm_losses(
         .map(|compared| ComparedKey { key: compared.key.clone(), versions: Vec::new() })
         .collect();
     confirm(pair, run, compare_again(pair, &suspects).await?).await
+}
+
+/// Reads the corrupt copies among `keys` again after their repair, and counts those that remain.
+pub(super) async fn recheck_corrupt(
+    pair: &BucketPair,
+    ledger: &JsonDocument<RepairLedger>,
+    run: &mut JobRun,
+    keys: &[ComparedKey],
+) -> Result<(), JobError> {
+    let suspects: Vec<_> = keys
+        .iter()
+        .filter(|compared| is_corrupt(pair, compared))
+        .map(|compared| ComparedKey { key: compared.key.clone(), versions: Vec::new() })
+        .collect();
+    if suspects.is_empty() {
+        return Ok(());
+    }
+    record_loss(pair, ledger, run, keys).await?;
+    wait_for_feed(pair).await?;
+    for compared in confirm(pair, run, compare_again(pair, &suspects).await?).await? {
+        if is_corrupt(pair, &compared) {
+            run.report(CORRUPT, format!("{}/{}: the copy is still bad", pair.bucket, compared.key));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a key has a loss that only reading its bodies shows. An archived copy is none.
+fn is_corrupt(pair: &BucketPair, key: &ComparedKey) -> bool {
+    pair.compares_content
+        && key.versions.iter().any(|it| match (&it.verdict, &it.original, &it.copy) {
+            (VersionVerdict::Unreadable(why), ..) => !why.contains("InvalidObjectState"),
+            (VersionVerdict::Different(_), Some(original), Some(copy)) => {
+                original.content != copy.content
+            }
+            _ => false,
+        })
 }
 
 /// In a two-way pair, the other side's clients change and delete versions too.

@@ -165,7 +165,7 @@ impl Verifier {
         job.arguments.insert(UNMATCHED.into(), unmatched.name().into());
         job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
-        let record = RepairRecord { scope, losses, job, complete_micros: None };
+        let record = RepairRecord { scope, losses, job, ..RepairRecord::default() };
         loop {
             let ledger = self.ledger.read().await?;
             if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
@@ -182,7 +182,8 @@ impl Verifier {
     pub(crate) async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
         let losses = self.context.feed.losses();
-        let record = RepairRecord { scope: String::new(), losses, job, complete_micros: Some(0) };
+        let record =
+            RepairRecord { losses, job, complete_micros: Some(0), ..RepairRecord::default() };
         let insert = |ledger: &mut RepairLedger| {
             ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
         };
@@ -244,6 +245,10 @@ impl Verifier {
         match record.complete_micros {
             Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
             Some(_) => unknown("the existing objects are being copied"),
+            None if record.has_corrupt_copy && record.job.has_ended() => unknown(
+                "a verification found corrupt or unreadable copies; run `adminctl replicate \
+                 verify --content --repair`",
+            ),
             None if record.is_undecided() => unknown(&format!(
                 "one side has deleted or lost versions that the other still has; see `adminctl \
                  jobs show {}`, then run `adminctl replicate verify {} --repair --unmatched \
@@ -343,7 +348,7 @@ impl Verifier {
                 RepairStep::Weekly => {}
                 RepairStep::Continue(last) => job = self.jobs.continuation(job, last),
             }
-            let new = RepairRecord { scope, losses, job, complete_micros };
+            let new = RepairRecord { scope, losses, job, complete_micros, has_corrupt_copy: false };
             self.replace_repair(&destination.id, old, &new).await?;
         }
         Ok(())

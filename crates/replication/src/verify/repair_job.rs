@@ -16,8 +16,8 @@ use super::{
     inspect::{ComparedKey, compare_batch},
     ledger::{RepairLedger, UNDECIDED},
     listing::PairListing,
-    losses::{confirm_losses, record_loss},
-    pair::{BucketPair, ComparisonContext, DESTINATION},
+    losses::{CORRUPT, confirm_losses, recheck_corrupt, record_loss},
+    pair::{BucketPair, CONTENT, ComparisonContext, DESTINATION},
     unmatched::UnmatchedRepair,
 };
 
@@ -51,7 +51,10 @@ impl JobWork for RepairWork {
             let record = ledger.get_mut(done.argument(DESTINATION));
             if let Some(record) = record.filter(|record| record.job.id == done.id) {
                 record.job.clone_from(&done);
-                if done.count(UNDECIDED) == 0 {
+                if done.argument(CONTENT) == "true" {
+                    record.has_corrupt_copy = done.count(CORRUPT) > 0;
+                }
+                if done.count(UNDECIDED) == 0 && !record.has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
                 }
             }
@@ -99,6 +102,7 @@ impl RepairWork {
             if !changes.is_empty() {
                 feed.enqueue(&pair.destination.id, changes).await?;
             }
+            Box::pin(recheck_corrupt(&pair, &self.ledger, run, &keys)).await?;
             Box::pin(unmatched.resolve(run, keys, &blank)).await?;
             run.advance(&listing.position).await;
         }
