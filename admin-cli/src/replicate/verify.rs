@@ -80,7 +80,8 @@ pub(super) async fn run(
     }
     let text = print(json, &ended, || ended.iter().map(report).collect::<Vec<_>>().join("\n\n"))?;
     // A version that could not be fetched is no difference if a deletion may explain it.
-    let is_complete = ended.iter().all(|job| has_passed(job) && job.count("failed") == 0);
+    let is_complete =
+        ended.iter().all(|job| has_passed(job) && job.count("failed") + job.count("corrupt") == 0);
     if is_complete { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
