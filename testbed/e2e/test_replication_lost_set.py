@@ -4,10 +4,12 @@ import json
 import os
 
 import pytest
+from destination_proxy import proxy_to
 from harness import BIN, run, shared, until
 from replication import root_keys, with_keys
 from test_pool_recovery import Site
 from test_pools import ROOT, fill, stored
+from test_replication_last_copy import refuse
 from test_standby import keys_in, read, refusal, wait_caught_up, wait_for
 
 
@@ -72,3 +74,37 @@ def test_a_standby_that_abandons_a_pool_has_no_recovery_point_until_it_is_comple
         primary.adminctl("jobs", "pace", "repair", 100)
         wait_caught_up(primary)
         assert stored(standby.s3()) == objects
+
+
+@pytest.mark.long
+def test_a_waiting_write_of_a_lost_object_deletes_nothing_at_a_mirror(start, folder):
+    """INV-REPAIR-2."""
+    source = Site(start, folder, [2, 2]).form()
+    admin = source.admin()
+    s3 = source.s3()
+    objects = fill(s3, 20)
+
+    def status():
+        return json.loads(admin("--json", "replicate", "status").stdout)[0]
+
+    with shared(1, 1) as mirror, proxy_to(mirror.endpoints[0]) as proxy:
+        mirror.s3().create_bucket(Bucket="data")
+        access_key, secret_key = root_keys(mirror)
+        env = os.environ | ROOT | {"DESTINATION_ACCESS_KEY": access_key, "DESTINATION_SECRET_KEY": secret_key}
+        command = ("replicate", "mirror", "data", f"{proxy.url}/data", "--delete")
+        run(BIN / "adminctl", "--endpoint", source.urls[0], *command, env=env)
+        until("the first copy should end", lambda: status()["recovery_point_micros"], details=status)
+        admin("jobs", "pace", "repair", 0)
+        # Pool 1 keeps its objects, but their changes are stored in pool 0 and so survive them.
+        admin("pool", "pause")
+        admin("pool", "decommission", 1, "--yes")
+        refuse(proxy, *objects)
+        for key in objects:
+            s3.put_object(Bucket="data", Key=key, Body=b"later")
+        source.kill(1)
+        admin("pool", "abandon", 1, "--yes")
+        left = stored(s3)
+        assert len(left) < len(objects) <= status()["waiting"]
+        refuse(proxy)
+        until("the backlog should be sent", lambda: status()["waiting"] == 0, details=status)
+        assert stored(mirror.s3()) == objects | left

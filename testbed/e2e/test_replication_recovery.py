@@ -225,3 +225,10 @@ def test_an_unreadable_replica_ends_the_recovery_point(pair):
         proxy.intercept = lambda it: (it.method, it.key) == ("GET", "k") and setattr(it, "refusal", (409, "Corrupt"))
         assert "unreadable" in verify(pair.source, bucket, "--content")["found"]["k"]
         assert status(pair.source, bucket)["recovery_point_micros"] is None
+        done = pair.source.adminctl("replicate", "verify", bucket, "--repair", check=False)
+        assert "k: the copy is still bad" in done.stdout
+        assert done.returncode == 1
+        assert "corrupt" in status(pair.source, bucket)["unknown_reason"]
+        proxy.intercept = lambda _: None
+        pair.source.adminctl("replicate", "verify", bucket, "--repair")
+        wait_replicated(pair.source, bucket)

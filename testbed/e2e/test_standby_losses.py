@@ -350,7 +350,8 @@ def test_a_switch_is_refused_while_the_standby_cannot_read_a_version(sites):
 
     until("the copy should be quarantined", is_quarantined)
     assert "data/corrupt" in refusal(a.adminctl("site", "switch", check=False))
-    put(a, "corrupt", body)
+    a.adminctl("replicate", "verify", "--content", "--repair")
     until("the copy should be replaced", lambda: not is_quarantined())
+    wait_caught_up(a)
     a.adminctl("site", "switch")
     assert read(b.s3(), "data", "corrupt") == body
