@@ -46,6 +46,10 @@ pub struct Args {
     /// Give every second node three runtimes and an arbiter for each drive, as on a large machine.
     #[arg(long)]
     pub mixed_threads: bool,
+    /// Leave out the fault injection layer, as in production. Use this for benchmarks. Hung drives,
+    /// cut links, delays and `bench --serial` are then unavailable.
+    #[arg(long)]
+    pub no_faults: bool,
     /// Scale factor 1/N: drives have as many segments, volumes and runs as drives that are N times
     /// larger.
     #[arg(long)]
@@ -67,6 +71,7 @@ impl Args {
             holdfastd,
             env: Vec::new(),
             mixed_threads: false,
+            no_faults: false,
             certs_dir: None,
             scale: None,
             timeout: 120,
@@ -136,13 +141,17 @@ pub fn plan(args: &Args) -> Result<Cluster> {
     for drive in cluster.nodes.iter().flat_map(|node| &node.drives) {
         fs::create_dir_all(drive).with_context(|| format!("create {}", drive.display()))?;
     }
-    fs::create_dir_all(dir.join(FAULTS_FOLDER)).context("create the folder of faults")?;
     let mut env = vec![("HOLDFAST_MEMORY".to_owned(), memory_of_each(args.nodes).to_string())];
+    if !args.no_faults {
+        let faults = dir.join(FAULTS_FOLDER);
+        fs::create_dir_all(&faults).context("create the folder of faults")?;
+        env.push(("HOLDFAST_FAULTS".to_owned(), faults.display().to_string()));
+    }
     // Tests and benchmarks must read what the drives hold, unless they ask for the cache.
     env.push(("HOLDFAST_READ_CACHE".to_owned(), "off".to_owned()));
     env.extend(args.scale.iter().map(|scale| ("HOLDFAST_SCALE".to_owned(), scale.clone())));
     env.extend(args.env.iter().cloned());
-    Ok(with_env(cluster, &dir, &env))
+    Ok(with_env(cluster, &env))
 }
 
 /// No node takes less.
@@ -194,13 +203,12 @@ fn nodes(dir: &Path, urls: &[String], drives: u16, certs_dir: Option<&Path>) -> 
     urls.iter().enumerate().map(node).collect()
 }
 
-/// Adds the daemons' environment: the cluster's secrets, where faults are told, and what the caller gave.
-fn with_env(mut cluster: Cluster, dir: &Path, extra: &[(String, String)]) -> Cluster {
+/// Adds the daemons' environment: the cluster's secrets and what the caller gave.
+fn with_env(mut cluster: Cluster, extra: &[(String, String)]) -> Cluster {
     let own = [
         ("HOLDFAST_ROOT_USER", cluster.access_key.clone()),
         ("HOLDFAST_ROOT_PASSWORD", cluster.secret_key.clone()),
         ("HOLDFAST_CLUSTER_SECRET", secret(32)),
-        ("HOLDFAST_FAULTS", dir.join(FAULTS_FOLDER).display().to_string()),
     ];
     cluster.env = own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     cluster.env.extend(extra.iter().cloned());
@@ -328,6 +336,7 @@ mod tests {
             certs_dir: Some(dir.path().join("certs")),
             env: Vec::new(),
             mixed_threads: false,
+            no_faults: false,
             scale: None,
             timeout: 1,
         };
@@ -348,6 +357,7 @@ mod tests {
             nodes: 2,
             drives: 2,
             mixed_threads: true,
+            no_faults: false,
             dir: dir.path().join(name),
             detach: true,
             holdfastd: Some("/bin/true".into()),

@@ -2,7 +2,9 @@
 
 use std::{path::Path, sync::Arc};
 
-use holdfast_drive::device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space};
+use holdfast_drive::device::{
+    Access, DeviceHealth, Disk, DiskError, DiskFile, Space, delay::Delay,
+};
 use holdfast_types::DriveIo;
 
 use super::{DELAY, Switch};
@@ -32,6 +34,10 @@ impl HangingDisk {
 impl Disk for HangingDisk {
     fn name(&self) -> &str {
         self.inner.name()
+    }
+
+    fn delay(&self) -> Delay {
+        self.inner.delay()
     }
 
     fn local_path(&self) -> Option<&Path> {
@@ -104,6 +110,10 @@ impl DiskFile for HangingFile {
         self.now().read_at(offset, buf)
     }
 
+    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        self.now().read_new(offset, len)
+    }
+
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.now().read_medium(offset, buf)
     }
@@ -120,6 +130,10 @@ impl DiskFile for HangingFile {
 
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.now().write_zeros(offset, len)
+    }
+
+    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.now().set_aside(offset, len)
     }
 
     fn sync(&self) -> Result<(), DiskError> {

@@ -116,7 +116,11 @@ fn tell(dir: &Path, node: usize, name: &str, on: bool) -> Result<()> {
 }
 
 fn write(dir: &Path, name: &str, on: bool) -> Result<()> {
-    let file = dir.join(FAULTS_FOLDER).join(name);
+    let folder = dir.join(FAULTS_FOLDER);
+    if on && !folder.exists() {
+        bail!("{} has no fault injection layer: start it without --no-faults", dir.display());
+    }
+    let file = folder.join(name);
     let done = match on {
         true => fs::write(&file, ""),
         false => fs::remove_file(&file).or_else(|error| match error.kind() {

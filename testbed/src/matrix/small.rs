@@ -93,6 +93,7 @@ impl Local {
             let dir = local.dir.join(if tls { "tls" } else { "plain" });
             let mut args = up::Args::detached(&dir, None);
             (args.nodes, args.drives) = (NODES, DRIVES);
+            args.no_faults = true;
             args.certs_dir = tls.then(|| local.dir.join("certs"));
             local.clusters.push(dir);
             up::bring_up(&args)?;

@@ -8,7 +8,9 @@ use std::{
     },
 };
 
-use holdfast_drive::device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space};
+use holdfast_drive::device::{
+    Access, DeviceHealth, Disk, DiskError, DiskFile, Space, delay::Delay,
+};
 use holdfast_types::DriveIo;
 
 /// Whose fdatasync is left out.
@@ -63,6 +65,10 @@ impl Forgetful {
 impl Disk for Forgetful {
     fn name(&self) -> &str {
         self.inner.name()
+    }
+
+    fn delay(&self) -> Delay {
+        self.inner.delay()
     }
 
     fn local_path(&self) -> Option<&Path> {
@@ -128,6 +134,10 @@ impl DiskFile for Unsynced {
         self.file.read_at(offset, buf)
     }
 
+    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        self.file.read_new(offset, len)
+    }
+
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.file.read_medium(offset, buf)
     }
@@ -142,6 +152,10 @@ impl DiskFile for Unsynced {
 
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.file.write_zeros(offset, len)
+    }
+
+    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.file.set_aside(offset, len)
     }
 
     fn sync(&self) -> Result<(), DiskError> {

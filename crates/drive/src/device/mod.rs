@@ -147,6 +147,8 @@ pub enum Access {
 }
 
 /// One open file. Shared between threads; calls on disjoint ranges may overlap.
+///
+/// No operation here or in [`Disk`] has a default, so that a wrapper cannot forget to forward one.
 pub trait DiskFile: Send + Sync {
     /// Its length in bytes.
     ///
@@ -173,11 +175,7 @@ pub trait DiskFile: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::read_at`].
-    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
-        let mut bytes = vec![0; len];
-        self.read_at(offset, &mut bytes)?;
-        Ok(bytes)
-    }
+    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError>;
 
     /// As [`Self::read_at`], from the medium and not from a cache, where the system allows it: finds
     /// rot that a cache hides.
@@ -212,9 +210,7 @@ pub trait DiskFile: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::write_at`].
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        self.write_zeros(offset, len)
-    }
+    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError>;
 
     /// fdatasync: the bytes written before, and the length needed to read them, are on stable media.
     ///
@@ -232,9 +228,7 @@ pub trait Disk: Send + Sync + 'static {
     fn local_path(&self) -> Option<&Path>;
 
     /// What jobs wait for in a simulation, where calls cannot block.
-    fn delay(&self) -> delay::Delay {
-        delay::Delay::default()
-    }
+    fn delay(&self) -> delay::Delay;
 
     /// Opens an existing file for reading and writing.
     ///

@@ -29,6 +29,7 @@ use crate::device::{
     Access, AlignedBuf, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile,
     Space,
     claim::FolderLock,
+    delay::Delay,
     salvage::{RawFile, Salvaged, Sectors},
     traffic::Traffic,
 };
@@ -215,6 +216,10 @@ fn failed(call: &'static str, path: &str, error: &io::Error) -> DiskError {
 impl Disk for RealDisk {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn delay(&self) -> Delay {
+        Delay::default()
     }
 
     fn local_path(&self) -> Option<&Path> {

@@ -13,7 +13,7 @@ use std::{
 use futures::{FutureExt, TryStreamExt, future::join_all};
 use holdfast_drive::{
     Drive, DriveOptions, Identity,
-    device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space, sim::SimDisk},
+    device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space, delay::Delay, sim::SimDisk},
     host::supervisor::{NodeConfig, NodeHandle, NodeLimits, Seat, start_supervisor},
     volume::VolumeSizes,
 };
@@ -42,6 +42,9 @@ struct Moody {
 impl Disk for Moody {
     fn name(&self) -> &str {
         self.inner.name()
+    }
+    fn delay(&self) -> Delay {
+        self.inner.delay()
     }
     fn local_path(&self) -> Option<&Path> {
         None

@@ -12,7 +12,8 @@ use holdfast_types::DriveIo;
 use rustix::{fs::FlockOperation, io::Errno};
 
 use crate::device::{
-    Access, BLOCK, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space, salvage::LOST,
+    Access, BLOCK, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space, delay::Delay,
+    salvage::LOST,
 };
 
 /// A [`Disk`] that refuses every change. Unreadable sectors are returned as wrong bytes.
@@ -58,6 +59,10 @@ fn refuse<T>(path: &str) -> Result<T, DiskError> {
 impl Disk for ReadOnlyDisk {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn delay(&self) -> Delay {
+        Delay::default()
     }
 
     fn local_path(&self) -> Option<&Path> {
@@ -134,6 +139,12 @@ impl DiskFile for ReadOnlyFile {
         Ok(())
     }
 
+    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        let mut bytes = vec![0; len];
+        self.read_at(offset, &mut bytes)?;
+        Ok(bytes)
+    }
+
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.read_at(offset, buf)
     }
@@ -147,6 +158,10 @@ impl DiskFile for ReadOnlyFile {
     }
 
     fn write_zeros(&self, _: u64, _: u64) -> Result<(), DiskError> {
+        refuse(&self.path)
+    }
+
+    fn set_aside(&self, _: u64, _: u64) -> Result<(), DiskError> {
         refuse(&self.path)
     }
 

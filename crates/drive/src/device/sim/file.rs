@@ -90,6 +90,12 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
+    fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        let mut bytes = vec![0; len];
+        self.read_at(offset, &mut bytes)?;
+        Ok(bytes)
+    }
+
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.read_at(offset, buf)
     }
@@ -136,6 +142,10 @@ impl DiskFile for SimFile {
         }
         inode.len = inode.len.max(offset + len);
         mishap.map_or(Ok(()), Err)
+    }
+
+    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.write_zeros(offset, len)
     }
 
     fn sync(&self) -> Result<(), DiskError> {
