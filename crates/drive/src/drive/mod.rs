@@ -202,9 +202,9 @@ impl Drive {
     }
 
     /// Whose verdict the drive tells when it is asked for its facts, and how much waits for its device.
-    pub(crate) fn judged_by(&mut self, meter: Arc<Meter>, threads: IoPool) {
+    pub(crate) fn judged_by(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
         self.parts.meter = Some(meter);
-        self.parts.threads = Some(threads);
+        self.parts.threads = threads;
     }
 
     /// What an operator sees.

@@ -66,7 +66,7 @@ pub(crate) struct Parts {
     /// Tells whether the drive is slow against its siblings; set by who judges them all.
     pub meter: Option<Arc<Meter>>,
     /// The threads that wait for its device.
-    pub threads: Option<IoPool>,
+    pub threads: Vec<IoPool>,
 }
 
 /// What a decision answers with.
@@ -99,7 +99,7 @@ impl Parts {
             read_jobs: Vec::new(),
             deferred: None,
             meter: None,
-            threads: None,
+            threads: Vec::new(),
             core,
         }
     }
@@ -205,7 +205,7 @@ impl Parts {
     /// What the device did, and what waits for it.
     fn io(&self) -> DriveIo {
         let mut io = self.core.disk.io();
-        io.waiting = self.threads.as_ref().map_or(0, IoPool::waiting) as u64;
+        io.waiting = self.threads.iter().map(|pool| pool.waiting() as u64).sum();
         if let Some(meter) = &self.meter {
             meter.add_to(&mut io);
         }

@@ -38,8 +38,10 @@ pub struct DriveParts {
     pub drive: Option<Drive>,
     /// Its identity.
     pub id: DriveId,
-    /// Its bulk I/O threads.
+    /// Its I/O threads for uploads, their syncs and background jobs.
     pub io: IoPool,
+    /// Its I/O threads for the reads and lookups of requests. They never write or sync.
+    pub reads: IoPool,
     /// What its threads wait for its device.
     pub meter: Arc<Meter>,
     /// Where a drive that panicked is let go: its index may wait for the device.
@@ -65,16 +67,20 @@ impl DriveParts {
     ) -> io::Result<Self> {
         let id = drive.identity().drive;
         let io = IoPool::start("hf-io", io_threads, io_depth)?;
+        let reads = IoPool::start("hf-read", io_threads, io_depth)?;
         let log = IoPool::start("hf-log", 1, 1)?;
         let meter = Meter::new(clock, delay);
-        drive.judged_by(Arc::clone(&meter), io.clone());
+        drive.judged_by(Arc::clone(&meter), vec![io.clone(), reads.clone()]);
         drive.defer_replies();
-        Ok(Self { drive: Some(drive), id, io, meter, falling: None, log, report })
+        Ok(Self { drive: Some(drive), id, io, reads, meter, falling: None, log, report })
     }
 
     /// Ends the threads and writes what waits for the log. Blocks, for ever on a hung device.
     pub async fn close(self) {
+        // Queued reads are answered even if a write hangs.
+        self.reads.close();
         self.io.close_and_join().await;
+        self.reads.close_and_join().await;
         self.log.close_and_join().await;
         // Panics there are caught.
         if let Some(falling) = self.falling {
@@ -126,7 +132,7 @@ pub struct DriveHandle {
 struct SharedDrive {
     cell: Mutex<DriveCell>,
     searcher: Option<RunSearcher>,
-    io: IoPool,
+    reads: IoPool,
     meter: Arc<Meter>,
 }
 
@@ -172,7 +178,7 @@ impl SharedDrive {
         let meter = Arc::clone(&self.meter);
         let work = async move { meter.measure(|| read.run()).await };
         // A refused job is dropped, which answers it.
-        if self.io.submit(Priority::Foreground, work).is_err() {
+        if self.reads.submit(Priority::Foreground, work).is_err() {
             tracing::debug!("a read was rejected because the drive's queue is full");
         }
     }
@@ -200,13 +206,13 @@ impl Drop for QueueTurn {
 impl DriveHandle {
     /// The handle of an opened drive that has no actor yet.
     pub fn new(parts: DriveParts) -> Self {
-        let io = parts.io.clone();
+        let reads = parts.reads.clone();
         let meter = parts.meter.clone();
         let searcher = parts.drive.as_ref().map(Drive::run_searcher);
         let shared = Arc::new_cyclic(|me| SharedDrive {
             cell: Mutex::new(DriveCell::new(parts, me.clone())),
             searcher,
-            io,
+            reads,
             meter,
         });
         Self { shared, queued: Arc::default() }
@@ -457,7 +463,7 @@ impl DriveCell {
                     Err(_) => report(DriveEvent::Died { cause: "a look-up panicked".to_owned() }),
                 }
             };
-            if parts.io.submit(Priority::Foreground, work).is_err() {
+            if parts.reads.submit(Priority::Foreground, work).is_err() {
                 refused.push(number);
             }
         }

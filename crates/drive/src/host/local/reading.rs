@@ -79,7 +79,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
             verify,
             excerpt,
         }),
-        io: route.bulk.io.clone(),
+        io: route.bulk.reads.clone(),
         cache_misses: route.bulk.cache_misses.clone(),
         unread: first..end,
         chunk_blocks,

@@ -268,6 +268,18 @@ impl ShardQueue {
                     let _ = ended.send(finished);
                 }
             }
+            let has_more = !self.state.lock().queue.is_empty();
+            if has_more && self.bulk.io.waiting() > 0 {
+                return self.requeue();
+            }
+        }
+    }
+
+    /// Goes to the back of the drive's queue. An upload that kept its thread would starve the
+    /// others, whose senders would then give up a drive that is only busy.
+    fn requeue(self: &Arc<Self>) {
+        if self.bulk.io.submit_own(Priority::Foreground, Arc::clone(self).work()).is_err() {
+            self.fail(&self.lost());
         }
     }
 

@@ -87,7 +87,7 @@ pub struct NodeLimits {
     /// One drive may have one such part of operations and stream bytes under way, so that one that
     /// hangs leaves the rest to the others.
     pub share: usize,
-    /// Bulk I/O threads of each drive.
+    /// Each drive has this many I/O threads for reads, and as many for uploads and background jobs.
     pub io_threads: usize,
     /// Jobs that wait for each drive and priority, at least: see [`Self::waiting_max`].
     pub io_depth: usize,
@@ -315,6 +315,7 @@ impl NodeSupervisor {
         let bulk = Bulk {
             uploads: drive.upload_port(),
             io: parts.io.clone(),
+            reads: parts.reads.clone(),
             meter: meter.clone(),
             bytes,
             recent_reads: Arc::default(),

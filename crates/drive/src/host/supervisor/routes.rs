@@ -32,6 +32,8 @@ pub struct Bulk {
     pub uploads: UploadPort,
     /// Whose threads move them.
     pub io: IoPool,
+    /// Its threads for reads.
+    pub reads: IoPool,
     /// Measures what they wait for.
     pub meter: Arc<Meter>,
     /// Admits bytes of streams to this drive: its share of the node's.

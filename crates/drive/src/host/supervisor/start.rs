@@ -139,7 +139,7 @@ impl NodeHandle {
                 },
                 drive,
                 calls: bulk.map(|bulk| bulk.meter.calls()).unwrap_or_default(),
-                queue: bulk.map_or(0, |bulk| bulk.io.waiting()),
+                queue: bulk.map_or(0, |bulk| bulk.io.waiting() + bulk.reads.waiting()),
             }
         };
         self.shared.routes().seats.iter().flatten().map(figures).collect()
