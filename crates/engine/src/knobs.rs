@@ -12,7 +12,7 @@ pub struct Knobs {
     /// A node that has not answered for this long is asked for a word; if nothing at all comes from it for as long again, its
     /// drives count as down until they answer a probe. Far above a busy node's pauses, far below [`Self::stuck_after`].
     pub silent_after: Duration,
-    /// A drive that has not answered a call for this long counts as down until it answers a probe.
+    /// A late drive that makes no progress for this long counts as down until it answers a probe.
     /// Below [`Self::call`]: writers that come later are not held up by a node that hangs.
     pub stuck_after: Duration,
     /// How long an answer waits beyond the write quorum for the other drives.

@@ -3,7 +3,7 @@
 //! ```text
 //!  up --timeout--> late --timeout--> down ---------a reply or a probe--> up
 //!  any --unavailable---------------> away ---------a reply or a probe--> up
-//!  any --no reply for long---------> stuck --------a probe-------------> up
+//!  any --no progress for long------> stuck --------a probe-------------> up
 //! ```
 //!
 //! A drive that is down, away or stuck is left out of requests. One that is away is known not to

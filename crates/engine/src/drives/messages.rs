@@ -30,6 +30,7 @@ use super::{
     cork::{self, CorkLane},
     health::{AnswerKind, Wait},
     placement::Route,
+    progress::DriveWork,
     report::SetReport,
 };
 
@@ -295,7 +296,7 @@ enum Waited {
     Fresh,
     /// Its node was asked for a sign of life.
     Doubtful,
-    /// Drives that have not answered are known to be stuck.
+    /// Drives that have not answered are stuck, or were busy until the call's deadline.
     Gone,
 }
 
@@ -310,7 +311,10 @@ struct SentMessage {
     copies: Vec<Option<DriveRequest>>,
     /// Of answers whose latency is learnt: what it asks of all drives.
     kind: Option<AnswerKind>,
+    work: DriveWork,
     begun: u64,
+    /// How long after `begun` the drives that have not answered are next checked for progress.
+    check_after: Duration,
     /// Ends [`Waited::Fresh`]. The messages of a round share it, because starting and cancelling a
     /// timer each take a lock of the whole runtime.
     sign_due: Shared<Sleep>,
@@ -333,6 +337,7 @@ impl SentMessage {
         let requests = batch.iter().map(|(_, request)| request);
         let kind = AnswerKind::of(&batch[0].1);
         let kind = kind.filter(|kind| requests.clone().all(|r| AnswerKind::of(r) == Some(*kind)));
+        let work = DriveWork::of(requests.clone());
         let mut copies = Vec::new();
         if is_first && requests.clone().any(is_unbound) {
             copies.extend(requests.map(|request| is_unbound(request).then(|| request.clone())));
@@ -340,6 +345,7 @@ impl SentMessage {
         let begun = drives.clock.monotonic_micros();
         let answers = cork::ask(node, lane, drives.deadline(Wait::Call), batch);
         let waited = Waited::Fresh;
+        let check_after = drives.deadline(Wait::Stuck);
         Self {
             drives,
             round,
@@ -347,7 +353,9 @@ impl SentMessage {
             asked,
             copies,
             kind,
+            work,
             begun,
+            check_after,
             sign_due,
             waited,
             has_reported: false,
@@ -384,11 +392,16 @@ impl SentMessage {
     ) -> (ShardResults, Vec<(Recipient, DriveRequest)>) {
         let mut results = Vec::with_capacity(part.len());
         let mut again = Vec::new();
+        let is_late = took >= self.drives.deadline(Wait::Sign);
         for (place, result) in part {
             let Some(asked) = self.asked[place].take() else { continue };
             let Recipient { tag, slot } = asked;
             if let Some(kind) = self.kind.filter(|_| result.is_ok()) {
                 self.drives.health.sample(slot, kind, took);
+            }
+            if is_late && result.is_ok() {
+                let now = self.drives.clock.monotonic_micros();
+                self.drives.late_replies.record(slot, self.work, now);
             }
             self.has_reported |= self.drives.learn(slot, &result);
             match outdated(&result).and_then(|_| self.copies.get_mut(place)?.take()) {
@@ -408,9 +421,9 @@ impl SentMessage {
         request
     }
 
-    /// The next answers; silence for all that are left when none will come. Drives that take very long count
-    /// as down from then on, for those who come later; this caller still waits for them. The carrier keeps
-    /// the deadline; twice that bounds one that does not.
+    /// The next answers; silence for all that are left when none will come. Drives that are stuck
+    /// count as down from then on, for those who come later; this caller still waits for them. The
+    /// carrier keeps the deadline; twice that bounds one that does not.
     async fn next(&mut self) -> AnswerPart {
         if self.waited == Waited::Fresh {
             let first = future::select(self.answers.next(), &mut self.sign_due).await;
@@ -430,16 +443,35 @@ impl SentMessage {
                 drives.report(SetReport::Silent { slot: first.slot });
             }
         }
-        if self.waited == Waited::Doubtful {
-            if let Some(part) = self.next_by(drives.deadline(Wait::Stuck)).await {
+        while self.waited == Waited::Doubtful {
+            if let Some(part) = self.next_by(self.check_after).await {
                 return part;
             }
-            self.waited = Waited::Gone;
-            let late = self.asked.iter().flatten().map(|asked| asked.slot);
-            drives.take_for_stuck(late, "it has not responded for a long time");
+            self.check_progress();
         }
         let part = tokio::time::timeout(drives.deadline(Wait::Carrier), self.answers.next()).await;
         part.ok().flatten().unwrap_or_else(|| self.silence())
+    }
+
+    /// Reports the drives that made no progress for [`Wait::Stuck`], and schedules the next check
+    /// of those that are only busy.
+    fn check_progress(&mut self) {
+        let drives = &self.drives;
+        let stuck_after = |slot: usize| {
+            let last = drives.late_replies.last_micros(slot, self.work);
+            Duration::from_micros(last.saturating_sub(self.begun)) + drives.deadline(Wait::Stuck)
+        };
+        let late = self.asked.iter().flatten().map(|asked| asked.slot);
+        let (stuck, busy): (Vec<usize>, Vec<usize>) =
+            late.partition(|slot| stuck_after(*slot) <= self.check_after);
+        if !stuck.is_empty() {
+            drives.take_for_stuck(stuck.into_iter(), "it has not responded for a long time");
+        }
+        let next_check = busy.into_iter().map(stuck_after).min();
+        match next_check {
+            Some(next) if next < drives.deadline(Wait::Call) => self.check_after = next,
+            _ => self.waited = Waited::Gone,
+        }
     }
 
     /// The next answers; `None` when `wait` since the message was sent is over.

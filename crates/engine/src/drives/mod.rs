@@ -7,6 +7,7 @@
 //! | `report`, `state` | reports to the set's actor; the state that it owns and publishes |
 //! | `health`, `health_view`, `latency` | which drives are down or slow; all deadlines |
 //! | `watch`, `liveness` | asking drives that are down whether they are back, and silent nodes for a sign of life |
+//! | `progress` | whether a late drive is busy or stuck |
 //! | `messages`, `cork` | one message a node; many operations in one message |
 //! | `question` | what is asked of a key, and what all drives say of it |
 //! | `preference`, `size_hint` | which drives are asked first, and how many |
@@ -23,6 +24,7 @@ pub(crate) mod messages;
 mod missed_entries;
 pub(crate) mod placement;
 pub(crate) mod preference;
+mod progress;
 pub(crate) mod question;
 pub(crate) mod reasons;
 pub(crate) mod report;
@@ -64,6 +66,7 @@ use self::{
     members::{Members, Roll, Slot},
     missed_entries::MissedEntries,
     placement::{Placement, Route},
+    progress::LateReplies,
     report::{Reporter, SetReport},
     rot_reports::RotReports,
     size_hint::SizeHint,
@@ -83,6 +86,7 @@ pub(crate) struct SetDrives {
     pub(crate) rot_reports: RotReports,
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
+    late_replies: LateReplies,
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
     healed_micros: AtomicU64,
@@ -119,6 +123,7 @@ impl SetDrives {
             rot_reports: RotReports::default(),
             missed_entries: MissedEntries::default(),
             size_hint: SizeHint::default(),
+            late_replies: LateReplies::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
             is_active: AtomicBool::new(false),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_drive_api::DriveRequest;
 use holdfast_types::NodeIndex;
 
 use crate::{
@@ -57,6 +58,42 @@ async fn writers_that_wait_for_a_report_add_no_reports() {
     drives.take_for_stuck([3].into_iter(), "a test says so");
     assert!(join_all((0..20).map(|_| drives.writable())).await.iter().all(Result::is_ok));
     assert_eq!((drives.health.down_count(), drives.reports_sent()), (1, 1));
+}
+
+/// The drive in slot 0 replies to one request after 2 s, and never to `request`, which is sent
+/// after 0.1 s. Returns whether it is stuck after 2.7, 4 and 5.3 s.
+async fn stuck_behind_a_late_reply(world: &World, request: impl Future) -> Vec<bool> {
+    let drives = &world.engine.sets().first().drives;
+    let slot = drives.slot(0);
+    let node = &world.nodes[slot.node.get()];
+    node.set_delay(slot.drive, Duration::from_secs(2));
+    let late = drives.ask_slots(vec![(0, DriveRequest::Usage(Vec::new()))]);
+    let unanswered = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        node.set_delay(slot.drive, Duration::from_secs(3600));
+        request.await;
+    };
+    let is_stuck_after = |millis| async move {
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        drives.health.is_stuck(0)
+    };
+    let seen = join_all([2700, 4000, 5300].map(is_stuck_after));
+    futures::future::join3(late, unanswered, seen).await.2
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_drive_is_stuck_only_when_its_progress_stops() {
+    let world = World::new(4, 4);
+    let drives = &world.engine.sets().first().drives;
+    let request = drives.ask_slots(vec![(0, DriveRequest::Usage(Vec::new()))]);
+    assert_eq!(stuck_behind_a_late_reply(&world, request).await, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_from_memory_does_not_excuse_a_stuck_write() {
+    let world = World::new(4, 4);
+    let write = Box::pin(put_keys(&world, 1));
+    assert_eq!(stuck_behind_a_late_reply(&world, write).await, [false, true, true]);
 }
 
 #[tokio::test(start_paused = true)]
