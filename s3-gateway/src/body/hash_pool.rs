@@ -56,6 +56,9 @@ const LANES_A_PROCESSOR: usize = 2;
 /// Bodies are hashed alone while there are this many processors for each.
 const PROCESSORS_PER_LONE_BODY: usize = 4;
 
+/// On arm64, this many lanes together hash as fast as one body that has a worker to itself.
+const LANES_AS_FAST_AS_ALONE: usize = 4;
+
 const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
 
 /// The hashing thread ended early.
@@ -220,9 +223,7 @@ struct HashPool {
 /// The pool of this process.
 static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let lanes = Digester::at_once();
-    let lone_bodies_max = processors / PROCESSORS_PER_LONE_BODY;
-    HashPool { lone_bodies_max, ..HashPool::new(workers(processors, lanes), lanes) }
+    HashPool::for_machine(processors, Digester::at_once())
 });
 
 /// How many workers there are at most. Half of the processors are left to the requests, however narrow the workers are.
@@ -237,11 +238,21 @@ impl HashPool {
         Self { queue: Mutex::default(), bodies, workers_max, lanes_max, lone_bodies_max: 0 }
     }
 
+    fn for_machine(processors: usize, lanes: usize) -> Self {
+        let lone_bodies_max = processors / PROCESSORS_PER_LONE_BODY;
+        Self { lone_bodies_max, ..Self::new(workers(processors, lanes), lanes) }
+    }
+
     /// The most workers, and the most lanes of each, for the bodies that there are now.
     fn shape(&self) -> (usize, usize) {
         let bodies = self.bodies.load(Relaxed);
         if (1..=self.lone_bodies_max).contains(&bodies) {
             (bodies, 1)
+        } else if (1..self.lone_bodies_max * LANES_AS_FAST_AS_ALONE).contains(&bodies) {
+            // Packing these into fewer workers would lower the total rate. Rounding the lanes down
+            // keeps every worker busy, and the remaining bodies take turns.
+            let lanes = (bodies / self.lone_bodies_max).min(self.lanes_max);
+            (self.lone_bodies_max.max(self.workers_max), lanes)
         } else {
             (self.workers_max, self.lanes_max)
         }

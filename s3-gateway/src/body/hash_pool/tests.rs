@@ -185,17 +185,34 @@ async fn few_bodies_have_a_worker_each_and_more_share_lanes() {
     let pool = HashPool { lone_bodies_max: 3, ..HashPool::new(1, 8) };
     let pool: &'static HashPool = Box::leak(Box::new(pool));
     let mut idle = Vec::new();
-    for shape in [(1, 1), (2, 1), (3, 1), (1, 8)] {
-        idle.push(PooledBody::within(pool, Box::new(Digester::new(None))));
+    for (count, shape) in [(1, (1, 1)), (3, (3, 1)), (4, (3, 1)), (11, (3, 3)), (12, (1, 8))] {
+        idle.resize_with(count, || PooledBody::within(pool, Box::new(Digester::new(None))));
         assert_eq!(pool.shape(), shape);
     }
     drop(idle);
     // The bodies end one after the other, so the pool changes its shape while it hashes.
-    let bodies: Vec<Bytes> = (1..=6).map(|n| body(n * 1_000_003, n)).collect();
+    let bodies: Vec<Bytes> = (1..=13).map(|n| body(n * 300_007, n)).collect();
     let uploads = bodies.iter().map(|body| tokio::spawn(upload(pool, body.clone())));
     for (body, hashes) in bodies.iter().zip(futures::future::join_all(uploads).await) {
         let mut alone = Digester::new(None);
         alone.update(body);
         assert_eq!(hashes.expect("it ends").finish(), alone.finish());
+    }
+}
+
+/// The rates are MB/s on a Neoverse N1: 660 for a scalar worker, and 170 for each NEON lane.
+#[test]
+fn another_upload_never_lowers_the_total_rate_on_arm64() {
+    for processors in [8, 64, 80, 128] {
+        let pool = HashPool::for_machine(processors, 16);
+        let rate = |bodies: usize| -> usize {
+            pool.bodies.store(bodies, Relaxed);
+            let (workers, lanes) = pool.shape();
+            let filled = (0..bodies).step_by(lanes).map(|taken| lanes.min(bodies - taken));
+            filled.take(workers).map(|lanes| (lanes * 170).max(660)).sum()
+        };
+        let rates: Vec<usize> = (1..=512).map(rate).collect();
+        // A worker's first lanes run as scalar code, so they add nothing, but never subtract.
+        assert!(rates.is_sorted(), "{processors} processors: {rates:?}");
     }
 }
