@@ -57,7 +57,7 @@ pub struct Knobs {
     pub large_stripe_bytes: u64,
     /// Bytes of verified stripes that are kept for further GETs; zero turns the cache off.
     pub read_cache_bytes: u64,
-    /// Streamed bodies that may wait for their part of that; more are refused at once.
+    /// How many streamed reads, and how many uploads, may wait to start; more are refused at once.
     pub streams_waiting_max: usize,
     /// Bytes in memory of bodies whose lost shards are made anew.
     pub restored_bytes_max: usize,

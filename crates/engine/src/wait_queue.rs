@@ -63,29 +63,10 @@ impl WaitQueue {
         Ok(turn.expect("a line is never closed"))
     }
 
-    /// As [`Self::enter`], however long the line is and however long it takes: for somebody who was let in before.
-    pub(crate) async fn enter_in_turn(&self, count: usize) -> OwnedSemaphorePermit {
-        let _waiting = CountGuard::of(&self.waiting);
-        let turn = self.places.clone().acquire_many_owned(self.at_most_all(count)).await;
-        turn.expect("a line is never closed")
-    }
-
     /// Takes `count` places, or `None` when it would have to wait.
     #[must_use]
     pub fn try_enter(&self, count: usize) -> Option<OwnedSemaphorePermit> {
         self.places.clone().try_acquire_many_owned(self.at_most_all(count)).ok()
-    }
-
-    /// Whether these places are of this line.
-    #[must_use]
-    pub fn gave(&self, places: &OwnedSemaphorePermit) -> bool {
-        Arc::ptr_eq(places.semaphore(), &self.places)
-    }
-
-    /// Whether somebody waits.
-    #[must_use]
-    pub(crate) fn is_contested(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
     }
 
     /// Places that are taken.
@@ -145,7 +126,7 @@ mod tests {
         let (second, third, fourth, ()) = tokio::join!(second, third, fourth, leaves);
         assert_eq!(second.unwrap().1.as_secs(), 49);
         assert_eq!((third, fourth), (Err(Crowded::Late), (Err(Crowded::Full), Duration::ZERO)));
-        assert!(!line.is_contested());
+        assert_eq!(line.waiting.load(Ordering::Relaxed), 0);
     }
 
     /// Goal: whoever wants more than there is gets all of it; with no places at all nobody enters.

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The waits are counted by the task that answers the request. What other tasks do for it, such as reading ahead, is not
-//! among them.
+//! among them. The same record names the user in whose turn the request waits for memory.
 
 use std::sync::{
     Arc,
@@ -21,9 +21,25 @@ tokio::task_local! {
     static WAITS: Arc<DriveWaits>;
 }
 
+/// Identifies a user for admission without an allocation. The default is the node's own work.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct UserHash(u64);
+
+impl UserHash {
+    pub(crate) fn of(name: &str) -> Self {
+        Self(xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
+    }
+
+    /// The user of the request that this task answers.
+    pub(crate) fn current() -> Self {
+        WAITS.try_with(|waits| Self(waits.user.load(Relaxed))).unwrap_or_default()
+    }
+}
+
 /// The waits of one request.
 #[derive(Default)]
 pub struct DriveWaits {
+    user: AtomicU64,
     micros: AtomicU64,
     /// The longest wait that was long, and the drives that it was for.
     longest: Mutex<(u64, Vec<String>)>,
@@ -33,6 +49,11 @@ impl DriveWaits {
     /// Counts the waits of `work`.
     pub async fn during<F: Future>(self: Arc<Self>, work: F) -> F::Output {
         WAITS.scope(self, work).await
+    }
+
+    /// Charges the request's memory to the user `name`.
+    pub fn set_user(&self, name: &str) {
+        self.user.store(UserHash::of(name).0, Relaxed);
     }
 
     /// All waits together, in microseconds.

@@ -52,6 +52,15 @@ impl Caller {
 
     /// The kind of identity and the user's name, which is empty if the user was just removed.
     pub fn introduction(&self, directory: &Directory) -> Option<(&'static str, String)> {
+        self.kind_and_user(directory).map(|(identity, user)| (identity, user.to_owned()))
+    }
+
+    /// Like [`Self::introduction`], but borrows the user's name.
+    #[must_use]
+    pub fn kind_and_user<'a>(
+        &'a self,
+        directory: &'a Directory,
+    ) -> Option<(&'static str, &'a str)> {
         let (identity, user) = match self {
             Self::Anonymous | Self::Root => return None,
             Self::Site { .. } => ("site", "the other site"),
@@ -62,7 +71,7 @@ impl Caller {
                 ("access-key", key.map_or("", |key| directory.name_of(&key.parent)))
             }
         };
-        Some((identity, user.to_owned()))
+        Some((identity, user))
     }
 
     /// What a directory knows of a key or session that holds; `None` also for root and strangers, whom it does not know.

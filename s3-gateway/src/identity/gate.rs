@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Authorizer {
-    /// Tells who sends a request. His name is looked up for listeners alone.
+    /// Records who sends a request, for listeners and for the admission of its body.
     pub(crate) async fn introduce(
         &self,
         activity: &RequestActivity,
@@ -29,20 +29,19 @@ impl Authorizer {
         access_key: &str,
     ) {
         activity.sign(access_key);
-        if !activity.is_heard() {
-            return;
-        }
-        let signer = match caller {
-            Caller::Root => {
-                Some(Requester { identity: "root", user: self.users.root().to_owned() })
-            }
-            _ => {
-                let known = self.users.directory().await.ok();
-                let signer = known.and_then(|known| caller.introduction(&known));
-                signer.map(|(identity, user)| Requester { identity, user })
-            }
+        let known = match caller {
+            Caller::Anonymous | Caller::Root => None,
+            Caller::Site { .. } if !activity.is_heard() => None,
+            _ => self.users.directory().await.ok(),
         };
-        signer.into_iter().for_each(|signer| activity.introduce(signer));
+        let signer = match caller {
+            Caller::Root => Some(("root", self.users.root())),
+            _ => known.as_ref().and_then(|known| caller.kind_and_user(known)),
+        };
+        activity.timers.drives.set_user(signer.map_or(access_key, |(_, user)| user));
+        if let Some((identity, user)) = signer.filter(|_| activity.is_heard()) {
+            activity.introduce(Requester { identity, user: user.to_owned() });
+        }
     }
 
     /// Lets an anonymous request in to what may be public. It is decided here, before any of its body is read.

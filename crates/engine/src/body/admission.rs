@@ -1,16 +1,13 @@
 //! Bounds on the memory of bodies. What finds no room waits for its turn, as long as a client would, then it is refused with
 //! [`StoreError::Overloaded`]; nothing queues without end. How many requests go on at once is bounded where they come in.
 //!
-//! | room | for | who waits there |
-//! |---|---|---|
-//! | short | bodies that come or go in one piece, which may have what is free for long ones, too | short ones alone: they do not stand behind long ones |
-//! | long | bodies that are streamed | as many as [`Knobs::streams_waiting_max`]: the others' places are not theirs |
-//! | apart | clients that pause while they send | nobody |
-//! | kept | bodies that are on their drives, and may have to be sent once more | nobody: they need not be kept |
-//! | adopted | lost shards that are made anew to finish somebody's write: a client waits for it | each other |
-//! | repaired | lost shards that are made anew by the healer and by rebuilds | each other: clients do not stand behind repairs |
+//! Each [`MemoryUse`] has a pool of its own, so reads never wait for uploads, nor small requests
+//! for large ones. All may also take from a shared pool, for which nobody waits. Kept bodies and
+//! restored shards have separate limits.
 //!
-//! A request that waits for room holds nothing: a body is read when its room is there.
+//! There is no deadlock, because an upload waits in one order: for a slot, for `Receiving`, and
+//! then for `Sending` or `InlineWrite`. A stripe that is being sent depends only on the drives. The
+//! read of a copy returns its memory when the upload stops taking bytes.
 
 use std::sync::{
     Arc,
@@ -25,16 +22,23 @@ use crate::{
     error::StoreError,
     knobs::Knobs,
     wait_queue::{CountGuard, Crowded, WaitQueue},
+    waits::UserHash,
 };
 
-/// Clients that pause while others wait for room have one part in so many beside it.
-const APART_SHARE: usize = 4;
+use super::fair_pool::{FairPool, PoolGrant, Seniority};
+
+/// A node has one slot for a streamed upload for this much of its memory for bodies. Slots bound
+/// what the pools do not count: streams to other nodes, and the buffers of decoders and hashes.
+const BYTES_PER_SLOT: usize = 6 << 20;
+
+/// A small node has one slot for this much, up to [`SMALL_NODE_SLOTS`].
+const SMALL_NODE_BYTES_PER_SLOT: usize = 768 << 10;
+
+/// The uploads of three small nodes fit into the 1,024 streams that a fourth one accepts.
+const SMALL_NODE_SLOTS: usize = 320;
 
 /// Bodies that are kept have one part in so many beside it.
 const KEPT_SHARE: usize = 8;
-
-/// Bodies of one piece have one part in so many of the room to themselves: they stay for milliseconds.
-const SHORT_SHARE: usize = 8;
 
 /// Adoptions have one part in so many of the room for shards that are made anew: each takes two stripes at most, and few
 /// go on at once.
@@ -46,25 +50,31 @@ const STREAM_BYTES: usize = 4 << 20;
 /// Room is counted in these: more than 4 GiB fit a semaphore's numbers.
 const UNIT_BYTES: usize = 1 << 10;
 
-/// Room taken; given back when the last clone is dropped.
-#[derive(Clone, Debug)]
+/// Memory that is returned when the last clone is dropped. The default holds none.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Permit {
-    room: Arc<OwnedSemaphorePermit>,
+    _grant: Option<Arc<PoolGrant>>,
 }
 
 impl Permit {
-    fn of(room: OwnedSemaphorePermit) -> Self {
-        Self { room: Arc::new(room) }
+    pub(super) fn of(grant: PoolGrant) -> Self {
+        Self { _grant: Some(Arc::new(grant)) }
     }
 }
 
-/// Which line a body stands in.
+/// What memory is needed for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Length {
-    /// It comes or goes in one piece.
-    Short,
-    /// It is streamed.
-    Long,
+pub(crate) enum MemoryUse {
+    /// A response that the client takes in one piece.
+    ShortRead,
+    /// The read-ahead of a longer response.
+    StreamedRead,
+    /// A body whose shards travel with its entry.
+    InlineWrite,
+    /// A stripe that is arriving.
+    Receiving,
+    /// An encoded stripe on its way to the drives.
+    Sending,
 }
 
 /// For whose sake lost shards are made anew.
@@ -80,10 +90,13 @@ pub(crate) enum RestorePurpose {
 pub(crate) struct Admission {
     /// Operations that clients have under way.
     operations: AtomicUsize,
-    short: WaitQueue,
-    long: WaitQueue,
-    /// Bytes of clients that made way.
-    apart: WaitQueue,
+    short_reads: Arc<FairPool>,
+    streamed_reads: Arc<FairPool>,
+    inline_writes: Arc<FairPool>,
+    receiving: Arc<FairPool>,
+    sending: Arc<FairPool>,
+    shared: Arc<FairPool>,
+    upload_slots: Arc<FairPool>,
     kept: WaitQueue,
     adopted: WaitQueue,
     repaired: WaitQueue,
@@ -120,12 +133,21 @@ impl Admission {
         let units = units(knobs.body_bytes_max);
         let restored = self::units(knobs.restored_bytes_max);
         let adopted = restored / ADOPTED_SHARE;
-        assert!(units >= SHORT_SHARE && adopted > 0, "there is room in every line");
+        assert!(units >= KEPT_SHARE && adopted > 0, "there is room in every line");
+        let bytes = knobs.body_bytes_max;
+        // Reads can take 13 sixteenths and uploads 14. Both together can exceed `bytes` by 4.
+        let sixteenths = |count: usize, waiting_max| FairPool::new(bytes / 16 * count, waiting_max);
+        let slots_min = (bytes / SMALL_NODE_BYTES_PER_SLOT).clamp(1, SMALL_NODE_SLOTS);
+        let slots = (bytes / BYTES_PER_SLOT).max(slots_min);
         Self {
             operations: AtomicUsize::new(0),
-            short: line(units / SHORT_SHARE, usize::MAX),
-            long: line(units - units / SHORT_SHARE, knobs.streams_waiting_max),
-            apart: line(units / APART_SHARE, 0),
+            short_reads: sixteenths(1, usize::MAX),
+            streamed_reads: sixteenths(5, knobs.streams_waiting_max),
+            inline_writes: sixteenths(1, usize::MAX),
+            receiving: sixteenths(4, usize::MAX),
+            sending: sixteenths(2, usize::MAX),
+            shared: sixteenths(7, 0),
+            upload_slots: FairPool::new(slots, knobs.streams_waiting_max),
             kept: line(units / KEPT_SHARE, 0),
             adopted: line(adopted, usize::MAX),
             repaired: line(restored - adopted, usize::MAX),
@@ -142,49 +164,47 @@ impl Admission {
         CountGuard::of(&self.operations)
     }
 
-    /// Room for `bytes` of a body in memory; a request larger than all there is waits for all of it.
-    pub(crate) async fn bytes(&self, length: Length, bytes: usize) -> Result<Permit, StoreError> {
-        if let Some(room) = self.at_once(length, units(bytes)) {
-            return Ok(Permit::of(room));
+    /// Memory from the pool for `purpose`, or from the shared pool if that avoids a wait.
+    pub(crate) async fn bytes(
+        &self,
+        purpose: MemoryUse,
+        user: UserHash,
+        bytes: usize,
+        seniority: Seniority,
+    ) -> Result<Permit, StoreError> {
+        let own = self.pool(purpose).try_take(user, bytes);
+        match own.or_else(|| self.try_shared(user, bytes)) {
+            Some(grant) => Ok(Permit::of(grant)),
+            None => self.reserve(purpose, user, bytes, seniority).await.map(Permit::of),
         }
-        admitted(
-            self.bodies(length).enter(units(bytes)).await,
-            "request and response bodies in memory",
-        )
+    }
+
+    /// Waits for memory from the pool for `purpose`, or for all of it if `bytes` is more.
+    pub(super) async fn reserve(
+        &self,
+        purpose: MemoryUse,
+        user: UserHash,
+        bytes: usize,
+        seniority: Seniority,
+    ) -> Result<PoolGrant, StoreError> {
+        // Boxed, so that requests that do not wait have smaller futures.
+        let taken = Box::pin(self.pool(purpose).take(user, bytes, seniority)).await;
+        admitted(taken, "request and response bodies in memory")
+    }
+
+    /// Memory from the shared pool, at once or not at all.
+    pub(super) fn try_shared(&self, user: UserHash, bytes: usize) -> Option<PoolGrant> {
+        self.shared.try_take(user, bytes)
+    }
+
+    /// Waits for a slot for a streamed upload.
+    pub(super) async fn upload_slot(&self, user: UserHash) -> Result<PoolGrant, StoreError> {
+        admitted(self.upload_slots.take(user, 1, Seniority::New).await, "concurrent uploads")
     }
 
     /// Room to keep a body for longer than it is needed, if there is any.
-    pub(crate) fn kept(&self, bytes: usize) -> Option<Permit> {
-        self.kept.try_enter(units(bytes)).map(Permit::of)
-    }
-
-    /// As [`Self::bytes`], however long the line is: for a body that was let in before.
-    pub(crate) async fn bytes_in_turn(&self, length: Length, bytes: usize) -> Permit {
-        Permit::of(match self.at_once(length, units(bytes)) {
-            Some(room) => room,
-            None => self.bodies(length).enter_in_turn(units(bytes)).await,
-        })
-    }
-
-    /// Room that nobody waits for.
-    fn at_once(&self, length: Length, units: usize) -> Option<OwnedSemaphorePermit> {
-        let own = self.bodies(length).try_enter(units);
-        own.or_else(|| (length == Length::Short).then(|| self.long.try_enter(units))?)
-    }
-
-    /// Whether somebody waits for this room of [`Self::bytes`], in whichever line it is: a short body may have the room of long ones.
-    pub(crate) fn is_contested(&self, held: &Permit) -> bool {
-        let lines = [&self.short, &self.long];
-        lines.into_iter().any(|line| line.gave(&held.room) && line.is_contested())
-    }
-
-    /// Room beside that of [`Self::bytes`], at once or not at all, for a client that sends nothing while others wait.
-    pub(crate) fn apart(&self, bytes: usize) -> Result<Permit, StoreError> {
-        let room = self.apart.try_enter(units(bytes)).ok_or_else(|| {
-            let message = "too many clients have stalled in the middle of a body".to_owned();
-            StoreError::Overloaded { message }
-        })?;
-        Ok(Permit::of(room))
+    pub(crate) fn kept(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.kept.try_enter(units(bytes))
     }
 
     /// Room for `bytes` of a body whose lost shards are made anew.
@@ -192,13 +212,13 @@ impl Admission {
         &self,
         purpose: RestorePurpose,
         bytes: usize,
-    ) -> Result<Permit, StoreError> {
+    ) -> Result<OwnedSemaphorePermit, StoreError> {
         let units = units(bytes);
         let line = match purpose {
             RestorePurpose::Repair => &self.repaired,
             // Their own room is for when repairs have taken the rest.
             RestorePurpose::Adoption => match self.repaired.try_enter(units) {
-                Some(room) => return Ok(Permit::of(room)),
+                Some(room) => return Ok(room),
                 None => &self.adopted,
             },
         };
@@ -208,7 +228,9 @@ impl Admission {
     /// What clients have under way: operations, and one more for every [`STREAM_BYTES`] of streamed bodies in memory. The
     /// background makes way for them.
     pub(crate) fn under_way(&self) -> usize {
-        self.operations.load(Ordering::Relaxed) + self.long.taken() / units(STREAM_BYTES)
+        let pools = [&self.streamed_reads, &self.receiving, &self.sending, &self.shared];
+        let bytes: usize = pools.iter().map(|pool| pool.taken()).sum();
+        self.operations.load(Ordering::Relaxed) + bytes / STREAM_BYTES
     }
 
     /// Room for a write that waits for its last drives, at once or not at all: a client never waits for
@@ -229,10 +251,13 @@ impl Admission {
         *self.stragglers.lock()
     }
 
-    const fn bodies(&self, length: Length) -> &WaitQueue {
-        match length {
-            Length::Short => &self.short,
-            Length::Long => &self.long,
+    const fn pool(&self, purpose: MemoryUse) -> &Arc<FairPool> {
+        match purpose {
+            MemoryUse::ShortRead => &self.short_reads,
+            MemoryUse::StreamedRead => &self.streamed_reads,
+            MemoryUse::InlineWrite => &self.inline_writes,
+            MemoryUse::Receiving => &self.receiving,
+            MemoryUse::Sending => &self.sending,
         }
     }
 }
@@ -241,10 +266,7 @@ const fn units(bytes: usize) -> usize {
     bytes.div_ceil(UNIT_BYTES)
 }
 
-fn admitted(
-    entered: Result<OwnedSemaphorePermit, Crowded>,
-    what: &str,
-) -> Result<Permit, StoreError> {
+fn admitted<T>(entered: Result<T, Crowded>, what: &str) -> Result<T, StoreError> {
     let refused = |crowded| {
         let why = match crowded {
             Crowded::Full => "and the queue is full",
@@ -252,7 +274,7 @@ fn admitted(
         };
         StoreError::Overloaded { message: format!("limit on {what} reached, {why}") }
     };
-    entered.map(Permit::of).map_err(refused)
+    entered.map_err(refused)
 }
 
 #[cfg(test)]
@@ -261,15 +283,27 @@ mod tests {
 
     use super::*;
 
+    impl Admission {
+        /// Memory for a new request of the default user.
+        pub(crate) async fn ask(
+            &self,
+            purpose: MemoryUse,
+            bytes: usize,
+        ) -> Result<Permit, StoreError> {
+            self.bytes(purpose, UserHash::default(), bytes, Seniority::New).await
+        }
+    }
+
     /// Goal: the bound holds, is given back, and a wait ends. Method: take all, ask again.
     #[tokio::test(start_paused = true)]
     async fn what_finds_no_room_in_time_is_refused() {
         let admission = Admission::new(&Knobs { body_bytes_max: 100 << 10, ..Knobs::default() });
-        let all = admission.bytes(Length::Long, 1 << 30).await.unwrap();
-        let second = admission.bytes(Length::Long, 1).await;
+        let all = admission.ask(MemoryUse::StreamedRead, 1 << 30).await.unwrap();
+        let _shared = admission.try_shared(UserHash::default(), (700 << 10) / 16).unwrap();
+        let second = admission.ask(MemoryUse::StreamedRead, 1).await;
         assert!(matches!(second, Err(StoreError::Overloaded { .. })));
         drop(all);
-        assert!(admission.bytes(Length::Long, 1).await.is_ok());
+        assert!(admission.ask(MemoryUse::StreamedRead, 1).await.is_ok());
     }
 
     /// Goal: a short body does not stand behind long ones, whose line may be long, but not endless. Method: long bodies take
@@ -278,16 +312,17 @@ mod tests {
     async fn short_bodies_do_not_wait_for_long_ones() {
         let knobs = Knobs { body_bytes_max: 8 << 20, streams_waiting_max: 3, ..Knobs::default() };
         let admission = Admission::new(&knobs);
-        let short = admission.bytes(Length::Short, 30 << 10).await.unwrap();
-        let all = admission.bytes(Length::Long, usize::MAX).await.unwrap();
-        let waiting =
-            futures::future::join_all((0..3).map(|_| admission.bytes(Length::Long, 1 << 20)));
+        let _shared = admission.try_shared(UserHash::default(), (56 << 20) / 16).unwrap();
+        let _all = admission.ask(MemoryUse::StreamedRead, usize::MAX).await.unwrap();
+        let waiting = futures::future::join_all(
+            (0..3).map(|_| admission.ask(MemoryUse::StreamedRead, 1 << 20)),
+        );
         let others = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let began = tokio::time::Instant::now();
-            assert!(admission.is_contested(&all) && !admission.is_contested(&short));
-            assert!(admission.bytes(Length::Short, 30 << 10).await.is_ok());
-            let refused = admission.bytes(Length::Long, 1 << 20).await.unwrap_err().to_string();
+            assert!(admission.ask(MemoryUse::ShortRead, 30 << 10).await.is_ok());
+            let refused =
+                admission.ask(MemoryUse::StreamedRead, 1 << 20).await.unwrap_err().to_string();
             assert!(refused.contains("the queue is full"), "{refused}");
             assert_eq!(began.elapsed(), Duration::ZERO);
         };
@@ -295,22 +330,18 @@ mod tests {
         assert!(waited.iter().all(Result::is_err), "nobody gave room back");
     }
 
-    /// Goal: many short bodies have all the room that no long one wants: their clients may be slow; and know when one does. Method: as many
-    /// as fit, then a long one.
+    /// Goal: short bodies use the shared pool too, but leave the other pools alone.
     #[tokio::test(start_paused = true)]
     async fn short_bodies_have_what_is_free() {
-        let admission = Admission::new(&Knobs { body_bytes_max: 8 << 20, ..Knobs::default() });
+        let admission = Admission::new(&Knobs { body_bytes_max: 16 << 20, ..Knobs::default() });
         let mut held = Vec::new();
-        for _ in 0..8 {
-            held.push(admission.bytes(Length::Short, 1 << 20).await.unwrap());
+        while let Ok(permit) = admission.ask(MemoryUse::InlineWrite, 1 << 20).await {
+            held.push(permit);
         }
-        assert!(admission.bytes(Length::Short, 1 << 20).await.is_err());
-        let asked = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            held.iter().filter(|held| admission.is_contested(held)).count()
-        };
-        let (_, contested) = tokio::join!(admission.bytes(Length::Long, 1 << 20), asked);
-        assert_eq!(contested, 7, "all but the one that has the room of short ones");
+        assert_eq!(held.len(), 1 + 5);
+        for purpose in [MemoryUse::ShortRead, MemoryUse::StreamedRead, MemoryUse::Receiving] {
+            assert!(admission.ask(purpose, usize::MAX).await.is_ok());
+        }
     }
 
     /// Goal: a request that finishes somebody's write does not stand behind repairs. The story: on nodes with 1 GiB a
@@ -343,14 +374,14 @@ mod tests {
     }
 
     /// Goal: a node with much memory uses it. The story: the room was counted in bytes, and a semaphore gives no more than
-    /// 4 GiB of them at a time. Method: 100 bodies of which each needs 48 MiB, in 128 GiB.
+    /// 4 GiB of them at a time. Method: 1,500 bodies of which each needs 48 MiB, in 128 GiB.
     #[tokio::test(start_paused = true)]
     async fn large_machines_have_large_rooms() {
         let admission = Admission::new(&Knobs { body_bytes_max: 128 << 30, ..Knobs::default() });
         let mut held = Vec::new();
-        for _ in 0..2_000 {
-            held.push(admission.bytes(Length::Long, 48 << 20).await.unwrap());
+        for _ in 0..1_500 {
+            held.push(admission.ask(MemoryUse::StreamedRead, 48 << 20).await.unwrap());
         }
-        assert!(!admission.is_contested(&held[0]));
+        assert_eq!(admission.under_way(), held.len() * 12);
     }
 }

@@ -7,6 +7,7 @@ use holdfast_drive_api::UploadHandle;
 use holdfast_register::HolderMask;
 use holdfast_types::{Geometry, OperationId, SetIndex};
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::BodyDigest;
 
@@ -68,7 +69,7 @@ impl UploadedShards {
 #[derive(Debug)]
 pub(crate) struct KeptBody {
     pub(crate) pieces: Vec<Bytes>,
-    pub(super) _room: Permit,
+    pub(super) _room: OwnedSemaphorePermit,
 }
 
 impl KeptBody {

@@ -7,12 +7,22 @@ use holdfast_erasure::{Salt, StripeBody, StripeCutter, encode_pieces};
 use holdfast_types::{Geometry, limits};
 use tokio::sync::Notify;
 
-use crate::{error::StoreError, task};
+use crate::{error::StoreError, task, waits::UserHash};
 
-use super::source::UploadSource;
+use super::{
+    admission::{Admission, MemoryUse, Permit},
+    fair_pool::Seniority,
+    source::UploadSource,
+};
 
 /// From this size on encoding takes longer than a task may hold a worker (about 500 us at 1 GB/s).
 const HEAVY_BYTES: usize = 256 << 10;
+
+/// The blocks of a stripe, by shard, and their memory.
+pub(super) struct EncodedStripe {
+    pub(super) blocks: Vec<Bytes>,
+    _memory: Permit,
+}
 
 /// A body on its way in, cut and encoded stripe by stripe.
 pub(super) struct IncomingBody {
@@ -40,21 +50,26 @@ impl IncomingBody {
     /// body ends with the bytes that were already taken.
     pub(super) async fn next_blocks(
         &mut self,
+        admission: &Admission,
         source: &mut UploadSource<'_, '_>,
         stop: &Notify,
-    ) -> Result<Option<Vec<Bytes>>, StoreError> {
+    ) -> Result<Option<EncodedStripe>, StoreError> {
         let body = self.gather_stripe(source, stop).await?;
-        source.resume().await;
         let Some(body) = body else { return Ok(None) };
         let (geometry, salts, stripe) = (self.geometry, self.salts.clone(), self.stripe);
         self.stripe += 1;
+        let size = body.len();
+        let bytes = size.div_ceil(usize::from(geometry.data_shards)) * salts.len();
+        let user = UserHash::current();
+        let memory = admission.bytes(MemoryUse::Sending, user, bytes, Seniority::Started).await?;
         let encode = move |body: &StripeBody| encode_pieces(&geometry, stripe, body, &salts);
         let blocks = match body.len() < HEAVY_BYTES {
             true => encode(&body),
             false => task::heavy(move || encode(&body)).await,
         };
         assert_eq!(blocks.len(), usize::from(geometry.total_shards), "each shard has its block");
-        Ok(Some(blocks))
+        source.release(size);
+        Ok(Some(EncodedStripe { blocks, _memory: memory }))
     }
 
     async fn gather_stripe(

@@ -1,86 +1,137 @@
-//! A client's bytes on their way in, and the room in memory that is taken for them.
+//! A client's bytes on their way in, and the memory that they take until they are encoded.
 //!
-//! ```text
-//!         silent for a moment, and others wait for room
-//!  Among all ------------------------------------------> Apart
-//!      ^-------------- a stripe is whole -----------------'
-//! ```
+//! Bytes are charged to the shared pool as they arrive. Uploads with partial stripes could fill
+//! that pool and wait for each other forever, so nobody waits for it. An upload that finds it full
+//! waits for a *reservation* from another pool instead, which covers all the rest of its stripe.
 //!
-//! A client that pauses can give nothing back, for its bytes are nowhere else. So it makes way: what came of its next
-//! stripe is counted apart, where only such clients take each other's room.
-//!
-//! Short bodies are kept while there is room for them: one that other writes of its key overtook can be sent once more.
+//! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
 
 use bytes::Bytes;
 use futures::StreamExt;
 
-use crate::{api::BoxBody, error::StoreError};
+use crate::{api::BoxBody, error::StoreError, waits::UserHash};
 
 use super::{
     Bodies,
-    admission::{Admission, Length, Permit},
+    admission::{MemoryUse, Permit},
     data::KeptBody,
+    fair_pool::{PoolGrant, Seniority},
 };
 
-/// What a body needs of the engine's memory.
+/// Memory is charged in steps of one connection buffer. A body that fits into one is charged only
+/// when it is complete.
+const STEP_BYTES: usize = 64 << 10;
+
+/// An inline body takes this many times its size: itself, its shards and their parity.
+const INLINE_COPIES: usize = 3;
+
+/// A client may be silent for this many `client_pause`s while others wait for its reservation.
+const PAUSES_MAX: u32 = 5;
+
+/// How much of a body has to arrive before it can be encoded.
 #[derive(Clone, Copy)]
-pub(super) struct BodyRoom {
-    pub(super) length: Length,
-    /// Bytes that may be in memory while all goes on,
-    pub(super) bytes: usize,
-    /// and of what is coming in alone: what the client has yet to send of one stripe.
-    pub(super) coming: usize,
+pub(super) enum IntakeUnit {
+    /// The whole body, of this size.
+    Inline(usize),
+    /// A stripe of this size.
+    Stripe(usize),
 }
 
-/// A body and its room.
+/// A body and its memory.
 pub(super) struct Intake<'a> {
     body: &'a mut BoxBody,
     bodies: &'a Bodies,
-    needs: BodyRoom,
-    room: Permit,
-    is_apart: bool,
+    user: UserHash,
+    unit: IntakeUnit,
+    seniority: Seniority,
+    /// Bytes that have arrived and are not encoded yet.
+    buffered: usize,
+    shared: Option<PoolGrant>,
+    reservation: Option<PoolGrant>,
     kept: Option<KeptBody>,
+    _slot: Option<PoolGrant>,
 }
 
 impl<'a> Intake<'a> {
-    /// Waits for the room that a body needs.
+    /// Waits until the node can take another upload.
     ///
     /// # Errors
-    /// [`StoreError::Overloaded`] when there is none in time.
+    /// [`StoreError::Overloaded`] when that takes too long.
     pub(super) async fn open(
         bodies: &'a Bodies,
         body: &'a mut BoxBody,
-        needs: BodyRoom,
+        unit: IntakeUnit,
         length: Option<u64>,
     ) -> Result<Self, StoreError> {
-        assert!(needs.coming <= needs.bytes, "what comes in is a part of what is in memory");
         let admission = &bodies.admission;
-        let room = admission.bytes(needs.length, needs.bytes).await?;
-        let streamed = length.filter(|_| needs.length == Length::Long);
-        let kept = streamed.and_then(|length| KeptBody::begin(admission, length));
-        Ok(Self { body, bodies, needs, room, is_apart: false, kept })
+        let user = UserHash::current();
+        let slot = match unit {
+            IntakeUnit::Inline(_) => None,
+            IntakeUnit::Stripe(_) => Some(admission.upload_slot(user).await?),
+        };
+        let streamed = length.filter(|_| slot.is_some());
+        Ok(Self {
+            body,
+            bodies,
+            user,
+            unit,
+            seniority: Seniority::New,
+            buffered: 0,
+            shared: None,
+            reservation: None,
+            kept: streamed.and_then(|length| KeptBody::begin(admission, length)),
+            _slot: slot,
+        })
     }
 
-    /// The next bytes, `None` at the end.
+    /// The next bytes, `None` at the end. Safe to cancel.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
+        let wanted = (self.buffered + 1).next_multiple_of(STEP_BYTES);
+        if !matches!(self.unit, IntakeUnit::Inline(..=STEP_BYTES)) {
+            self.cover(wanted).await?;
+        }
+        let pause = self.bodies.drives.knobs.client_pause;
+        let mut pauses = 0;
         loop {
-            let next =
-                tokio::time::timeout(self.bodies.drives.knobs.client_pause, self.body.next());
-            match next.await {
-                Ok(chunk) => {
-                    if let (Some(kept), Some(Ok(chunk))) = (&mut self.kept, &chunk) {
-                        kept.pieces.push(chunk.clone());
-                    }
-                    return chunk.transpose();
+            if let Ok(chunk) = tokio::time::timeout(pause, self.body.next()).await {
+                let Some(chunk) = chunk.transpose()? else { return Ok(None) };
+                self.buffered += chunk.len();
+                if let Some(kept) = &mut self.kept {
+                    kept.pieces.push(chunk.clone());
                 }
-                Err(_) if !self.is_apart && self.admission().is_contested(&self.room) => {
-                    self.kept = None;
-                    self.room = self.admission().apart(self.needs.coming)?;
-                    self.is_apart = true;
-                }
-                Err(_) => {}
+                return Ok(Some(chunk));
+            }
+            pauses += 1;
+            if !self.reservation.as_ref().is_some_and(PoolGrant::is_contested) {
+                continue;
+            }
+            if self.try_share(self.buffered) {
+                self.reservation = None;
+            } else if pauses >= PAUSES_MAX {
+                let message = "too many clients have stalled in the middle of a body".to_owned();
+                return Err(StoreError::Overloaded { message });
             }
         }
+    }
+
+    /// Waits for memory for a whole stripe, before one is read back from the drives.
+    pub(super) async fn cover_stripe(&mut self) -> Result<(), StoreError> {
+        let (IntakeUnit::Inline(bytes) | IntakeUnit::Stripe(bytes)) = self.unit;
+        self.cover(bytes).await
+    }
+
+    /// Counts bytes that were read back from the drives.
+    pub(super) const fn note_read_back(&mut self, bytes: usize) {
+        self.buffered += bytes;
+    }
+
+    /// Returns the memory of a stripe that was encoded. What is left of the last chunk is charged
+    /// again before the next one is read.
+    pub(super) fn release(&mut self, bytes: usize) {
+        self.buffered = self.buffered.saturating_sub(bytes);
+        self.shared = None;
+        self.reservation = None;
+        self.seniority = Seniority::Started;
     }
 
     /// All that came so far, if it is kept.
@@ -88,26 +139,44 @@ impl<'a> Intake<'a> {
         self.kept.as_ref()
     }
 
-    /// All that came, if it was kept.
-    pub(super) fn take_kept(&mut self) -> Option<KeptBody> {
-        self.kept.take()
+    /// Ends a streamed body. Returns all that came, if it was kept.
+    pub(super) fn into_kept(self) -> Option<KeptBody> {
+        self.kept
     }
 
-    /// Takes the whole room again, for bytes that are worked on now. Nothing is held that others in the line wait for.
-    pub(super) async fn resume(&mut self) {
-        if self.is_apart {
-            self.room = self.admission().bytes_in_turn(self.needs.length, self.needs.bytes).await;
-            self.is_apart = false;
+    /// Ends an inline body. Returns the memory that it needs until it is written.
+    pub(super) async fn into_permit(mut self) -> Result<Permit, StoreError> {
+        if matches!(self.unit, IntakeUnit::Inline(_))
+            && let Some(reservation) = self.reservation.take()
+        {
+            return Ok(Permit::of(reservation));
         }
+        let bytes = self.buffered * INLINE_COPIES;
+        let admission = &self.bodies.admission;
+        admission.bytes(MemoryUse::InlineWrite, self.user, bytes, Seniority::New).await
     }
 
-    /// The room, for what goes on when all bytes have come.
-    pub(super) async fn into_room(mut self) -> Permit {
-        self.resume().await;
-        self.room
+    /// Waits until `bytes` may be in memory.
+    async fn cover(&mut self, bytes: usize) -> Result<(), StoreError> {
+        if self.reservation.is_some() || self.try_share(bytes) {
+            return Ok(());
+        }
+        let held = self.shared.as_ref().map_or(0, PoolGrant::amount);
+        let (purpose, rest) = match self.unit {
+            IntakeUnit::Inline(size) => (MemoryUse::InlineWrite, size * INLINE_COPIES),
+            IntakeUnit::Stripe(size) => (MemoryUse::Receiving, size.max(bytes) - held),
+        };
+        let admission = &self.bodies.admission;
+        self.reservation = Some(admission.reserve(purpose, self.user, rest, self.seniority).await?);
+        Ok(())
     }
 
-    fn admission(&self) -> &Admission {
-        &self.bodies.admission
+    /// Whether the shared pool covers `bytes` now.
+    fn try_share(&mut self, bytes: usize) -> bool {
+        if let Some(shared) = &mut self.shared {
+            return shared.try_grow_to(bytes);
+        }
+        self.shared = self.bodies.admission.try_shared(self.user, bytes);
+        self.shared.is_some()
     }
 }

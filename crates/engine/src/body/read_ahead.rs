@@ -19,12 +19,13 @@ use holdfast_drive_api::{DriveRequest, Pin};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits};
 
-use crate::{api::ByteStream, drives::SetDrives, error::StoreError, task};
+use crate::{api::ByteStream, drives::SetDrives, error::StoreError, task, waits::UserHash};
 
 use super::{
     Bodies,
-    admission::{Length, Permit},
+    admission::{MemoryUse, Permit},
     buffer::{Buffer, buffer},
+    fair_pool::Seniority,
     stored::RegisterAt,
     stripes::{Piece, StripeReader, pieces},
 };
@@ -66,7 +67,8 @@ impl Bodies {
         let route = drives.route(key)?;
         let register = RegisterAt { drives, route, scope, version: candidate.version };
         let (bodies, candidate) = (self.clone(), candidate.clone());
-        let reader = BodyReader { bodies, register, range, candidate, lease };
+        let user = UserHash::current();
+        let reader = BodyReader { bodies, register, range, candidate, lease, user };
         task::detach(reader.run(buffer));
         match buffered.next().await {
             Some(first) => {
@@ -86,6 +88,7 @@ struct BodyReader {
     range: Range<u64>,
     candidate: Candidate,
     lease: OperationId,
+    user: UserHash,
 }
 
 impl BodyReader {
@@ -200,17 +203,13 @@ impl BodyReader {
         let bytes = stripe * STRIPES_IN_MEMORY + windows + next_part;
         // Of a short run no more than its bytes, and what they are made of.
         let bytes = bytes.min(wanted.saturating_mul(2)) as usize;
-        let length = if self.range.end - self.range.start <= SHORT_BYTES {
-            Length::Short
+        let purpose = if self.range.end - self.range.start <= SHORT_BYTES {
+            MemoryUse::ShortRead
         } else {
-            Length::Long
+            MemoryUse::StreamedRead
         };
-        let admission = &self.bodies.admission;
-        if is_first {
-            admission.bytes(length, bytes).await
-        } else {
-            Ok(admission.bytes_in_turn(length, bytes).await)
-        }
+        let seniority = if is_first { Seniority::New } else { Seniority::Started };
+        self.bodies.admission.bytes(purpose, self.user, bytes, seniority).await
     }
 
     /// Reads `run` into the buffer until the client has taken it; false when the client does not keep up.

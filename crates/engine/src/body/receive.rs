@@ -9,21 +9,14 @@ use crate::{api::BoxBody, error::StoreError};
 
 use super::{
     Bodies, DOCUMENT_WIDTH,
-    admission::{Length, Permit},
+    admission::Permit,
     data::{Data, Received, UploadedShards},
     hashed::hashed,
     inline_max,
-    intake::{BodyRoom, Intake},
+    intake::{Intake, IntakeUnit},
     reupload::{UploadPlan, Uploader},
     source::{UploadSource, stream_of},
 };
-
-/// Stripes of one request in memory at most: one coming in, one being encoded, one on its way, and
-/// their parity.
-const STRIPES_IN_MEMORY: usize = 4;
-
-/// Bytes of a long body that wait for its hash, usually: the slowest of what is done with them.
-const HASHED_BYTES: usize = 2 << 20;
 
 impl Bodies {
     /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
@@ -52,20 +45,18 @@ impl Bodies {
         }
         let inline_width = self.width(key, u64::MAX);
         let inline_max = inline_max(inline_width);
-        let room = match length.and_then(|length| usize::try_from(length).ok()) {
-            Some(length) if length <= inline_max => BodyRoom::of_short(length),
-            _ => BodyRoom::of_long(&Geometry::new(
-                inline_width,
-                self.drives.n(),
-                length.unwrap_or(0),
-            )),
+        let unit = match length.and_then(|length| usize::try_from(length).ok()) {
+            Some(length) if length <= inline_max => IntakeUnit::Inline(length),
+            _ => {
+                let shape = Geometry::new(inline_width, self.drives.n(), length.unwrap_or(0));
+                IntakeUnit::Stripe(shape.stripe_bytes() as usize)
+            }
         };
-        // Before the first byte is taken: a request that waits for room holds none.
-        let mut intake = Intake::open(self, &mut body, room, length).await?;
+        let mut intake = Intake::open(self, &mut body, unit, length).await?;
         let pieces = match gather(&mut intake, inline_max).await? {
             BodyHead::More(pieces) => pieces,
             BodyHead::Whole(bytes) => {
-                let permit = intake.into_room().await;
+                let permit = intake.into_permit().await?;
                 let size = bytes.len() as u64;
                 let digest = body.digest();
                 return Ok(Received { data: Data::Inline(bytes), size, digest, permit });
@@ -76,8 +67,8 @@ impl Bodies {
         let source = UploadSource::new(stream_of(pieces), Some(&mut intake));
         let uploader = Uploader { bodies: self, scope, route: &route };
         let uploaded = Box::pin(uploader.upload(plan, source)).await?;
-        let uploaded = uploaded.keeping(intake.take_kept().map(Arc::new));
-        let permit = intake.into_room().await;
+        let uploaded = uploaded.keeping(intake.into_kept().map(Arc::new));
+        let permit = Permit::default();
         let size = uploaded.geometry.size;
         Ok(Received { data: Data::Uploaded(uploaded), size, digest: body.digest(), permit })
     }
@@ -123,20 +114,6 @@ impl Bodies {
             *uploaded.moved.lock() = Some((self.drives.index, moved.clone()));
         }
         Ok((data, Some(permit)))
-    }
-}
-
-impl BodyRoom {
-    /// The body itself, its shards and their parity.
-    const fn of_short(bytes: usize) -> Self {
-        Self { length: Length::Short, bytes: bytes * 3, coming: bytes }
-    }
-
-    /// Stripes, and what waits for its hash.
-    const fn of_long(shape: &Geometry) -> Self {
-        let stripe = shape.stripe_bytes() as usize;
-        let bytes = stripe * STRIPES_IN_MEMORY + HASHED_BYTES;
-        Self { length: Length::Long, bytes, coming: stripe }
     }
 }
 

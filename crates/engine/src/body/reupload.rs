@@ -15,11 +15,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_erasure::decode_stripe;
 use holdfast_types::{BucketStamp, Geometry, OperationId, VersionId};
 
-use crate::{api::ByteStream, drives::placement::Route, error::StoreError, task};
+use crate::{api::ByteStream, drives::placement::Route, error::StoreError, task, waits::UserHash};
 
 use super::{
     Bodies,
+    admission::MemoryUse,
     data::{KeptBody, UploadedShards},
+    fair_pool::Seniority,
     restore::RestoreSources,
     source::{UploadSource, stream_of},
     stored::{RegisterAt, StoredBody},
@@ -114,6 +116,10 @@ impl Uploader<'_> {
 
     /// Uploads a body again under a new operation id, for the drives that are up now.
     pub(crate) async fn reupload(self, old: &UploadedShards) -> Result<UploadedShards, StoreError> {
+        let bytes = if old.body.is_some() { 0 } else { old.geometry.stripe_bytes() as usize };
+        let admission = &self.bodies.admission;
+        let user = UserHash::current();
+        let _memory = admission.bytes(MemoryUse::Receiving, user, bytes, Seniority::New).await?;
         let replay = self.replay(old);
         let plan = UploadPlan {
             operation: OperationId::draw(self.bodies.drives.random.as_ref()),

@@ -11,6 +11,8 @@ use super::intake::Intake;
 pub(super) struct UploadSource<'s, 'a> {
     /// Bytes that were received earlier: from memory, or read back from the drives.
     replay: Option<ByteStream>,
+    /// Whether `replay` reads from the drives, and so needs memory.
+    reads_back: bool,
     client: Option<&'s mut Intake<'a>>,
     has_client_ended: bool,
 }
@@ -18,16 +20,23 @@ pub(super) struct UploadSource<'s, 'a> {
 impl<'s, 'a> UploadSource<'s, 'a> {
     /// `replay`, followed by what `client` still sends.
     pub(super) fn new(replay: ByteStream, client: Option<&'s mut Intake<'a>>) -> Self {
-        Self { replay: Some(replay), has_client_ended: client.is_none(), client }
+        Self { replay: Some(replay), reads_back: false, has_client_ended: client.is_none(), client }
     }
 
     /// The next bytes, or `None` at the end. Safe to cancel.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
         if let Some(replay) = &mut self.replay {
-            match replay.next().await {
-                Some(chunk) => return chunk.map(Some),
-                None => self.replay = None,
+            let mut charged = self.client.as_mut().filter(|_| self.reads_back);
+            if let Some(client) = &mut charged {
+                client.cover_stripe().await?;
             }
+            if let Some(chunk) = replay.next().await.transpose()? {
+                if let Some(client) = charged {
+                    client.note_read_back(chunk.len());
+                }
+                return Ok(Some(chunk));
+            }
+            self.replay = None;
         }
         let (Some(client), false) = (&mut self.client, self.has_client_ended) else {
             return Ok(None);
@@ -42,10 +51,10 @@ impl<'s, 'a> UploadSource<'s, 'a> {
         self.replay.is_none() && self.has_client_ended
     }
 
-    /// Takes back the memory that a pausing client gave up, before its bytes are encoded.
-    pub(super) async fn resume(&mut self) {
+    /// Returns the memory of `bytes` that were encoded.
+    pub(super) fn release(&mut self, bytes: usize) {
         if let Some(client) = &mut self.client {
-            client.resume().await;
+            client.release(bytes);
         }
     }
 
@@ -60,6 +69,7 @@ impl<'s, 'a> UploadSource<'s, 'a> {
 
     /// Restarts at the first byte. `taken` yields the bytes that were taken so far.
     pub(super) fn rewind(&mut self, taken: ByteStream) {
+        self.reads_back = true;
         self.replay = Some(match self.replay.take() {
             Some(rest) => taken.chain(rest).boxed(),
             None => taken,

@@ -24,7 +24,11 @@ use crate::{
 };
 
 use super::{
-    Bodies, data::UploadedShards, incoming::IncomingBody, lease::UploadLease, source::UploadSource,
+    Bodies,
+    data::UploadedShards,
+    incoming::{EncodedStripe, IncomingBody},
+    lease::UploadLease,
+    source::UploadSource,
 };
 
 /// The stream to one node, with the shards it carries.
@@ -131,11 +135,12 @@ impl BodyUpload {
         let mut body = IncomingBody::new(self.geometry, self.salts.clone());
         let clock = self.drives().clock.clone();
         let stop = Notify::new();
-        let mut blocks: Option<Vec<Bytes>> = None;
+        let admission = self.bodies.admission.clone();
+        let mut stripe: Option<EncodedStripe> = None;
         loop {
             let has_come = Notify::new();
             let sending = async {
-                let lost = self.send_stripe(blocks.as_deref()).await;
+                let lost = self.send_stripe(stripe.take()).await;
                 let sent_at = clock.monotonic_micros();
                 tokio::select! {
                     biased;
@@ -145,23 +150,24 @@ impl BodyUpload {
                 (lost, sent_at)
             };
             let coming = async {
-                let coming = body.next_blocks(source, &stop).await;
+                let coming = body.next_blocks(&admission, source, &stop).await;
                 has_come.notify_one();
                 (coming, clock.monotonic_micros())
             };
             let ((lost, sent_at), (coming, came_at)) = tokio::join!(sending, coming);
             // Only what the drives took longer than the client is a wait for them.
             waits::waited(sent_at.saturating_sub(came_at), || self.late_drives(lost.iter()));
-            blocks = coming?;
-            if blocks.is_none() {
+            stripe = coming?;
+            if stripe.is_none() {
                 return Ok(body.size());
             }
         }
     }
 
-    /// Sends a stripe, if there is one. Returns the shards that were lost.
-    async fn send_stripe(&mut self, blocks: Option<&[Bytes]>) -> Vec<u8> {
-        let Some(blocks) = blocks else { return Vec::new() };
+    /// Sends a stripe, if there is one. Returns the shards that were lost. The stripe's memory is
+    /// released here, because the next stripe may be waiting for it.
+    async fn send_stripe(&mut self, stripe: Option<EncodedStripe>) -> Vec<u8> {
+        let Some(EncodedStripe { blocks, .. }) = &stripe else { return Vec::new() };
         let need = self.needed();
         let began = self.drives().clock.monotonic_micros();
         let failures_before = self.failures.len();

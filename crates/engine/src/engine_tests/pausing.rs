@@ -9,7 +9,7 @@ use super::{World, get, open, put};
 use crate::{
     Knobs, StoreError,
     api::{ObjectRead, PutObject, Wanted},
-    body::admission::Length,
+    body::admission::MemoryUse,
     testing::{MemoryNode, body_from, bucket_stamp, cluster_with, pattern},
 };
 
@@ -47,7 +47,7 @@ async fn who_pauses_goes_on_and_holds_nothing_meanwhile() {
     world.put("k", &old).await.unwrap();
     let (mut got, mut read) = begin(&world, "k").await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let all = world.engine.store.admission.bytes(Length::Long, usize::MAX).await;
+    let all = world.engine.store.admission.ask(MemoryUse::StreamedRead, usize::MAX).await;
     assert!(all.is_ok(), "a client that pauses holds room for bodies");
     drop(all);
     world.put("k", &pattern(2, 100)).await.unwrap();

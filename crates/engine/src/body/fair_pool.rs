@@ -1,0 +1,284 @@
+//! A limited resource that users share. Those who wait for it are served in turns.
+//!
+//! A user gets more only while it holds at most [`HELD_PER_FREE`] times what would stay free. One
+//! user alone can so take about three quarters, and the next one does not have to wait.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use holdfast_types::limits;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::{wait_queue::Crowded, waits::UserHash};
+
+const HELD_PER_FREE: usize = 3;
+
+/// How far a request has come. A user's started requests are served before its new ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Seniority {
+    /// It is in the middle of its body, and waits as long as it takes.
+    Started,
+    /// It is refused if the queue is full or the wait is too long.
+    New,
+}
+
+/// A position in a user's queue.
+type QueueTicket = (Seniority, u64);
+
+/// The resource and its queue.
+#[derive(Debug)]
+pub(super) struct FairPool {
+    capacity: usize,
+    waiting_max: usize,
+    ledger: Mutex<PoolLedger>,
+}
+
+#[derive(Debug, Default)]
+struct PoolLedger {
+    free: usize,
+    /// Only users that hold something.
+    held: BTreeMap<UserHash, usize>,
+    /// Only users that wait, in the order of their turns.
+    turns: VecDeque<UserQueue>,
+    tickets: u64,
+}
+
+#[derive(Debug)]
+struct UserQueue {
+    user: UserHash,
+    requests: BTreeMap<QueueTicket, (usize, oneshot::Sender<()>)>,
+}
+
+/// A part of a pool, returned when this is dropped.
+#[derive(Debug)]
+pub(super) struct PoolGrant {
+    pool: Arc<FairPool>,
+    user: UserHash,
+    amount: usize,
+    /// Set while the request may still be in the queue.
+    ticket: Option<QueueTicket>,
+}
+
+impl FairPool {
+    pub(super) fn new(capacity: usize, waiting_max: usize) -> Arc<Self> {
+        assert!(capacity > 0, "a pool has something to grant");
+        let ledger = Mutex::new(PoolLedger { free: capacity, ..PoolLedger::default() });
+        Arc::new(Self { capacity, waiting_max, ledger })
+    }
+
+    /// Takes `amount` if that needs no waiting.
+    pub(super) fn try_take(self: &Arc<Self>, user: UserHash, amount: usize) -> Option<PoolGrant> {
+        let is_taken = self.ledger.lock().try_take(user, amount);
+        is_taken.then(|| PoolGrant { pool: self.clone(), user, amount, ticket: None })
+    }
+
+    /// Waits for `amount`, or for the whole pool if that is less. Safe to cancel.
+    pub(super) async fn take(
+        self: &Arc<Self>,
+        user: UserHash,
+        amount: usize,
+        seniority: Seniority,
+    ) -> Result<PoolGrant, Crowded> {
+        let amount = amount.min(self.capacity);
+        if let Some(grant) = self.try_take(user, amount) {
+            return Ok(grant);
+        }
+        let (sender, served) = oneshot::channel();
+        let ticket = self.enqueue(user, amount, seniority, sender)?;
+        let mut grant = PoolGrant { pool: self.clone(), user, amount, ticket: Some(ticket) };
+        let served = match seniority {
+            Seniority::Started => Ok(served.await),
+            Seniority::New => tokio::time::timeout(limits::ADMISSION_WAIT, served).await,
+        };
+        served.map_err(|_| Crowded::Late)?.expect("only its grant withdraws a request");
+        grant.ticket = None;
+        Ok(grant)
+    }
+
+    fn enqueue(
+        &self,
+        user: UserHash,
+        amount: usize,
+        seniority: Seniority,
+        sender: oneshot::Sender<()>,
+    ) -> Result<QueueTicket, Crowded> {
+        let mut ledger = self.ledger.lock();
+        let waiting: usize = ledger.turns.iter().map(|queue| queue.requests.len()).sum();
+        let is_full = seniority == Seniority::New && waiting >= self.waiting_max;
+        ledger.tickets += 1;
+        let ticket = (seniority, ledger.tickets);
+        match ledger.turn_of(user) {
+            Some(_) if is_full => return Err(Crowded::Full),
+            Some(turn) => {
+                ledger.turns[turn].requests.insert(ticket, (amount, sender));
+            }
+            // A queue that other users have filled still takes this user's first request.
+            None => {
+                let requests = BTreeMap::from([(ticket, (amount, sender))]);
+                ledger.turns.push_back(UserQueue { user, requests });
+            }
+        }
+        ledger.serve();
+        Ok(ticket)
+    }
+
+    pub(super) fn taken(&self) -> usize {
+        self.capacity - self.ledger.lock().free
+    }
+}
+
+impl PoolLedger {
+    fn turn_of(&self, user: UserHash) -> Option<usize> {
+        self.turns.iter().position(|queue| queue.user == user)
+    }
+
+    /// Whether a user waits that holds nothing. Users that hold something then get no more, so
+    /// that their small requests cannot starve its large one.
+    fn has_starved_user(&self) -> bool {
+        self.turns.iter().any(|queue| !self.held.contains_key(&queue.user))
+    }
+
+    fn allows(&self, user: UserHash, amount: usize, has_starved_user: bool) -> bool {
+        let Some(left) = self.free.checked_sub(amount) else { return false };
+        let held = self.held.get(&user);
+        held.is_none_or(|held| !has_starved_user && *held <= left.saturating_mul(HELD_PER_FREE))
+    }
+
+    fn try_take(&mut self, user: UserHash, amount: usize) -> bool {
+        if amount == 0 {
+            return true;
+        }
+        if self.turn_of(user).is_some() || !self.allows(user, amount, self.has_starved_user()) {
+            return false;
+        }
+        self.charge(user, amount);
+        true
+    }
+
+    fn charge(&mut self, user: UserHash, amount: usize) {
+        self.free -= amount;
+        *self.held.entry(user).or_default() += amount;
+    }
+
+    fn release(&mut self, user: UserHash, amount: usize) {
+        self.free += amount;
+        let held = self.held.get_mut(&user).expect("the user was charged");
+        *held -= amount;
+        if *held == 0 {
+            self.held.remove(&user);
+        }
+    }
+
+    /// Removes a request from the queue. Returns false if it has been served.
+    fn withdraw(&mut self, user: UserHash, ticket: QueueTicket) -> bool {
+        let Some(turn) = self.turn_of(user) else { return false };
+        let was_waiting = self.turns[turn].requests.remove(&ticket).is_some();
+        if self.turns[turn].requests.is_empty() {
+            self.turns.remove(turn);
+        }
+        was_waiting
+    }
+
+    /// Grants requests while any fits. A user that was served goes to the back.
+    fn serve(&mut self) {
+        while let Some(turn) = self.next_turn() {
+            let mut queue = self.turns.remove(turn).expect("it was just found");
+            let (_, (amount, sender)) = queue.requests.pop_first().expect("no queue is empty");
+            self.charge(queue.user, amount);
+            // If the request was just cancelled, its grant returns the amount.
+            let _ = sender.send(());
+            if !queue.requests.is_empty() {
+                self.turns.push_back(queue);
+            }
+        }
+    }
+
+    fn next_turn(&self) -> Option<usize> {
+        let has_starved_user = self.has_starved_user();
+        self.turns.iter().position(|queue| {
+            let first = queue.requests.values().next();
+            first.is_some_and(|(amount, _)| self.allows(queue.user, *amount, has_starved_user))
+        })
+    }
+}
+
+impl PoolGrant {
+    pub(super) const fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Grows to at least `amount` if that needs no waiting.
+    pub(super) fn try_grow_to(&mut self, amount: usize) -> bool {
+        if amount > self.amount && self.pool.ledger.lock().try_take(self.user, amount - self.amount)
+        {
+            self.amount = amount;
+        }
+        self.amount >= amount
+    }
+
+    /// Whether a request waits for this grant's pool.
+    pub(super) fn is_contested(&self) -> bool {
+        !self.pool.ledger.lock().turns.is_empty()
+    }
+}
+
+impl Drop for PoolGrant {
+    fn drop(&mut self) {
+        if self.amount == 0 {
+            return;
+        }
+        let mut ledger = self.pool.ledger.lock();
+        let was_waiting = self.ticket.is_some_and(|ticket| ledger.withdraw(self.user, ticket));
+        if !was_waiting {
+            ledger.release(self.user, self.amount);
+        }
+        ledger.serve();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, future::join_all};
+
+    use super::*;
+
+    #[test]
+    fn one_user_leaves_a_share_for_the_next() {
+        let pool = FairPool::new(100, 0);
+        let held: Vec<_> = std::iter::from_fn(|| pool.try_take(UserHash::of("a"), 1)).collect();
+        assert_eq!(held.len(), 75);
+        assert!(pool.try_take(UserHash::of("b"), 25).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn users_take_turns_and_started_requests_go_first() {
+        let pool = &FairPool::new(1, 10);
+        let order = &Mutex::new(Vec::new());
+        let all = pool.try_take(UserHash::of("a"), 1);
+        let requests = ["a1", "a2", "a3", "b1", "b2"].map(|name| async move {
+            let seniority = if name == "a3" { Seniority::Started } else { Seniority::New };
+            let _grant = pool.take(UserHash::of(&name[..1]), 1, seniority).await.unwrap();
+            order.lock().push(name);
+        });
+        futures::join!(join_all(requests), async { drop(all) });
+        assert_eq!(*order.lock(), ["a3", "b1", "a1", "b2", "a2"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_and_cancelled_requests_hold_nothing() {
+        let pool = FairPool::new(10, 1);
+        let take = |name| pool.take(UserHash::of(name), 99, Seniority::New);
+        let all = take("a").await.unwrap();
+        let mut waiting = Box::pin(take("a"));
+        assert!(waiting.as_mut().now_or_never().is_none() && all.is_contested());
+        assert_eq!(take("a").await.unwrap_err(), Crowded::Full);
+        assert_eq!(take("b").await.unwrap_err(), Crowded::Late);
+        drop(all);
+        assert_eq!(pool.taken(), 10);
+        drop(waiting);
+        assert_eq!(pool.taken(), 0);
+    }
+}

@@ -1,0 +1,100 @@
+"""Unfinished uploads hold up neither reads nor other users' uploads."""
+
+import contextlib
+import os
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
+
+import pytest
+from harness import client, shared
+
+MIB = 1 << 20
+BODY = os.urandom(4 * MIB)
+
+
+@pytest.fixture
+def node():
+    with shared(1, 4, env={"HOLDFAST_MEMORY": "256MiB", "HOLDFAST_REQUESTS": "1024"}) as cluster:
+        cluster.s3().create_bucket(Bucket="bkt")
+        cluster.s3().put_object(Bucket="bkt", Key="model", Body=BODY)
+        yield cluster
+
+
+@contextlib.contextmanager
+def slow_uploads(s3, count, size, first_bytes):
+    """Uploads that send `first_bytes`, and then just enough not to count as stalled."""
+    unsent = {}
+    done = threading.Event()
+
+    def send():
+        for connection, left in unsent.items():
+            with contextlib.suppress(OSError):
+                unsent[connection] -= connection.send(bytes(max(left, 1)))
+
+    def trickle():
+        while not done.wait(0.2):
+            send()
+
+    with contextlib.ExitStack() as stack:
+        for n in range(count):
+            url = urlsplit(s3.generate_presigned_url("put_object", {"Bucket": "bkt", "Key": f"slow/{n}"}))
+            connection = stack.enter_context(socket.create_connection((url.hostname, url.port)))
+            head = f"PUT {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Length: {size}\r\n\r\n"
+            connection.sendall(head.encode())
+            connection.setblocking(False)
+            unsent[connection] = first_bytes
+        send()
+        thread = threading.Thread(target=trickle)
+        thread.start()
+        stack.callback(thread.join)
+        stack.callback(done.set)
+        yield list(unsent)
+
+
+def is_unanswered(connection):
+    try:
+        connection.recv(1)
+    except BlockingIOError:
+        return True
+    return False
+
+
+def write_and_read(s3):
+    for size in (1000, 100_000, len(BODY)):
+        s3.put_object(Bucket="bkt", Key="new", Body=BODY[:size])
+        assert s3.get_object(Bucket="bkt", Key="new")["Body"].read() == BODY[:size]
+
+
+@pytest.mark.parametrize(("size", "first_bytes"), [(256 * MIB, MIB), (128_000, 100_000)])
+def test_slow_uploads_block_neither_reads_nor_another_user(node, size, first_bytes):
+    """The uploads want more memory than the node has. The others finish before the queue times out."""
+    secret = node.ask("user", "add", "batch", "--policy", "readwrite")["secret_key"]
+    batch = client(node.endpoints[0], "batch", secret)
+    with slow_uploads(batch, 200, size, first_bytes) as uploads:
+        assert batch.get_object(Bucket="bkt", Key="model")["Body"].read() == BODY
+        write_and_read(node.s3())
+        # On a busy machine, the few that have a reservation may count as stalled.
+        assert sum(map(is_unanswered, uploads)) > 170
+
+
+def test_bytes_that_have_not_arrived_take_no_memory(node):
+    with slow_uploads(node.s3(), 50, 256 * MIB, 1000) as uploads:
+        write_and_read(node.s3())
+        assert all(map(is_unanswered, uploads))
+
+
+@pytest.mark.long
+def test_more_copies_than_fit_in_memory_all_finish():
+    with shared(1, 16, env={"HOLDFAST_MEMORY": "256MiB"}) as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="bkt")
+
+        def copy(n):
+            s3.put_object(Bucket="bkt", Key=f"put/{n}", Body=BODY)
+            s3.copy_object(Bucket="bkt", Key=f"copy/{n}", CopySource=f"bkt/put/{n}")
+            return s3.get_object(Bucket="bkt", Key=f"copy/{n}")["Body"].read() == BODY
+
+        with ThreadPoolExecutor(40) as pool:
+            assert all(pool.map(copy, range(40)))
