@@ -131,6 +131,18 @@ impl SitePeer {
         Ok(Self { client: connect(site, &destination)?, state, keys })
     }
 
+    /// A peer that uses only one of the other site's URLs.
+    pub(super) async fn at(
+        site: &LocalSite,
+        state: Arc<SiteState>,
+        url: &str,
+    ) -> Result<Self, StoreError> {
+        let mut destination = destination::of(site, &state).await?;
+        destination.endpoints = vec![url.to_owned()];
+        let keys = SealingKeys::of_secret(destination.secret_key.as_bytes());
+        Ok(Self { client: connect(site, &destination)?, state, keys })
+    }
+
     /// Exchanges the roles, follows the other site's, and returns it.
     pub(super) async fn hello(&self, site: &LocalSite) -> Result<ClusterRole, StoreError> {
         let reply = self.greet(site, losses::report(site, &self.state).await?).await?;
