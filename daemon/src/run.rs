@@ -6,6 +6,7 @@
 mod asked_buckets;
 mod gateway;
 mod minio_import;
+mod minio_source;
 mod opening;
 mod provisioning;
 mod readiness;

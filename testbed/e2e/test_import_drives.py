@@ -272,3 +272,88 @@ def test_the_import_at_startup_continues_after_a_trial_with_one_bucket(start, fo
     daemon.stop()
     wait_ready(node.start(), node.port)
     assert versions(node.s3) == expected
+
+
+def add_object(folder):
+    shutil.copytree(folder / "old/d1/plain/d0", folder / "old/d1/plain/later")
+
+
+def test_a_start_says_finished_only_about_the_drives_as_they_are(start, folder):
+    expected = unpack("single", folder)
+    old = folder / "old/d1"
+    (folder / "empty/.minio.sys").mkdir(parents=True)
+    shutil.copy(old / ".minio.sys/format.json", folder / "empty/.minio.sys")
+    node = ComposeNode(start, folder)
+
+    def serves(source, message):
+        daemon = node.start(node.env | {"HOLDFAST_IMPORT_FROM": str(source)})
+        wait_ready(daemon, node.port)
+        found = versions(node.s3)
+        daemon.stop()
+        log = daemon.output().rpartition("starting holdfastd")[2]
+        assert message in log
+        assert ("MinIO is finished" in log) == (source == old)
+        return found
+
+    assert serves(folder / "empty", "nothing was imported") == []
+    assert serves(old, "importing MinIO's data") == expected
+    assert serves(old, "checking that") == expected
+    add_object(folder)
+    shutil.rmtree(old / ".minio.sys/config/iam/users/anna")
+    daemon = node.start()
+    assert daemon.ended() == 1 and "differs in bucket plain, users or policies" in daemon.output()
+    assert serves(folder / "absent", "cannot check whether") == expected
+
+
+def test_a_pass_after_finish_names_changes_and_restores_nothing(cluster, folder, step):
+    unpack("single", folder)
+    step("run")
+    step("finish")
+    s3 = cluster.s3()
+    s3.delete_object(Bucket="plain", Key="d0")
+    assert changes(step("run")) == {}
+    add_object(folder)
+    for name in ("run", "finish"):
+        [(_, message)] = problems(step(name, code=1))
+        assert "has changed since" in message
+    s3.delete_bucket(Bucket="unused")
+    cluster.adminctl("user", "disable", "anna")
+    assert "name it with --bucket" in str(problems(step("run", code=1)))
+    assert error_of(s3.head_bucket, Bucket="unused") == "404"
+    step("run", "--bucket", "unused")
+    assert step("run", code=1)["identities_changed"] == 0
+    assert error_of(client(cluster.endpoints[0], "anna", "anna-secret").list_buckets) == "InvalidAccessKeyId"
+    assert error_of(s3.head_object, Bucket="plain", Key="d0") == "404"
+
+
+def test_a_bucket_is_tied_to_its_source_only_by_a_copy(folder, step):
+    unpack("pools", folder)
+    (folder / "old").rename(folder / "wrong")
+    unpack("single", folder)
+    for path in folder.glob("wrong/*/.minio.sys/buckets/history/.metadata.bin/xl.meta"):
+        path.write_bytes(b"")
+    scope = ["--bucket", "history"]
+    assert changes(step("run", *scope, drives=["wrong"], code=1)) == {}
+    assert "nothing was copied" in warnings(step("run", *scope))
+    assert "not from this source" in str(problems(step("run", *scope, drives=["wrong"], code=1)))
+    assert step("finish", *scope)["finished"] == ["history"]
+
+
+@needs_minio
+@pytest.mark.long("CI checks parity on recorded drives")
+def test_an_etag_that_is_not_an_md5_needs_parity_or_a_generated_form(cluster, folder, step):
+    etags = {"uuid": "0123456789ab4def8123456789abcdef", "suffix": "a" * 32 + "-1", "other": "b" * 32}
+
+    def set_etag(request, **_):
+        request.headers["x-minio-source-etag"] = etags[request.url.rsplit("/", 1)[1]]
+
+    with running_minio(folder, volumes=["old/d{1...4}"], **SETTINGS) as minio:
+        minio.s3.create_bucket(Bucket="opaque")
+        minio.s3.meta.events.register("before-sign.s3.PutObject", set_etag)
+        for key in etags:
+            minio.s3.put_object(Bucket="opaque", Key=key, Body=key.encode() * 300_000)
+    assert dict(problems(step("run", drives=["old/d{1...2}"], code=1))).keys() == {"other"}
+    assert "not its MD5" in warnings(step("run"))
+    for key, etag in etags.items():
+        copy = cluster.s3().get_object(Bucket="opaque", Key=key)
+        assert copy["ETag"] == f'"{etag}"' and copy["Body"].read() == key.encode() * 300_000

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
 use holdfast_minio_drives::{
-    MinioBucketSettings, MinioDrives, MinioError, MinioKey, MinioKeyWalk, MinioVersion,
+    MinioBody, MinioBucketSettings, MinioDrives, MinioError, MinioKey, MinioKeyWalk, MinioVersion,
 };
 use holdfast_placement::notation::expand;
 use holdfast_remote::{
@@ -170,15 +170,7 @@ impl VersionOnDrives {
     }
 
     pub(super) async fn digest(&self, range: &Range<u64>) -> Result<[u8; 16], CallError> {
-        let body = self.stored.read(range.clone());
-        blocking(move || {
-            let mut md5 = Md5::new();
-            for chunk in body {
-                md5.update(chunk.map_err(unreadable)?);
-            }
-            Ok(md5.finalize().into())
-        })
-        .await
+        digest_body(self.stored.read(range.clone())).await
     }
 
     fn chunks(&self, range: &Range<u64>) -> impl Stream<Item = Result<Bytes, MinioError>> + use<> {
@@ -188,6 +180,17 @@ impl VersionOnDrives {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn digest_body(body: MinioBody) -> Result<[u8; 16], CallError> {
+    blocking(move || {
+        let mut md5 = Md5::new();
+        for chunk in body {
+            md5.update(chunk.map_err(unreadable)?);
+        }
+        Ok(md5.finalize().into())
+    })
+    .await
+}
+
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     holdfast_blocking::spawn(work).await.expect("the reader of drives does not panic")
 }

@@ -7,6 +7,7 @@
 //! | `server`, `source`, `destination` | the requests to each side |
 //! | `drives` | the drives of a stopped MinIO in place of a server |
 //! | `identity` | whether the source is the one of earlier passes |
+//! | `finished` | whether the source has changed since `finish` |
 //! | `keys`, `settings`, `users` | one pass over each of these |
 //! | `listing`, `lookup`, `order` | both sides' versions of each key |
 //! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
@@ -28,6 +29,7 @@ mod details;
 mod documents;
 mod drives;
 mod encoded_words;
+mod finished;
 mod identity;
 mod inspect;
 mod key_file;
@@ -51,7 +53,7 @@ mod unknown;
 mod users;
 mod visible;
 
-use std::cell::OnceCell;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use holdfast_minio_drives::{MinioDrives, MinioError};
 use holdfast_remote::s3::{
@@ -66,6 +68,7 @@ use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
     drives::{DRIVES_SCHEME, open_drives, report_unread, unreadable},
+    finished::{RecordedImport, is_cut_over, read_fingerprint},
     key_file::{KeyLine, read_key_file},
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
@@ -132,11 +135,16 @@ pub(crate) async fn run(
         is_verify,
         report,
     };
+    // They are read first, so that they include no change that the verification has missed.
+    let fingerprints = match command {
+        ImportCommand::Finish { force: false, .. } => job.read_fingerprints().await?,
+        _ => BTreeMap::new(),
+    };
     if !matches!(command, ImportCommand::Finish { force: true, .. }) {
         job.pass().await?;
     }
     if matches!(command, ImportCommand::Finish { .. }) && job.report.is_clean() {
-        job.finish().await?;
+        job.finish(&fingerprints).await?;
     }
     let is_clean = job.report.is_clean();
     Ok((job.report.close(json)?, is_clean))
@@ -284,7 +292,7 @@ impl ImportJob<'_> {
         Ok(ImportSource::connect(http, &user).await?)
     }
 
-    async fn marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
+    async fn records(&self) -> Result<Vec<RecordedImport>, ClientError> {
         self.admin.view("/_admin/v1/import").await
     }
 
@@ -298,12 +306,14 @@ impl ImportJob<'_> {
 
     /// The marks of the buckets that come from this source.
     async fn own_marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
-        Ok(self.marks().await?.into_iter().filter(|mark| self.is_own(mark)).collect())
+        let marks = self.records().await?.into_iter().map(|record| record.mark);
+        Ok(marks.filter(|mark| self.is_own(mark)).collect())
     }
 
     /// The buckets that this pass handles. `run` creates and marks them.
     async fn open_buckets(&self, source: &ImportSource) -> Result<Vec<String>, ClientError> {
-        let marks = self.marks().await?;
+        let records = self.records().await?;
+        let marks: Vec<_> = records.iter().map(|record| &record.mark).collect();
         let mut named = self.args.buckets.clone();
         if named.is_empty() {
             let message = "the source returned AccessDenied for the list of its buckets; allow \
@@ -318,24 +328,32 @@ impl ImportJob<'_> {
         named.dedup();
         // After the cut-over, `verify` must not succeed by comparing nothing.
         let skips_finished = !self.is_verify || marks.iter().any(|mark| self.is_open(mark));
+        let adds_buckets = !self.args.buckets.is_empty()
+            || !marks.iter().any(|mark| self.is_own(mark) && is_cut_over(mark));
         let mut open = Vec::new();
         for bucket in named {
             let subject = FindingSubject::bucket(&bucket);
-            match marks.iter().find(|mark| mark.bucket == bucket) {
-                Some(mark) if !self.is_own(mark) => {
-                    let message =
-                        format!("its import is from {}, not from this source", mark.source);
-                    self.report.problem(subject, &message);
+            match records.iter().find(|record| record.mark.bucket == bucket) {
+                Some(RecordedImport { mark, .. }) if !self.is_own(mark) => {
+                    match self.take_over(source, mark).await {
+                        Ok(()) => open.push(bucket),
+                        Err(error) => self.report.problem(subject, &error.to_string()),
+                    }
                 }
-                Some(mark) if mark.is_finished && skips_finished => {
-                    self.report.warn(subject, "skipped, because its import is finished");
+                Some(record) if record.mark.is_finished && skips_finished => {
+                    record.check(self.drives.as_ref(), &self.report).await;
                 }
-                Some(mark) => match self.resume(source, mark).await {
+                Some(record) => match self.resume(source, &record.mark).await {
                     Ok(()) => open.push(bucket),
                     Err(error) => self.report.problem(subject, &error.to_string()),
                 },
                 None if source.catalog.lacks(&bucket) => {
                     self.report.problem(subject, "the source does not list this bucket");
+                }
+                None if !adds_buckets => {
+                    let message = "it was deleted here or is new at the source, and the import is \
+                                   finished; to import it, name it with --bucket";
+                    self.report.problem(subject, message);
                 }
                 None => match self.start(source, &bucket).await {
                     Ok(()) => open.push(bucket),
@@ -370,6 +388,28 @@ impl ImportJob<'_> {
             PassMode::Verify => "it has not been imported",
         };
         Err(ClientError::Import(problem.to_owned()))
+    }
+
+    /// Starts the import of a bucket into which another source's passes have copied nothing.
+    async fn take_over(
+        &self,
+        source: &ImportSource,
+        mark: &ImportMarkView,
+    ) -> Result<(), ClientError> {
+        let name = mark.bucket.as_str();
+        let bucket = DestinationBucket { http: &self.destination, name };
+        if mark.is_finished
+            || source.catalog.lacks(name)
+            || ListingCursor::new(&bucket, "").next_row().await?.is_some()
+        {
+            let message = format!("its import is from {}, not from this source", mark.source);
+            return Err(ClientError::Import(message));
+        }
+        self.start(source, name).await?;
+        let message =
+            format!("this source replaces {}, from which nothing was copied", mark.source);
+        self.report.warn(FindingSubject::bucket(name), &message);
+        Ok(())
     }
 
     /// Checks that a marked bucket still has the same source. `run` records what is new about it.
@@ -432,9 +472,8 @@ impl ImportJob<'_> {
             self.report.warn(FindingSubject::default(), message);
             return Ok(());
         }
-        let is_in_progress = !buckets.is_empty()
-            || marks.is_empty()
-            || marks.iter().any(|mark| mark.has_pending_users);
+        // A bucket that is imported after the cut-over must not bring back removed users.
+        let is_in_progress = self.is_verify || !marks.iter().any(is_cut_over);
         let starts = marks.iter().map(|mark| mark.started_micros);
         let access_key = variable(ACCESS_KEY);
         let pass = UsersPass {
@@ -511,8 +550,18 @@ impl ImportJob<'_> {
         Some(size)
     }
 
+    /// The state on the drives of each bucket that `finish` would open.
+    async fn read_fingerprints(&self) -> Result<BTreeMap<String, String>, ClientError> {
+        let mut hashes = BTreeMap::new();
+        let Some(drives) = &self.drives else { return Ok(hashes) };
+        for mark in self.own_marks().await?.iter().filter(|mark| self.is_open(mark)) {
+            hashes.insert(mark.bucket.clone(), read_fingerprint(drives, &mark.bucket).await.hash);
+        }
+        Ok(hashes)
+    }
+
     /// Opens the buckets to clients.
-    async fn finish(&self) -> Result<(), ClientError> {
+    async fn finish(&self, fingerprints: &BTreeMap<String, String>) -> Result<(), ClientError> {
         let marks = self.own_marks().await?;
         let named = &self.args.buckets;
         let unknown = named.iter().find(|name| !marks.iter().any(|mark| mark.bucket == **name));
@@ -526,6 +575,7 @@ impl ImportJob<'_> {
         {
             let mut query = vec![("bucket", mark.bucket.as_str())];
             query.extend((!ends_users).then_some(("users", "pending")));
+            query.extend(fingerprints.get(&mark.bucket).map(|it| ("fingerprint", it.as_str())));
             self.admin.post("/_admin/v1/import/finish", &query).await?;
             self.report.note_finished(&mark.bucket);
         }

@@ -252,11 +252,18 @@ impl<'a> ObjectPass<'a> {
         if placed.version.is_delete_marker {
             return self.destination.put_marker(placed).await;
         }
-        if transfer.run().await? == TransferOutcome::EtagMismatch {
-            let message = "the source's ETag does not match its content, which may be corrupt; \
-                           it was copied as two reads returned it";
-            self.report.warn(subject, message);
-        }
+        let message = match transfer.run().await? {
+            TransferOutcome::Checked => return Ok(()),
+            TransferOutcome::EtagMismatch => {
+                "the source's ETag does not match its content, which may be corrupt; it was copied \
+                 as two reads returned it"
+            }
+            TransferOutcome::OpaqueEtag => {
+                "its ETag is not its MD5, as with MinIO's --no-compat; it was verified only with \
+                 the checksums of its blocks and any parity"
+            }
+        };
+        self.report.warn(subject, message);
         Ok(())
     }
 

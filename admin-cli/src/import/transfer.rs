@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_minio_drives::{MinioParity, MinioVersion};
 use holdfast_remote::s3::{CallBody, CallError, retrying};
 use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX};
 use md5::{Digest as _, Md5};
@@ -14,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     destination::{DestinationBucket, PlacedVersion},
+    drives::{blocking, digest_body},
     source::SourceBucket,
     unknown::UnknownKind,
 };
@@ -30,6 +32,8 @@ pub(super) enum TransferOutcome {
     Checked,
     /// Two reads were equal, but the ETag that should match them does not.
     EtagMismatch,
+    /// The ETag is not a checksum of the body, so only the checksums on the drives were used.
+    OpaqueEtag,
 }
 
 pub(super) struct BodyTransfer<'a> {
@@ -71,22 +75,25 @@ impl BodyTransfer<'_> {
         Ok(make_etag(&parts, &version.etag))
     }
 
-    fn outcome(&self, is_as_expected: bool) -> Result<TransferOutcome, CallError> {
-        let message = "the source returns different bytes on each read; repeat the pass";
-        match is_as_expected {
-            true => Ok(TransferOutcome::Checked),
-            false if self.requires_etag_match => Err(CallError::Invalid(message.to_owned())),
-            // Only the ETag shows that intact blocks belong to this object.
-            false
-                if self.source.on_drives.is_some()
-                    && !self.source.acceptable.contains(&UnknownKind::Content) =>
-            {
-                let message =
-                    "its data does not match its ETag; --accept-unknown content imports it";
-                Err(CallError::Invalid(message.to_owned()))
-            }
-            false => Ok(TransferOutcome::EtagMismatch),
+    async fn outcome(&self, is_as_expected: bool) -> Result<TransferOutcome, CallError> {
+        if is_as_expected {
+            return Ok(TransferOutcome::Checked);
         }
+        if self.requires_etag_match {
+            let message = "the source returns different bytes on each read; repeat the pass";
+            return Err(CallError::Invalid(message.to_owned()));
+        }
+        let version = self.placed.version;
+        let Some(on_drives) = &version.on_drives else { return Ok(TransferOutcome::EtagMismatch) };
+        let outcome = check_on_drives(&on_drives.stored, &version.etag).await?;
+        if outcome == TransferOutcome::EtagMismatch
+            && !self.source.acceptable.contains(&UnknownKind::Content)
+        {
+            let message = "its data does not match its ETag, and no parity confirms it; add any \
+                           missing drives, or import it with --accept-unknown content";
+            return Err(CallError::Invalid(message.to_owned()));
+        }
+        Ok(outcome)
     }
 
     async fn in_one_piece(&self) -> Result<TransferOutcome, CallError> {
@@ -102,7 +109,7 @@ impl BodyTransfer<'_> {
             }
         }
         let md5 = self.source.digest(version, &(0..version.size)).await?;
-        let outcome = self.outcome(rejected.is_none_or(|of_etag| of_etag == md5))?;
+        let outcome = self.outcome(rejected.is_none_or(|of_etag| of_etag == md5)).await?;
         retrying(|| self.put(md5, false)).await?;
         Ok(outcome)
     }
@@ -132,7 +139,7 @@ impl BodyTransfer<'_> {
             if has_md5_etag && has_md5s && !make_etag(&parts, &version.etag) {
                 parts = self.put_parts(&upload, &ranges, true).await?;
             }
-            let outcome = self.outcome(!has_md5_etag || make_etag(&parts, &version.etag))?;
+            let outcome = self.outcome(!has_md5_etag || make_etag(&parts, &version.etag)).await?;
             let etags: Vec<String> = parts.into_iter().map(|(etag, _)| etag).collect();
             let is_completed =
                 self.destination.complete_upload(self.placed, &upload, &etags).await?;
@@ -196,6 +203,30 @@ impl BodyTransfer<'_> {
         let md5 = md5.or_else(|| md5_in(&etag));
         Ok((etag, md5))
     }
+}
+
+/// Checks a body that does not match its ETag. The checksum of a block is not enough, because it
+/// does not show that the block belongs at this place of this object.
+async fn check_on_drives(stored: &MinioVersion, etag: &str) -> Result<TransferOutcome, CallError> {
+    // When MinIO moves an object to another pool, it computes the ETag from the compressed parts.
+    let mut parts = Vec::new();
+    for body in stored.compressed_parts() {
+        parts.push((String::new(), Some(digest_body(body).await?)));
+    }
+    if !parts.is_empty() && make_etag(&parts, etag) {
+        return Ok(TransferOutcome::Checked);
+    }
+    let stored = stored.clone();
+    Ok(match blocking(move || stored.check_parity()).await {
+        MinioParity::Agrees => TransferOutcome::OpaqueEtag,
+        MinioParity::Missing if may_be_random(etag) => TransferOutcome::OpaqueEtag,
+        _ => TransferOutcome::EtagMismatch,
+    })
+}
+
+/// With `--no-compat`, MinIO uses a version 4 UUID or, in older releases, random bytes and `-1`.
+fn may_be_random(etag: &str) -> bool {
+    part_count(etag) == Some(1) || md5_in(etag).is_some_and(|it| it[6] >> 4 == 4 && it[8] >> 6 == 2)
 }
 
 fn part_count(etag: &str) -> Option<usize> {

@@ -36,6 +36,18 @@ const IDENTITY: &str = "import-identity";
 /// The setting of a bucket that was finished before the users were.
 const PENDING_USERS: &str = "import-pending-users";
 
+/// The setting with a hash of the source's bucket as it was when the import was finished.
+const FINGERPRINT: &str = "import-fingerprint";
+
+/// An entry of `GET import`.
+#[derive(serde::Serialize)]
+pub(crate) struct FingerprintedMark {
+    #[serde(flatten)]
+    mark: ImportMarkView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<String>,
+}
+
 type SettingTexts = BTreeMap<String, String>;
 
 /// The buckets that are being imported, or were.
@@ -44,11 +56,22 @@ type SettingTexts = BTreeMap<String, String>;
 /// When the buckets cannot be read.
 #[dyn_async]
 pub async fn import_marks(store: &dyn ObjectStore) -> Result<Vec<ImportMarkView>, StoreError> {
+    Ok(list_marks(store).await?.into_iter().map(|entry| entry.mark).collect())
+}
+
+pub(crate) async fn list_marks(
+    store: &dyn ObjectStore,
+) -> Result<Vec<FingerprintedMark>, StoreError> {
     let mut marks = Vec::new();
     for bucket in bucket_names(store).await? {
         match store.newest_settings(&bucket).await {
             Err(StoreError::NoSuchBucket { .. }) => {}
-            settings => marks.extend(mark_of(&bucket, &settings?.texts)),
+            settings => {
+                let settings = settings?;
+                let fingerprint = settings.texts.get(FINGERPRINT).cloned();
+                let mark = mark_of(&bucket, &settings.texts);
+                marks.extend(mark.map(|mark| FingerprintedMark { mark, fingerprint }));
+            }
         }
     }
     Ok(marks)
@@ -87,6 +110,7 @@ pub(crate) async fn start(
 ) -> AdminResult<()> {
     // A node of a lower level would ignore the mark, and drop foreign version IDs.
     admin.store.require_level(ClusterLevel::POOLS, "an import").await?;
+    change_source_if_empty(admin, bucket, source).await?;
     let mark = format!("{} {source}", admin.clock.wall_micros());
     let identity = identity.map(|it| serde_json::to_string(&it).expect("it has only plain values"));
     let set = |texts: &mut SettingTexts| {
@@ -112,6 +136,32 @@ pub(crate) async fn start(
         admin.store.configure(bucket, &unset).await?;
     }
     Ok(checked?)
+}
+
+/// A bucket is tied to its source only once something has been copied.
+async fn change_source_if_empty(
+    admin: &Admin,
+    bucket: &str,
+    source: &str,
+) -> Result<(), StoreError> {
+    let mark = mark_of(bucket, &admin.store.newest_settings(bucket).await?.texts);
+    let Some(mark) = mark.filter(|it| !it.is_finished && it.source != source) else {
+        return Ok(());
+    };
+    let list = ListObjects { bucket: bucket.to_owned(), limit: 1, ..ListObjects::default() };
+    let page = admin.store.list_versions(ListVersions { list, after_version: None }).await?;
+    if !page.versions.is_empty() || page.next.is_some() {
+        return Ok(());
+    }
+    let edit = |texts: &mut SettingTexts| {
+        if mark_of(bucket, texts).as_ref() == Some(&mark) {
+            // The start time stays, because it separates imported users from older ones.
+            texts.insert(IMPORTING.to_owned(), format!("{} {source}", mark.started_micros));
+            texts.remove(IDENTITY);
+        }
+        Ok(())
+    };
+    admin.store.configure(bucket, &edit).await
 }
 
 /// Whether a bucket is being imported from `source`. Fails if it has any other mark.
@@ -143,11 +193,13 @@ pub(crate) async fn finish(
     admin: &Admin,
     bucket: &str,
     has_pending_users: bool,
+    fingerprint: Option<&str>,
 ) -> AdminResult<()> {
     let edit = |texts: &mut SettingTexts| {
         let mark = texts.remove(IMPORTING).or_else(|| texts.remove(IMPORTED));
         let message = format!("{bucket} is not being imported");
         texts.insert(IMPORTED.to_owned(), mark.ok_or(StoreError::InvalidBucketState { message })?);
+        texts.extend(fingerprint.map(|hash| (FINGERPRINT.to_owned(), hash.to_owned())));
         texts.remove(PENDING_USERS);
         texts.extend(has_pending_users.then(|| (PENDING_USERS.to_owned(), "true".to_owned())));
         Ok(())

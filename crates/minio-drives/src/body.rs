@@ -34,6 +34,17 @@ pub(crate) struct ShardFile {
     pub(crate) inline_offset: Option<u64>,
 }
 
+/// What the spare shards say about a version, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MinioParity {
+    /// Every block has a spare shard, and all of them confirm the data.
+    Agrees,
+    /// Some block has no intact spare shard.
+    Missing,
+    /// Shards with valid checksums contradict each other.
+    Differs,
+}
+
 #[derive(Debug)]
 pub(crate) struct ShardFiles {
     pub(crate) coding: XlCoding,
@@ -59,17 +70,11 @@ impl ShardFiles {
         part: &XlPart,
         read: impl Fn(&PathBuf, u64) -> io::Result<T>,
     ) -> Result<Vec<Option<T>>, MinioError> {
-        let XlCoding { data_dir, data_shards, parity_shards, .. } = self.coding;
-        let part_file = format!("{}/part.{}", format_id(data_dir), part.number);
+        let XlCoding { data_shards, parity_shards, .. } = self.coding;
         let mut results = vec![None; data_shards + parity_shards];
         let mut failures = vec![format!("too few intact shards, of which it needs {data_shards}")];
         for shard in &self.shards {
-            let part_path = shard.directory.join(&part_file);
-            // The inline shard of an overwritten version `null` can stay behind.
-            let (path, offset) = match shard.inline_offset.filter(|_| !part_path.exists()) {
-                Some(offset) => (shard.directory.join(METADATA_FILE), offset),
-                None => (part_path, 0),
-            };
+            let (path, offset) = self.locate(shard, part);
             match read(&path, offset) {
                 Ok(result) => results[shard.index] = Some(result),
                 Err(error) => failures.push(format!("{}: {error}", path.display())),
@@ -79,6 +84,53 @@ impl ShardFiles {
             }
         }
         Err(MinioError::Unreadable(failures.join("; ")))
+    }
+
+    /// The file with a shard of a part, and the shard's offset in it.
+    fn locate(&self, shard: &ShardFile, part: &XlPart) -> (PathBuf, u64) {
+        let part_file = format!("{}/part.{}", format_id(self.coding.data_dir), part.number);
+        let part_path = shard.directory.join(part_file);
+        // The inline shard of an overwritten version `null` can stay behind.
+        match shard.inline_offset.filter(|_| !part_path.exists()) {
+            Some(offset) => (shard.directory.join(METADATA_FILE), offset),
+            None => (part_path, 0),
+        }
+    }
+
+    pub(crate) fn check_parity(&self) -> MinioParity {
+        let XlCoding { data_shards, parity_shards, block_bytes, .. } = self.coding;
+        let Ok(code) = ReedSolomon::new(data_shards, parity_shards) else {
+            return MinioParity::Missing;
+        };
+        let mut worst = MinioParity::Agrees;
+        for part in &self.coding.parts {
+            for block in 0..part.stored_bytes.div_ceil(block_bytes) {
+                worst = worst.max(self.check_block(&code, part, block));
+            }
+        }
+        worst
+    }
+
+    fn check_block(&self, code: &ReedSolomon, part: &XlPart, block: u64) -> MinioParity {
+        let XlCoding { data_shards, parity_shards, block_bytes, .. } = self.coding;
+        let offset = block * (HASH_BYTES as u64 + block_bytes.div_ceil(data_shards as u64));
+        let length = (part.stored_bytes - block * block_bytes).min(block_bytes) as usize;
+        let mut shards: Vec<Option<Vec<u8>>> = vec![None; data_shards + parity_shards];
+        for shard in &self.shards {
+            let (path, start) = self.locate(shard, part);
+            let read =
+                |file: File| read_verified(&file, start + offset, length.div_ceil(data_shards));
+            shards[shard.index] = File::open(path).and_then(read).ok();
+        }
+        if shards.iter().flatten().count() <= data_shards || code.reconstruct(&mut shards).is_err()
+        {
+            return MinioParity::Missing;
+        }
+        let shards: Vec<Vec<u8>> = shards.into_iter().flatten().collect();
+        match code.verify(&shards) {
+            Ok(true) => MinioParity::Agrees,
+            _ => MinioParity::Differs,
+        }
     }
 }
 
@@ -108,6 +160,15 @@ impl MinioBody {
             start += part.plain_bytes;
         }
         Self { parts }
+    }
+
+    /// One part, without decompression.
+    pub(crate) fn as_stored(files: &Arc<ShardFiles>, part: XlPart) -> Self {
+        let block = Cursor::default();
+        let stored = StoredPart { files: files.clone(), part, next_block: 0, block, code: None };
+        let slice =
+            PartSlice { reader: Box::new(stored), skip_bytes: 0, left_bytes: part.stored_bytes };
+        Self { parts: [slice].into() }
     }
 }
 

@@ -9,10 +9,12 @@
 //! | `walk` | the keys of a bucket, in order |
 //! | `versions` | the versions of a key on which enough drives agree |
 //! | `body` | the bytes of a version |
+//! | `fingerprint` | hashes that show later changes |
 //! | `xl_meta`, `msgpack` | one drive's metadata of a key |
 
 mod body;
 mod buckets;
+mod fingerprint;
 mod identities;
 mod layout;
 mod msgpack;
@@ -22,8 +24,9 @@ mod versions;
 mod walk;
 mod xl_meta;
 
-pub use body::MinioBody;
+pub use body::{MinioBody, MinioParity};
 pub use buckets::MinioBucketSettings;
+pub use fingerprint::MinioFingerprint;
 pub use identities::MinioIdentities;
 pub use layout::MinioDrives;
 pub use versions::{MinioKey, MinioVersion};

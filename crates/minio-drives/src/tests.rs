@@ -173,6 +173,59 @@ fn the_inline_shard_of_an_overwritten_version_is_ignored() {
     assert!(body(&found.versions[0]).unwrap() == pattern(0..(1 << 20) + 77));
 }
 
+/// Format 1.2 has the same maps, oldest first, in one array and without headers.
+#[test]
+fn format_1_2_gives_the_same_versions() {
+    let recorded = RecordedDrives::unpack("single");
+    let drives = recorded.open("").unwrap();
+    let bodies = || Vec::from_iter(drives.key("history", "doc").versions.iter().map(body));
+    let before = (bodies(), MinioFingerprint::of_bucket(&drives, "history"));
+    let path = recorded.path("d1/history/doc/xl.meta");
+    let mut file = with_block(&fs::read(&path).unwrap(), |block| {
+        let mut rest = &block[3..];
+        let mut maps = Vec::new();
+        while msgpack::take_binary(&mut rest).is_ok() {
+            maps.insert(0, msgpack::take_binary(&mut rest).unwrap());
+        }
+        assert_eq!(maps.len(), 4);
+        [b"\x81\xa8Versions\x94".to_vec(), maps.concat()].concat()
+    });
+    file[6] = 2;
+    rewrite(&path, &file);
+    assert!((bodies(), MinioFingerprint::of_bucket(&drives, "history")) == before);
+    file[40] ^= 1;
+    rewrite(&path, &file);
+    assert!(drives.key("history", "doc").problems[0].1.to_string().contains("checksum mismatch"));
+}
+
+#[test]
+fn parity_finds_a_misplaced_shard() {
+    let recorded = RecordedDrives::unpack("pools");
+    let check = |names: &str| {
+        recorded.open(names).unwrap().key("plain", "blocks").versions[0].check_parity()
+    };
+    assert_eq!(check(""), MinioParity::Agrees);
+    assert_eq!(check("a1 a2 a5 a6 b1 b2"), MinioParity::Missing);
+    let part = |at: usize| {
+        let entries = fs::read_dir(&recorded.copies("plain/blocks")[at]).unwrap();
+        entries.map(|it| it.unwrap().path().join("part.1")).find(|it| it.exists()).unwrap()
+    };
+    fs::copy(part(0), part(1)).unwrap();
+    assert_eq!(check(""), MinioParity::Differs);
+}
+
+#[test]
+fn fingerprints_change_with_tags_but_not_with_missing_drives() {
+    let recorded = RecordedDrives::unpack("pools");
+    let read = |names: &str| MinioFingerprint::of_bucket(&recorded.open(names).unwrap(), "plain");
+    let before = read("");
+    assert_eq!(read("a1 a2 a5 a6 b1 b2"), before);
+    for file in recorded.copies("plain/headers/xl.meta") {
+        replace(&file, b"a=b%20c", b"z");
+    }
+    assert_ne!(read(""), before);
+}
+
 #[test]
 fn the_newest_pool_wins() {
     let recorded = RecordedDrives::unpack("pools");

@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     MinioBody, MinioDrives, MinioError, SYSTEM_BUCKET,
-    body::{ShardFile, ShardFiles},
+    body::{MinioParity, ShardFile, ShardFiles},
     layout::{MinioSet, is_absent},
     xl_meta::{self, METADATA_FILE, XlIdentity, XlVersion, format_id},
 };
@@ -35,7 +35,7 @@ pub struct MinioKey {
 }
 
 /// A version or delete marker.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct MinioVersion {
     /// A UUID or `null`.
     pub id: String,
@@ -68,6 +68,21 @@ impl MinioVersion {
     #[must_use]
     pub fn read(&self, range: Range<u64>) -> MinioBody {
         self.files.as_ref().map(|files| MinioBody::new(files, range)).unwrap_or_default()
+    }
+
+    /// Each part as it is stored; none if the version is not compressed.
+    #[must_use]
+    pub fn compressed_parts(&self) -> Vec<MinioBody> {
+        let Some(files) = self.files.as_ref().filter(|it| it.coding.is_compressed) else {
+            return Vec::new();
+        };
+        files.coding.parts.iter().map(|part| MinioBody::as_stored(files, *part)).collect()
+    }
+
+    /// Reads all shards, and compares those that a read uses with the others.
+    #[must_use]
+    pub fn check_parity(&self) -> MinioParity {
+        self.files.as_deref().map_or(MinioParity::Missing, ShardFiles::check_parity)
     }
 }
 

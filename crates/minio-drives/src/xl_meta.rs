@@ -66,12 +66,23 @@ pub(crate) struct XlVersion {
 /// `slot` is the position of the file's drive in its set.
 pub(crate) fn parse(file: &[u8], slot: usize) -> Result<Vec<XlVersion>, MinioError> {
     let rest = file.strip_prefix(b"XL2 ").ok_or_else(|| MinioError::malformed("file header"))?;
-    let mut rest = rest.strip_prefix(&[1, 0, 3, 0]).ok_or_else(other_release)?;
+    let Some((&[1, 0, minor @ (2 | 3), 0], mut rest)) = rest.split_first_chunk::<4>() else {
+        return Err(other_release());
+    };
     let mut block = take_binary(&mut rest)?;
     if take(&mut rest)?.as_u64() != Some(xxh64(block, 0) & u64::from(u32::MAX)) {
         return Err(MinioError::Unreadable("checksum mismatch".to_owned()));
     }
     let inline = inline_offsets(file, rest);
+    if minor == 2 {
+        let map = take(&mut block)?;
+        let ValueRef::Array(list) = field(&map, "Versions") else {
+            return Err(MinioError::malformed("Versions"));
+        };
+        // This format appends new versions, so the last of those with equal times is the newest.
+        let versions = list.iter().rev().map(|entry| parse_version(entry, &inline, slot));
+        return versions.filter_map(Result::transpose).collect();
+    }
     // The headers of versions differ between releases, and only repeat what follows them.
     let _header_version = take(&mut block)?;
     if !matches!(take(&mut block)?.as_u64(), Some(1..=3)) {
@@ -132,12 +143,16 @@ fn parse_version(
     } else {
         None
     };
+    // The first builds with inline shards named them after the data directory.
+    let offset_of = |name: u128| inline.get(format_id(name).as_bytes()).copied();
+    let data_dir = coding.as_ref().map(|coding| coding.data_dir).filter(|dir| *dir != 0);
+    let inline_offset = offset_of(id).or_else(|| offset_of(data_dir?));
     Ok(Some(XlVersion {
         identity: XlIdentity { modified_nanos: number(map, "MTime", 0..=u64::MAX)?, id, coding },
         metadata: pairs(field(map, "MetaUsr")),
         obstacle,
         shard_index,
-        inline_offset: inline.get(format_id(id).as_bytes()).copied(),
+        inline_offset,
     }))
 }
 

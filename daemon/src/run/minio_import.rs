@@ -13,10 +13,14 @@ use tokio::{
     process::Command,
 };
 
-use super::{Process, Running};
+use super::{
+    Process, Running,
+    minio_source::{MinioSourceState, find_deployment},
+};
 use crate::{failure::FatalError, ldap};
 
-/// It exists once the import is finished, and contains the setting's value.
+/// It exists once the import is finished, and contains a [`MinioSourceState`] as JSON. Earlier
+/// releases stored the setting's value, and check only that it exists.
 const FINISHED_DOCUMENT: &str = "minio-import";
 
 /// The time between two checks for an operator's `finish`.
@@ -35,22 +39,79 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
     let store = &running.engine.store;
     let absent = OperationId::NIL;
     let document = store.document(FINISHED_DOCUMENT, absent).await.map_err(store_failure)?;
-    if !matches!(document, Document::Changed(..)) {
-        if stage(running).await? != ImportStage::Finished {
-            import(process, running, drives).await?;
-        }
-        Box::pin(check_ldap_users(process, running)).await;
-        let recording = store.replace_document(FINISHED_DOCUMENT, absent, drives.clone().into());
-        recording.await.map_err(store_failure)?;
+    if let Document::Changed(_, record) = document {
+        return check_source(drives, &record).await;
     }
-    tracing::info!("the import from MinIO is finished; HOLDFAST_IMPORT_FROM can be removed");
+    let Some(deployment) = find_deployment(drives).await.transpose() else {
+        tracing::warn!(
+            "nothing was imported, because MinIO has no buckets or users in {drives}; check that \
+             HOLDFAST_IMPORT_FROM names the right volume"
+        );
+        return Ok(());
+    };
+    let deployment = deployment.as_deref().ok();
+    if stage(running, deployment).await? != ImportStage::Finished {
+        import(process, running, drives, deployment).await?;
+    } else if deployment.is_some() && !run_step(process, "plan", drives).await? {
+        return Err(changed_source(drives, "the log above has the differences"));
+    }
+    Box::pin(check_ldap_users(process, running)).await;
+    let state = MinioSourceState::read(drives).await;
+    let record = serde_json::to_vec(&state.as_ref().ok()).expect("it has only plain values");
+    let recording = store.replace_document(FINISHED_DOCUMENT, absent, record.into());
+    recording.await.map_err(store_failure)?;
+    match state {
+        Ok(_) => log_finished(),
+        Err(why) => log_unchecked(drives, &why),
+    }
     Ok(())
 }
 
-async fn import(process: &Process, running: &Running, drives: &str) -> Result<(), FatalError> {
+/// Fails if MinIO was used after the import. Serving the copy would hide newer objects and
+/// revocations, and importing again would undo what was changed here.
+async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
+    let Ok(imported) = serde_json::from_slice::<MinioSourceState>(record) else {
+        log_unchecked(drives, "its state was not recorded");
+        return Ok(());
+    };
+    tracing::info!("checking that MinIO's data in {drives} has not changed since its import");
+    match MinioSourceState::read(drives).await.map(|now| now.describe_change(&imported)) {
+        Ok(None) => log_finished(),
+        Ok(Some(change)) => return Err(changed_source(drives, &change)),
+        Err(why) => log_unchecked(drives, &why),
+    }
+    Ok(())
+}
+
+fn log_finished() {
+    tracing::info!("the import from MinIO is finished; HOLDFAST_IMPORT_FROM can be removed");
+}
+
+fn log_unchecked(drives: &str, why: &str) {
+    let why = why.replace('\n', "; ");
+    tracing::warn!(
+        "cannot check whether {drives} has changed since the import: {why}; run `adminctl import \
+         verify --drives` before you delete MinIO's data, and remove HOLDFAST_IMPORT_FROM"
+    );
+}
+
+fn changed_source(drives: &str, change: &str) -> FatalError {
+    FatalError::new(
+        format!("MinIO's data in {drives} is not what was imported: {change}"),
+        "keep MinIO's drives. To import them as they are now, start with a new, empty data volume. \
+         To serve this node's data without the changes, remove HOLDFAST_IMPORT_FROM",
+    )
+}
+
+async fn import(
+    process: &Process,
+    running: &Running,
+    drives: &str,
+    deployment: Option<&str>,
+) -> Result<(), FatalError> {
     tracing::info!("importing MinIO's data from {drives}; clients get 503 until that is finished");
     let has_copied = run_step(process, "run", drives).await?;
-    let reached = stage(running).await?;
+    let reached = stage(running, deployment).await?;
     if has_copied || reached != ImportStage::NotStarted {
         forget_provisioning(process, running).await?;
     }
@@ -73,7 +134,7 @@ async fn import(process: &Process, running: &Running, drives: &str) -> Result<()
         "the import from MinIO is incomplete, so the node is not ready. Fix the problems above and \
          restart it, or accept them with `adminctl import finish --force {source}`"
     );
-    while let ImportStage::Importing { .. } = stage(running).await? {
+    while let ImportStage::Importing { .. } = stage(running, deployment).await? {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
@@ -102,9 +163,13 @@ async fn check_ldap_users(process: &Process, running: &Running) {
     }
 }
 
-async fn stage(running: &Running) -> Result<ImportStage, FatalError> {
+/// If the drives do not show their `deployment`, the marks of any drives count.
+async fn stage(running: &Running, deployment: Option<&str>) -> Result<ImportStage, FatalError> {
     let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
-    marks.retain(|mark| mark.source.starts_with("drives:"));
+    marks.retain(|mark| match deployment {
+        Some(_) => mark.identity.deployment_id.as_deref() == deployment,
+        None => mark.source.starts_with("drives:"),
+    });
     // After `finish --bucket`, the users and the other buckets are still to be imported.
     Ok(match marks.iter().find(|mark| !mark.is_finished || mark.has_pending_users) {
         Some(mark) => ImportStage::Importing { source: mark.source.clone() },

@@ -115,6 +115,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
+            "minio-drives",
             "jobs",
             "services",
             "settings",

@@ -2,11 +2,11 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET import` | an `ImportMarkView` for each bucket that is or was imported |
+//! | `GET import` | a `FingerprintedMark` for each bucket that is or was imported |
 //! | `GET import/versions?bucket=&prefix=&key-marker=&version-marker=` | an `ImportedPage` |
 //! | `POST import/check?bucket=&file=&dialect=` | why a bucket or setting is refused, or `null` |
 //! | `POST import/start?bucket=&source=&identity=` | marks an empty bucket as importing |
-//! | `POST import/finish?bucket=&users=pending` | opens it to clients, and closes it to imports |
+//! | `POST import/finish?bucket=&users=pending&fingerprint=` | opens it to clients |
 
 use bytes::Bytes;
 use holdfast_engine::api::{ListObjects, ListVersions};
@@ -32,7 +32,7 @@ pub(super) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     let admit = || admin.replay_guard.admit_request(request, request.parameter("ticket"));
     match (request.method, path) {
-        (&Method::GET, "import") => Ok(json(&import::import_marks(&*admin.store).await?)),
+        (&Method::GET, "import") => Ok(json(&import::list_marks(&*admin.store).await?)),
         (&Method::GET, "import/versions") => {
             Ok(json(&import::versions(admin, listing(request)?).await?))
         }
@@ -49,7 +49,9 @@ pub(super) async fn answer(
         (&Method::POST, "import/finish") => {
             let bucket = request.required("bucket")?;
             admit().await?;
-            import::finish(admin, bucket, request.value("users") == "pending").await?;
+            let has_pending_users = request.value("users") == "pending";
+            import::finish(admin, bucket, has_pending_users, request.parameter("fingerprint"))
+                .await?;
             Ok(response::text(format!("the import of {bucket} is finished")))
         }
         _ => Err(not_implemented("this method on an admin API path")),

@@ -1,0 +1,58 @@
+//! Checks whether MinIO's drives still have what they had when a bucket's import was finished.
+//! The copy cannot show that, because clients may have changed it since.
+
+use holdfast_minio_drives::{MinioDrives, MinioFingerprint};
+use holdfast_types::view::ImportMarkView;
+use serde::Deserialize;
+
+use super::{
+    drives::blocking,
+    report::{FindingSubject, ImportReport},
+};
+
+/// An entry of `GET import`.
+#[derive(Deserialize)]
+pub(super) struct RecordedImport {
+    #[serde(flatten)]
+    pub(super) mark: ImportMarkView,
+    /// Only a `finish --drives` that has verified the bucket records one.
+    fingerprint: Option<String>,
+}
+
+impl RecordedImport {
+    /// Reports a finished bucket, to which no pass can write.
+    pub(super) async fn check(&self, drives: Option<&MinioDrives>, report: &ImportReport) {
+        let subject = FindingSubject::bucket(&self.mark.bucket);
+        let unknown = "skipped, because its import is finished; later changes at the source are \
+                       not copied, and `verify --bucket NAME` lists them";
+        let Some(drives) = drives else { return report.warn(subject, unknown) };
+        let now = read_fingerprint(drives, &self.mark.bucket).await;
+        let change = match &self.fingerprint {
+            Some(hash) if *hash == now.hash => {
+                let message = "skipped, because its import is finished and the source is unchanged";
+                return report.warn(subject, message);
+            }
+            Some(_) => "has changed since this bucket was finished",
+            None if now.newest_nanos / 1_000 > self.mark.started_micros => {
+                "was written to after the import of this finished bucket began"
+            }
+            None => return report.warn(subject, unknown),
+        };
+        let message = format!(
+            "the source {change}, so keep its drives. `verify --bucket NAME` lists the \
+             differences; copy them with a client, or delete the bucket here and import it again"
+        );
+        report.problem(subject, &message);
+    }
+}
+
+/// Whether a `finish` without `--bucket` has ended the import that has this mark.
+pub(super) const fn is_cut_over(mark: &ImportMarkView) -> bool {
+    mark.is_finished && !mark.has_pending_users
+}
+
+pub(super) async fn read_fingerprint(drives: &MinioDrives, bucket: &str) -> MinioFingerprint {
+    let drives = drives.clone();
+    let bucket = bucket.to_owned();
+    blocking(move || MinioFingerprint::of_bucket(&drives, &bucket)).await
+}
