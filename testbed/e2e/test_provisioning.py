@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+from pathlib import Path
 
 import pytest
 import urllib3
@@ -25,16 +26,27 @@ class SingleNode:
         self.url = f"http://127.0.0.1:{self.port}"
         self.s3 = client(self.url, *KEYS.values())
         self.daemon = None
+        self.binary = BIN / "holdfastd"
 
     def launch(self, **env):
         if self.daemon:
             self.daemon.stop(signal.SIGKILL)
         addresses = [f"--address=127.0.0.1:{self.port}", "--console-address=off"]
-        self.daemon = self.start_daemon("server", *addresses, "--allow-root-disk", "data", env=KEYS | env)
+        self.daemon = self.start_daemon(
+            "server", *addresses, "--allow-root-disk", "data", env=KEYS | env, binary=self.binary
+        )
         return self.daemon
 
     def restart(self, **env):
         wait_ready(self.launch(**env), self.port)
+
+    def restart_with(self, text, **env):
+        self.file.write_text(text)
+        self.restart(HOLDFAST_PROVISION_FILE=str(self.file), **env)
+
+    def wait_skipped(self, *changes):
+        for change in changes:
+            until(f"{change} should be reported", lambda it=change: f"skipped `{it}`" in self.daemon.output())
 
     def adminctl(self, *args, check=True, **env):
         return run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | KEYS | env, check=check)
@@ -165,13 +177,13 @@ def test_each_version_of_the_file_is_applied_once_at_startup(node):
     assert node.put("backup", "password-1", "assets") == "AccessDenied"
     assert node.s3.head_object(Bucket="backups", Key="key")["ObjectLockMode"] == "GOVERNANCE"
 
-    # A new secret is a new version, and a node with the old one does not undo it.
+    # A new secret is a change, and so is going back to an earlier one.
     for password in ("password-2", "password-1"):
         node.restart(**env, BACKUP_PASSWORD=password)
-        assert node.put("backup", "password-2", "backups") is None
+        assert node.put("backup", password, "backups") is None
 
     # A version from adminctl counts too, also after the cluster secret is rotated.
-    assert node.apply(MANUAL + "# edited", BACKUP_PASSWORD="password-2") == []
+    assert node.apply(MANUAL + "# edited", BACKUP_PASSWORD="password-2") == ["user backup: set the secret key"]
     env["HOLDFAST_CLUSTER_SECRET"] = "b" * 32
     node.restart(HOLDFAST_CLUSTER_SECRET="b" * 32, HOLDFAST_CLUSTER_SECRET_OLD="a" * 32)
     node.adminctl("user", "remove", "backup")
@@ -179,6 +191,87 @@ def test_each_version_of_the_file_is_applied_once_at_startup(node):
     assert node.put("backup", "password-2", "backups") == "InvalidAccessKeyId"
     assert "user backup: create" in node.apply(MANUAL, BACKUP_PASSWORD="password-1")
     assert "password-" not in node.daemon.output()
+
+
+TEAM = """
+buckets: [{name: work, quota: 500GiB}, {name: web, policy: download}]
+users:
+- {accessKey: ann, secretKey: from-the-file, policy: [readwrite]}
+- {accessKey: bob, secretKey: from-the-file, policy: [readwrite]}
+groups: [{name: staff, members: [ann, bob]}]
+svcaccts: [{accessKey: robot, secretKey: from-the-file, user: ann}]
+"""
+REVOKED = [
+    "bucket web: set policy",
+    "user ann: set the secret key",
+    "user ann: attach readwrite",
+    "user bob: create",
+    "access key robot: create for ann",
+]
+
+
+def revoke(node):
+    node.s3.delete_bucket_policy(Bucket="web")
+    node.adminctl("user", "remove", "bob")
+    node.adminctl("accesskey", "remove", "robot")
+    node.apply("users: [{accessKey: ann, secretKey: rotated-by-hand, policy: []}]")
+
+
+def test_an_edit_applies_only_its_fields_and_can_be_reverted(node):
+    node.restart_with(TEAM)
+    revoke(node)
+    drift = node.apply(TEAM, "--dry-run")
+    node.restart_with(
+        TEAM.replace("500GiB", "1.5Ti").replace("readwrite", "readwrite, readonly"), HOLDFAST_MEMORY="0.5Gi"
+    )
+    node.wait_skipped(*REVOKED)
+    assert set(node.apply(TEAM, "--dry-run")) == {*drift, "bucket work: set quota", "user ann: detach readonly"}
+    assert node.put("ann", "rotated-by-hand", "work") == "AccessDenied"
+    node.restart_with(TEAM)
+    assert node.apply(TEAM, "--dry-run") == drift
+
+
+def test_the_first_application_keeps_passwords_and_deny_policies(node, folder):
+    node.restart()
+    deny = {"Effect": "Deny", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::work/*"}
+    (folder / "deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+    (folder / "password").write_text("chosen-by-ann")
+    node.adminctl("policy", "set", "frozen", folder / "deny.json")
+    node.adminctl("user", "add", "ann", "--password-file", folder / "password", "--policy", "frozen")
+    text = TEAM + "policies: [{name: frozen, statements: [{actions: ['s3:GetObject'], resources: ['arn:aws:s3:::*']}]}]"
+    for version in (text, text.replace("[readwrite]", "[readwrite, readonly]")):
+        node.restart_with(version)
+        assert [node.put("ann", "chosen-by-ann", bucket) for bucket in ("web", "work")] == [None, "AccessDenied"]
+    node.wait_skipped("user ann: set the secret key", "user ann: detach frozen", "policy frozen: replace")
+
+
+@pytest.mark.long("it needs the previous release")
+@pytest.mark.parametrize("comment", ["", "# edited during the upgrade"])
+def test_an_upgrade_keeps_revocations(node, comment):
+    if "HOLDFAST_RELEASED_BIN" not in os.environ:
+        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+    node.binary = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+    node.restart_with(TEAM)
+    revoke(node)
+    drift = node.apply(TEAM, "--dry-run")
+    edited = TEAM.replace("users:", "users:\n- {accessKey: eve, secretKey: from-the-file}")
+    node.binary = BIN / "holdfastd"
+    for text in (TEAM + comment, edited):
+        node.restart_with(text)
+        assert node.apply(text, "--dry-run") == drift
+
+
+@pytest.mark.long("it restarts the nodes of a cluster; the Rust tests cover more sequences")
+def test_a_node_with_a_stale_file_undoes_nothing(folder):
+    file = folder / "provision.yaml"
+    file.write_text(TEAM)
+    closed = TEAM.replace("download", "none")
+    with shared(3, 1, env={"HOLDFAST_PROVISION_FILE": str(file)}) as cluster:
+        for number, text, status in [(1, closed, 403), (2, TEAM, 403), (1, TEAM, 200)]:
+            file.write_text(text)
+            cluster.fault("kill-node", number)
+            cluster.start(number)
+            assert urllib3.request("GET", f"{cluster.endpoints[number - 1]}/web").status == status
 
 
 def test_a_mistake_stops_only_a_cluster_that_is_not_in_use(node):

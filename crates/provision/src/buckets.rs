@@ -1,10 +1,9 @@
 //! The buckets of a provisioning file, and those of `HOLDFAST_DEFAULT_BUCKETS`.
 
-use holdfast_types::amount::parse_bytes;
-
 use crate::{
     manifest::{AnonymousAccess, BucketSpec, Located, SettingSpec},
     settings::{OBJECT_LOCK, REMOVABLE, VERSIONING},
+    size::parse_quantity,
     value::{FileValue, Parsed},
     yaml,
 };
@@ -60,7 +59,7 @@ pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
     if let Some(field) = entry.get("quota") {
         let bytes = match field.text()? {
             "none" => 0,
-            text => parse_bytes(text).map_err(|why| field.error(why))?,
+            text => parse_quantity(text).map_err(|why| field.error(why))?,
         };
         settings.push(field.locate(SettingSpec::Quota(bytes)));
     }

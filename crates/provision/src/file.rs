@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use crate::{
     buckets,
     manifest::{AccessKeySpec, GroupSpec, Manifest, UserSpec},
+    placeholder::is_placeholder,
     policies,
     value::{FileValue, LineError, Parsed, ValueContent},
     yaml,
@@ -128,9 +129,6 @@ fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<
             (sources.file)(&path)
                 .map_err(|error| field.error(format!("cannot read {}: {error}", path.display())))?
         }
-        _ if text.starts_with("${") && text.ends_with('}') => {
-            return Err(field.error("variables are not expanded; write `secretKeyEnv: NAME`"));
-        }
         _ => text.to_owned(),
     };
     // Editors and `echo` add a line ending.
@@ -138,6 +136,12 @@ fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<
     if secret.is_empty() || secret.contains(char::is_control) || secret.trim() != secret {
         let cause = "the secret key must be one non-empty line, without spaces at either end";
         return Err(field.error(cause));
+    }
+    if is_placeholder(secret, name == "secretKey") {
+        return Err(field.error(
+            "the secret key looks like a placeholder, and variables are not expanded; write \
+             `secretKeyEnv: NAME`, and set that variable to the secret key itself",
+        ));
     }
     Ok(Some(SecretText(secret.to_owned())))
 }

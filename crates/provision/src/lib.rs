@@ -11,21 +11,32 @@
 //! | `buckets` | a file's buckets, and the list in `HOLDFAST_DEFAULT_BUCKETS` |
 //! | `policies` | policies as documents, and as the statements of MinIO's Helm chart |
 //! | `settings` | the conversion of bucket settings from aws-cli's JSON to S3's XML |
+//! | `placeholder` | unexpanded variables in place of secrets |
+//! | `size` | sizes with fractions and Kubernetes units |
+//! | `fields` | a manifest as names and hashes |
+//! | `history` | [`ProvisionHistory`], which finds the changes in a node's file |
 //! | `value` | values that know their line, and [`LineError`] |
 //! | `yaml` | YAML and JSON text as such values |
 
 mod buckets;
+mod fields;
 mod file;
+mod history;
 mod manifest;
+mod placeholder;
 mod policies;
 mod settings;
+mod size;
 mod value;
 mod yaml;
 
 pub use buckets::parse_default_buckets;
+pub use fields::{FileSection, field};
 pub use file::{SecretSources, parse_file};
+pub use history::{EntryEdits, ProvisionHistory, StartupFile};
 pub use manifest::{
     AccessKeySpec, AnonymousAccess, ApplyReport, BucketSpec, Difference, GroupSpec, Located,
     Manifest, PolicySpec, PolicyText, SettingSpec, UserSpec,
 };
+pub use size::parse_quantity;
 pub use value::LineError;

@@ -61,7 +61,7 @@ fn read_conditions(conditions: &FileValue) -> Parsed<Value> {
     for item in conditions.list()? {
         for (operator, field) in item.map()? {
             let keys = match field.text() {
-                Ok(text) => yaml::parse(&format!("{{{text}}}")),
+                Ok(text) => yaml::parse_within(field, &format!("{{{text}}}")),
                 Err(_) => Ok(field.clone()),
             };
             let keys = keys.map_err(|error| field.error(error.cause))?;

@@ -1,7 +1,11 @@
 //! The values of a file, with their lines. A scalar keeps its exact text, and its field decides
 //! the type, so the password `00123456` and the user `no` are not changed by YAML's guesses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use serde_json::Value;
 
@@ -24,6 +28,8 @@ pub(crate) struct FileValue {
     /// The line of its field name or list item.
     pub(crate) line: usize,
     pub(crate) content: ValueContent,
+    /// The bytes that aliases have copied in the whole file, including its embedded documents.
+    pub(crate) copied_bytes: Rc<Cell<usize>>,
 }
 
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! Builds a [`FileValue`] from the YAML parser's events. JSON is read as YAML.
 
-use std::collections::BTreeMap;
+use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
 use granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
@@ -10,12 +10,23 @@ use crate::value::{FileValue, LineError, Parsed, ValueContent};
 const DEPTH_MAX: usize = 32;
 
 /// The memory for copies of anchored values, which nested aliases multiply.
-const COPIED_BYTES_MAX: usize = 16 << 20;
+const COPIED_BYTES_MAX: usize = 20 << 20;
 
 /// Reads a text with one document.
 pub(crate) fn parse(text: &str) -> Parsed<FileValue> {
+    read(text, 0, Rc::default())
+}
+
+/// Reads the document in a field's text, with the lines and the alias budget of its file.
+pub(crate) fn parse_within(field: &FileValue, text: &str) -> Parsed<FileValue> {
+    // The string usually is a block that starts on the next line.
+    let lines_before = field.line - usize::from(!text.contains('\n'));
+    read(text, lines_before, field.copied_bytes.clone())
+}
+
+fn read(text: &str, lines_before: usize, copied_bytes: Rc<Cell<usize>>) -> Parsed<FileValue> {
     let parser = Parser::new_from_str(text);
-    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), lines_before, copied_bytes };
     let mut root = None;
     while let Some(document) = reader.next_value(0)? {
         match document.content {
@@ -30,7 +41,8 @@ pub(crate) fn parse(text: &str) -> Parsed<FileValue> {
 struct YamlReader<'t> {
     parser: Parser<'t, StrInput<'t>>,
     anchors: BTreeMap<usize, FileValue>,
-    copied_bytes: usize,
+    lines_before: usize,
+    copied_bytes: Rc<Cell<usize>>,
 }
 
 impl<'t> YamlReader<'t> {
@@ -38,12 +50,14 @@ impl<'t> YamlReader<'t> {
     fn next_start(&mut self) -> Parsed<Option<(Event<'t>, usize)>> {
         for result in self.parser.by_ref() {
             let (event, span) = result.map_err(|error| LineError {
-                line: error.marker().line(),
+                line: self.lines_before + error.marker().line(),
                 cause: format!("invalid YAML: {}", error.info()),
             })?;
             match event {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
-                _ if event.is_node() => return Ok(Some((event, span.start.line()))),
+                _ if event.is_node() => {
+                    return Ok(Some((event, self.lines_before + span.start.line())));
+                }
                 _ => {}
             }
         }
@@ -76,7 +90,7 @@ impl<'t> YamlReader<'t> {
                 anchored.ok_or_else(|| error("the alias refers to itself"))?.content.clone()
             }
         };
-        let value = FileValue { line, content };
+        let value = FileValue { line, content, copied_bytes: self.copied_bytes.clone() };
         if (event.is_alias() || event.anchor_id().is_some()) && !self.admit_copy(&value, depth) {
             return Err(error("the aliases expand to too much data; write the values out"));
         }
@@ -89,7 +103,8 @@ impl<'t> YamlReader<'t> {
         while let Some(key) = self.next_value(depth)? {
             let name = key.text()?;
             let content = self.next_value(depth)?.map_or(ValueContent::Null, |value| value.content);
-            let value = FileValue { line: key.line, content };
+            let value =
+                FileValue { line: key.line, content, copied_bytes: self.copied_bytes.clone() };
             if let Some(FileValue { line, .. }) = fields.insert(name.to_owned(), value) {
                 return Err(key.error(format!("the field {name:?} is already set in line {line}")));
             }
@@ -106,16 +121,17 @@ impl<'t> YamlReader<'t> {
     }
 
     /// Counts a copy of `value`, and returns whether it is within the limits.
-    fn admit_copy(&mut self, value: &FileValue, depth: usize) -> bool {
-        self.copied_bytes += size_of::<FileValue>() + value.text().map_or(0, str::len);
-        if depth > DEPTH_MAX || self.copied_bytes > COPIED_BYTES_MAX {
+    fn admit_copy(&self, value: &FileValue, depth: usize) -> bool {
+        let bytes = size_of::<FileValue>() + value.text().map_or(0, str::len);
+        self.copied_bytes.set(self.copied_bytes.get() + bytes);
+        if depth > DEPTH_MAX || self.copied_bytes.get() > COPIED_BYTES_MAX {
             return false;
         }
         match &value.content {
             ValueContent::Null | ValueContent::Text(_) => true,
             ValueContent::List(items) => items.iter().all(|item| self.admit_copy(item, depth + 1)),
             ValueContent::Map(fields) => fields.iter().all(|(name, field)| {
-                self.copied_bytes += name.len();
+                self.copied_bytes.set(self.copied_bytes.get() + name.len());
                 self.admit_copy(field, depth + 1)
             }),
         }
@@ -125,11 +141,7 @@ impl<'t> YamlReader<'t> {
 /// A map, which may also be written as a string of JSON.
 pub(crate) fn embedded(value: &FileValue) -> Parsed<FileValue> {
     match value.text() {
-        Ok(text) if text.trim_start().starts_with('{') => {
-            // The string usually is a block that starts on the next line.
-            let lines_before = value.line - usize::from(!text.contains('\n'));
-            parse(&("\n".repeat(lines_before) + text))
-        }
+        Ok(text) if text.trim_start().starts_with('{') => parse_within(value, text),
         _ => Ok(value.clone()),
     }
 }

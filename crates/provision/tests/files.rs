@@ -2,7 +2,9 @@
 
 use std::{io, path::Path};
 
-use holdfast_provision::{LineError, Manifest, SecretSources, parse_default_buckets, parse_file};
+use holdfast_provision::{
+    LineError, Manifest, SecretSources, parse_default_buckets, parse_file, parse_quantity,
+};
 use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -14,6 +16,8 @@ fn parse(text: &str) -> Result<Manifest, LineError> {
         variable: &|name| (name == "PASSWORD").then(|| "sesame-1\n".to_owned()),
         file: &|path| match path.to_str() {
             Some("/etc/store/password") => Ok("sesame-2\r\n".to_owned()),
+            Some("/unexpanded") => Ok("$APP_PASSWORD\n".to_owned()),
+            Some("/generated") => Ok("$x7Kq2mZp".to_owned()),
             Some("/two-lines") => Ok("alice\nsesame-3\n".to_owned()),
             _ => Err(io::ErrorKind::NotFound.into()),
         },
@@ -36,6 +40,8 @@ fn secrets_keep_their_exact_text() {
         ("secretKey: 0x1234_56", "0x1234_56"),
         ("secretKey: 1.2345670", "1.2345670"),
         ("secretKey: |\n      in-a-block", "in-a-block"),
+        ("secretKey: pa$$W0RD", "pa$$W0RD"),
+        ("secretKeyFile: /generated", "$x7Kq2mZp"),
         ("secretKeyEnv: PASSWORD", "sesame-1"),
         ("secretKeyFile: password", "sesame-2"),
     ] {
@@ -98,6 +104,35 @@ fn nesting_and_aliases_are_limited() {
         text += &format!("x-{level}: &a{level} [{}]\n", format!("*a{}, ", level - 1).repeat(9));
     }
     assert!(parse(&text).unwrap_err().cause.contains("too much data"));
+}
+
+#[test]
+fn embedded_documents_share_the_budget_for_aliases() {
+    let document = format!("{{a: &a {}, b: [{}]}}", "x".repeat(10_000), "*a, ".repeat(100));
+    let file = |count| {
+        let entries = (0..count).map(|n| format!("- {{name: p{n}, document: '{document}'}}"));
+        format!("policies:\n{}", entries.collect::<Vec<_>>().join("\n"))
+    };
+    assert!(parse(&file(1)).is_ok());
+    assert!(parse(&file(25)).is_err_and(|error| error.cause.contains("too much data")));
+}
+
+#[test]
+fn placeholders_are_not_secrets() {
+    let texts = "$NAME,$app_key,$(NAME),x${NAME}y,${NAME:-x},app-$NAME,{{ .Values.key }},%NAME%";
+    let fields = texts.split(',').map(|text| format!("secretKey: '{text}'"));
+    for field in fields.chain(["secretKeyFile: /unexpanded".to_owned()]) {
+        assert!(parse(&user(&field)).expect_err(&field).cause.contains("placeholder"), "{field}");
+    }
+}
+
+#[test]
+fn sizes_take_fractions_and_kubernetes_units() {
+    let read = ["1.5TiB", "500Gi", " 15.36 tb ", "0", "1500", "0.0001K"].map(parse_quantity);
+    assert_eq!(read, [3 << 39, 500 << 30, 15_360_000_000_000, 0, 1500, 1].map(Ok));
+    for wrong in ["", ".", "Gi", "1.5", "1.2.3G", "1,5G", "1 2G", "-1G", "5i", "99999999Ti"] {
+        assert!(parse_quantity(wrong).is_err(), "{wrong}");
+    }
 }
 
 #[test]

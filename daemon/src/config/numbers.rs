@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_types::amount::{parse_bytes, parse_duration};
+use holdfast_provision::parse_quantity;
+use holdfast_types::amount::parse_duration;
 
 use crate::{failure::FatalError, system::runtimes::RUNTIMES_MAX};
 
@@ -46,7 +47,7 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, FatalError> {
     let wrong = |why: String| {
         FatalError::new(format!("invalid settings: HOLDFAST_MEMORY is {text}: {why}"), cure)
     };
-    match parse_bytes(text) {
+    match parse_quantity(text) {
         Ok(bytes) if bytes >= MEMORY_BYTES_MIN => Ok(bytes),
         Ok(_) => Err(wrong("that is too little for a node".to_owned())),
         Err(why) => Err(wrong(why)),
@@ -57,7 +58,7 @@ pub(super) fn parse_read_cache(text: &str) -> Result<u64, FatalError> {
     if text.eq_ignore_ascii_case("off") {
         return Ok(0);
     }
-    parse_bytes(text).map_err(|why| {
+    parse_quantity(text).map_err(|why| {
         FatalError::new(
             format!("invalid settings: HOLDFAST_READ_CACHE is {text}: {why}"),
             "use a size such as 4GiB, or off; or unset it to use a sixteenth of the memory",

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{
     Admin,
-    provision::{self, ProvisionError},
+    provision::{self, ProvisionError, ProvisionOutcome},
 };
 use holdfast_provision::{BucketSpec, LineError, Manifest};
 
@@ -37,7 +37,9 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         }
         tokio::time::sleep(RETRY_EVERY).await;
     };
-    let job = ProvisionJob { admin, level: running.level.clone(), is_in_use };
+    let cluster = running.engine.membership.current_layout().cluster.to_string();
+    let node = running.members.me().map(|index| format!("{cluster}/{index}"));
+    let job = ProvisionJob { admin, node, level: running.level.clone(), is_in_use };
     let work = Box::pin(job.run(settings));
     let task = tokio::spawn(process.ending.clone().run_until_cancelled_owned(work));
     tokio::select! {
@@ -51,6 +53,8 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
 
 struct ProvisionJob {
     admin: Arc<Admin>,
+    /// Gateways have no lasting identity.
+    node: Option<String>,
     level: Arc<LevelKeeper>,
     is_in_use: bool,
 }
@@ -86,11 +90,20 @@ impl ProvisionJob {
 
     async fn apply_file(&self, path: &str, read: Result<Manifest, String>) -> Result<(), String> {
         let manifest = read?;
-        let applied = self.retry(|| provision::apply_once(&self.admin, &manifest)).await;
-        if applied.map_err(|error| error.to_string())? {
-            tracing::info!("applied the provisioning file {path}");
-        } else {
-            tracing::info!("{path} was applied before; to apply it again, run `adminctl apply`");
+        let apply = || provision::apply_at_startup(&self.admin, &manifest, self.node.clone());
+        match self.retry(apply).await.map_err(|error| error.to_string())? {
+            ProvisionOutcome::Applied => tracing::info!("applied the provisioning file {path}"),
+            ProvisionOutcome::Unchanged => {
+                tracing::info!(
+                    "{path} was applied before; to apply it again, run `adminctl apply`"
+                );
+            }
+            ProvisionOutcome::Stale => {
+                tracing::warn!(
+                    "{path} was applied before, and the cluster has a newer version; update the \
+                     file, or go back to it with `adminctl apply`"
+                );
+            }
         }
         Ok(())
     }

@@ -23,11 +23,11 @@ use holdfast_s3_gateway::{
 use super::error::ProvisionError;
 use crate::{operations::Admin, quota};
 
-type StoredSettings = BTreeMap<String, String>;
+pub(super) type StoredSettings = BTreeMap<String, String>;
 
 /// A bucket's stored settings, and the validated ones that replace them.
-pub(super) struct BucketPlan<'m> {
-    name: &'m str,
+pub(super) struct BucketPlan {
+    name: String,
     is_new: bool,
     old: StoredSettings,
     new: StoredSettings,
@@ -52,20 +52,16 @@ pub(super) async fn stored_settings(
     Err(ProvisionError::Invalid(LineError { line: *line, cause }))
 }
 
-impl<'m> BucketPlan<'m> {
-    pub(super) async fn new(admin: &Admin, spec: &'m BucketSpec) -> Result<Self, ProvisionError> {
-        Self::from_stored(admin, spec, stored_settings(admin, &spec.name).await?).await
-    }
-
+impl BucketPlan {
     pub(super) async fn from_stored(
         admin: &Admin,
-        spec: &'m BucketSpec,
+        spec: &BucketSpec,
         stored: Option<StoredSettings>,
     ) -> Result<Self, ProvisionError> {
         let name = spec.name.value.as_str();
         let is_new = stored.is_none();
         let old = stored.unwrap_or_default();
-        let mut plan = Self { name, is_new, new: old.clone(), old };
+        let mut plan = Self { name: name.to_owned(), is_new, new: old.clone(), old };
         for setting in &spec.settings {
             match plan.set(admin, &setting.value).await {
                 Err(error) if !error.is_temporary() => {
@@ -81,7 +77,7 @@ impl<'m> BucketPlan<'m> {
     async fn set(&mut self, admin: &Admin, setting: &SettingSpec) -> AdminResult<()> {
         match setting {
             SettingSpec::Xml { file, text } => {
-                admin.settings_editor.set(self.name, &mut self.new, file, text.as_deref()).await?;
+                admin.settings_editor.set(&self.name, &mut self.new, file, text.as_deref()).await?;
             }
             SettingSpec::Policy(json) => self.set_policy(admin, Some(json)).await?,
             SettingSpec::Anonymous(access) => self.set_anonymous(admin, *access).await?,
@@ -114,7 +110,7 @@ impl<'m> BucketPlan<'m> {
                 "this would remove the Deny statements of its policy; write the whole policy \
                  document here, or remove the field",
             )),
-            _ => self.set_policy(admin, access.policy(self.name).as_deref()).await,
+            _ => self.set_policy(admin, access.policy(&self.name).as_deref()).await,
         }
     }
 
@@ -122,7 +118,7 @@ impl<'m> BucketPlan<'m> {
         if policy_in(&self.old).zip(json).is_some_and(|(old, json)| old.has_document(json)) {
             return Ok(());
         }
-        admin.settings_editor.set(self.name, &mut self.new, POLICY.file, json).await
+        admin.settings_editor.set(&self.name, &mut self.new, POLICY.file, json).await
     }
 
     /// The names of the settings that differ.
@@ -134,7 +130,7 @@ impl<'m> BucketPlan<'m> {
     /// Stores all differences at once. Concurrent changes to other settings are kept.
     pub(super) async fn write(&self, admin: &Admin) -> Result<(), StoreError> {
         if self.is_new {
-            return admin.site().create_bucket(self.name, "", self.new.clone()).await;
+            return admin.site().create_bucket(&self.name, "", self.new.clone()).await;
         }
         if self.old == self.new {
             return Ok(());
@@ -148,7 +144,7 @@ impl<'m> BucketPlan<'m> {
             }
             Ok(())
         };
-        admin.store.configure(self.name, &edit).await
+        admin.store.configure(&self.name, &edit).await
     }
 
     pub(super) fn differences(&self) -> Vec<Difference> {
@@ -174,13 +170,13 @@ impl<'m> BucketPlan<'m> {
             (AnonymousAccess::Public, "list, read, write and delete"),
         ];
         let predefined = meanings.into_iter().find(|(access, _)| {
-            access.policy(self.name).is_some_and(|json| policy.has_document(&json))
+            access.policy(&self.name).is_some_and(|json| policy.has_document(&json))
         });
         let verbs = predefined.map_or("access", |(_, verbs)| verbs);
         Some(format!("the policy of bucket {} lets anonymous clients {verbs} objects", self.name))
     }
 }
 
-fn policy_in(texts: &StoredSettings) -> Option<Policy> {
+pub(super) fn policy_in(texts: &StoredSettings) -> Option<Policy> {
     Policy::stored(texts.get(POLICY.setting)?).ok()
 }

@@ -1,6 +1,6 @@
 //! Edits a copy of the user directory until it matches a manifest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_iam::{
     Dialect, Policy,
@@ -27,7 +27,8 @@ impl From<RefusedEntry> for ProvisionError {
     }
 }
 
-/// Returns the differences, and whether they take permissions away from somebody.
+/// Returns the differences, and whether they take permissions away from somebody. After an error,
+/// the directory is partly edited and must be dropped.
 pub(super) fn edit(
     directory: &mut Directory,
     manifest: &Manifest,
@@ -39,6 +40,7 @@ pub(super) fn edit(
         subject: Located { line: 0, value: String::new() },
         differences: Vec::new(),
         takes_rights: false,
+        needs_space: false,
     };
     match editor.match_all(manifest) {
         Ok(()) => Ok((editor.differences, editor.takes_rights)),
@@ -53,14 +55,23 @@ struct IdentityEditor<'d> {
     subject: Located<String>,
     differences: Vec<Difference>,
     takes_rights: bool,
+    /// False while all changes are revocations, which must work even in a full directory.
+    needs_space: bool,
 }
 
 impl IdentityEditor<'_> {
     fn match_all(&mut self, manifest: &Manifest) -> Result<(), ChangeError> {
         manifest.policies.iter().try_for_each(|policy| self.match_policy(policy))?;
         manifest.users.iter().try_for_each(|user| self.match_user(user))?;
-        manifest.groups.iter().try_for_each(|group| self.match_group(group))?;
-        manifest.access_keys.iter().try_for_each(|key| self.match_key(key))
+        let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (group, users) in self.directory.members() {
+            members.insert(group.to_owned(), users.into_iter().map(str::to_owned).collect());
+        }
+        for group in &manifest.groups {
+            self.match_group(group, members.remove(&group.name.value).unwrap_or_default())?;
+        }
+        manifest.access_keys.iter().try_for_each(|key| self.match_key(key))?;
+        if self.needs_space { self.directory.check_size() } else { Ok(()) }
     }
 
     fn match_policy(&mut self, spec: &PolicySpec) -> Result<(), ChangeError> {
@@ -91,7 +102,11 @@ impl IdentityEditor<'_> {
         self.match_attached(&holder, &attached, spec.policies.as_ref())
     }
 
-    fn match_group(&mut self, spec: &GroupSpec) -> Result<(), ChangeError> {
+    fn match_group(
+        &mut self,
+        spec: &GroupSpec,
+        members: BTreeSet<String>,
+    ) -> Result<(), ChangeError> {
         let name = self.start("group", &spec.name);
         let holder = Holder::Group(name.to_owned());
         if holder.dn().is_some() {
@@ -108,8 +123,6 @@ impl IdentityEditor<'_> {
         self.match_state(old.as_ref().is_none_or(|it| it.is_enabled), spec.is_enabled, enable)?;
         if let Some(wanted) = &spec.members {
             self.subject.line = wanted.line;
-            let members = self.directory.members().remove(name).unwrap_or_default();
-            let members: BTreeSet<String> = members.into_iter().map(str::to_owned).collect();
             self.change_names("add", &wanted.value - &members, add)?;
             self.change_names("remove", &members - &wanted.value, remove)?;
         }
@@ -234,14 +247,17 @@ impl IdentityEditor<'_> {
         if old.is_some_and(|old| old.dialect() == dialect && old.has_document(&new.json)) {
             return Ok(());
         }
-        let changed = self.directory.change_as(dialect, change, self.now_micros)?;
+        let changed = self.directory.change_in_batch(dialect, change, self.now_micros)?;
         self.takes_rights |= changed.takes_rights;
+        self.needs_space |= old.is_none_or(|old| old.text().len() < new.json.len());
         self.report(action, old.map(|old| old.text().to_owned()), Some(new.json.clone()));
         Ok(())
     }
 
     fn change(&mut self, action: &str, change: Change) -> Result<(), ChangeError> {
-        self.takes_rights |= self.directory.change(change, self.now_micros)?.takes_rights;
+        let changed = self.directory.change_in_batch(Dialect::Aws, change, self.now_micros)?;
+        self.takes_rights |= changed.takes_rights;
+        self.needs_space |= !changed.takes_rights;
         self.report(action, None, None);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The cluster document that lists the applied files, so that a restart does not apply one again.
+//! The cluster document that records the applied files, so that a restart applies only changes.
 //!
 //! It also holds a lease, because all nodes start at once: without one, a slow node could undo a
 //! change that a user made after the first node became ready. See
@@ -7,18 +7,16 @@
 use std::time::Duration;
 
 use holdfast_engine::{StoreError, api::Document};
+use holdfast_provision::{ProvisionHistory, StartupFile};
 use holdfast_replication::site::SealedDocument;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
 use holdfast_services::users::fill;
-use holdfast_types::{OperationId, view::SecretText};
+use holdfast_types::OperationId;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::Admin;
 
 const DOCUMENT: &str = "provisioning";
-
-/// The oldest digests are dropped beyond this number, which takes 350 kB.
-const DIGESTS_MAX: usize = 10_000;
 
 /// A lease expires when a waiting node has seen no write for this long: five missed renewals.
 const LEASE_MICROS: u64 = 15_000_000;
@@ -27,8 +25,8 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Default, Serialize, Deserialize)]
 struct LedgerContent {
-    /// The digests of the applied files, oldest first.
-    applied: Vec<SecretText>,
+    #[serde(flatten)]
+    history: ProvisionHistory,
     /// A random number of the node that is applying a file.
     lease: Option<u64>,
     #[serde(skip)]
@@ -44,14 +42,23 @@ pub fn shared_ledger() -> SealedDocument {
 pub(super) struct ProvisionLedger<'a>(pub(super) &'a Admin);
 
 impl ProvisionLedger<'_> {
-    /// Waits for the lease. Returns `None` as soon as `digest` is recorded.
-    pub(super) async fn acquire(&self, digest: &SecretText) -> AdminResult<Option<u64>> {
+    /// Waits for the lease, and returns it with the history. There is no lease if the file is not
+    /// a change, and then the node's start is already recorded.
+    pub(super) async fn acquire(
+        &self,
+        file: &StartupFile,
+    ) -> AdminResult<(Option<u64>, ProvisionHistory)> {
         let mut seen = OperationId::NIL;
         let mut expires_micros = 0;
         loop {
             let (version, mut content) = self.read().await?;
-            if content.applied.contains(digest) {
-                return Ok(None);
+            if !content.history.is_change(file) {
+                let before = content.history.clone();
+                content.history.record_skipped(file);
+                if content.history == before || self.write(version, &content).await? {
+                    return Ok((None, content.history));
+                }
+                continue;
             }
             let now = self.0.clock.monotonic_micros();
             if version != seen {
@@ -61,7 +68,7 @@ impl ProvisionLedger<'_> {
             if content.lease.is_none() || now >= expires_micros {
                 content.lease = Some(self.0.random.next_u64());
                 if self.write(version, &content).await? {
-                    return Ok(content.lease);
+                    return Ok((content.lease, content.history));
                 }
             }
             tokio::time::sleep(POLL_EVERY).await;
@@ -90,23 +97,13 @@ impl ProvisionLedger<'_> {
         }
     }
 
-    pub(super) async fn record(&self, digest: &SecretText) -> AdminResult<()> {
-        let append = |LedgerContent { applied, .. }: &mut LedgerContent| {
-            let is_new = !applied.contains(digest);
-            applied.push(digest.clone());
-            applied.drain(..applied.len().saturating_sub(DIGESTS_MAX));
-            is_new
+    pub(super) async fn record(&self, edit: impl Fn(&mut ProvisionHistory)) -> AdminResult<()> {
+        let change = move |content: &mut LedgerContent| {
+            let before = content.history.clone();
+            edit(&mut content.history);
+            content.history != before
         };
-        self.update(append).await.map(drop)
-    }
-
-    pub(super) async fn forget(&self, digest: &SecretText) -> AdminResult<()> {
-        let remove = |LedgerContent { applied, .. }: &mut LedgerContent| {
-            let is_known = applied.contains(digest);
-            applied.retain(|other| other != digest);
-            is_known
-        };
-        self.update(remove).await.map(drop)
+        self.update(change).await.map(drop)
     }
 
     pub(super) async fn reencrypt(&self) -> AdminResult<()> {
@@ -137,9 +134,10 @@ impl ProvisionLedger<'_> {
             // its secret without a rotation.
             self.0.users.directory().await?;
             tracing::warn!(
-                "the cluster secret has changed, so all provisioning files count as new"
+                "the cluster secret has changed, so the record of provisioning files is lost"
             );
-            return Ok((version, LedgerContent::default()));
+            let history = ProvisionHistory::lost();
+            return Ok((version, LedgerContent { history, ..LedgerContent::default() }));
         };
         let content = serde_json::from_slice(&json).map_err(|_| StoreError::Internal {
             message: "cannot read the record of applied provisioning files".to_owned(),

@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `buckets` | the differences of one bucket, and their write |
 //! | `identities` | the differences of policies, users, groups and access keys |
+//! | `edits` | the part of a file that is applied at startup |
 //! | `ledger` | the files that were applied, and the node that applies one now |
 //! | `error` | [`ProvisionError`] |
 
 mod buckets;
+mod edits;
 mod error;
 mod identities;
 mod ledger;
@@ -21,13 +23,23 @@ use std::sync::Arc;
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
 use holdfast_macros::dyn_async;
-use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest};
+use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest, StartupFile};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::ClusterLevel;
 
-use self::{buckets::BucketPlan, ledger::ProvisionLedger};
+use self::{buckets::BucketPlan, edits::FileEdits, ledger::ProvisionLedger};
 pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
+
+/// What a starting node did with its file.
+pub enum ProvisionOutcome {
+    /// It applied the changes in the file.
+    Applied,
+    /// The file has the entries that were applied last.
+    Unchanged,
+    /// The cluster has applied a newer file.
+    Stale,
+}
 
 /// Applies a manifest, even if it was applied before.
 pub(crate) async fn apply(
@@ -35,12 +47,35 @@ pub(crate) async fn apply(
     manifest: &Manifest,
     is_dry_run: bool,
 ) -> Result<ApplyReport, ProvisionError> {
+    let report = apply_part(admin, manifest, None, is_dry_run).await?;
+    if !is_dry_run {
+        ProvisionLedger(admin).record(|history| history.record_manual(manifest)).await?;
+    }
+    Ok(report)
+}
+
+/// Applies the `edits` of a manifest, or all of it.
+async fn apply_part(
+    admin: &Admin,
+    manifest: &Manifest,
+    edits: Option<&FileEdits<'_>>,
+    is_dry_run: bool,
+) -> Result<ApplyReport, ProvisionError> {
     let mut buckets = Vec::new();
     for bucket in &manifest.buckets {
-        buckets.push(BucketPlan::new(admin, bucket).await?);
+        let stored = buckets::stored_settings(admin, &bucket.name).await?;
+        let mut bucket = bucket.clone();
+        if edits.is_none_or(|edits| edits.reduce_bucket(&mut bucket, stored.as_ref())) {
+            buckets.push(BucketPlan::from_stored(admin, &bucket, stored).await?);
+        }
     }
+    // Each attempt reduces the manifest again, so that it keeps a concurrent revocation.
+    let edit_users = |directory: &mut Directory, now: u64| {
+        let reduced = edits.map(|edits| edits.identities(manifest, directory));
+        identities::edit(directory, reduced.as_ref().unwrap_or(manifest), now)
+    };
     let mut directory = Arc::unwrap_or_clone(admin.users.directory().await?);
-    let (mut of_users, _) = identities::edit(&mut directory, manifest, admin.clock.wall_micros())?;
+    let (mut of_users, _) = edit_users(&mut directory, admin.clock.wall_micros())?;
     check_level_for_ldap(admin, manifest).await?;
     if !is_dry_run {
         // Buckets come first, because their policies may deny something to the new users.
@@ -49,12 +84,11 @@ pub(crate) async fn apply(
         }
         if !of_users.is_empty() {
             let edit = |directory: &mut Directory, now| {
-                identities::edit(directory, manifest, now).map_err(|refused| refused.error)
+                edit_users(directory, now).map_err(|refused| refused.error)
             };
             of_users = admin.users.users.change(edit).await.map_err(refusal)?;
             log(&of_users);
         }
-        ProvisionLedger(admin).record(&manifest.digest).await?;
     }
     Ok(ApplyReport {
         changes: buckets.iter().flat_map(BucketPlan::differences).chain(of_users).collect(),
@@ -62,30 +96,90 @@ pub(crate) async fn apply(
     })
 }
 
-/// Applies a manifest unless the cluster has applied it before, and returns whether this call did.
-/// Waits while another node applies one.
+/// Applies the changes in the file that a node starts with. Waits while another node applies one.
+/// `node` identifies the node across restarts and sites.
 ///
 /// # Errors
 /// When the manifest is invalid, or the cluster is unavailable.
 #[dyn_async]
-pub async fn apply_once(admin: &Admin, manifest: &Manifest) -> Result<bool, ProvisionError> {
+pub async fn apply_at_startup(
+    admin: &Admin,
+    manifest: &Manifest,
+    node: Option<String>,
+) -> Result<ProvisionOutcome, ProvisionError> {
     let ledger = ProvisionLedger(admin);
-    let Some(lease) = ledger.acquire(&manifest.digest).await? else { return Ok(false) };
+    let file = StartupFile::new(manifest, node);
+    let (lease, history) = ledger.acquire(&file).await?;
+    let lease = match lease {
+        Some(lease) => lease,
+        None if history.is_current(&file) => return Ok(ProvisionOutcome::Unchanged),
+        None => return Ok(ProvisionOutcome::Stale),
+    };
+    let edits = FileEdits { history: &history, file: &file };
     let applied = tokio::select! {
-        applied = apply(admin, manifest, false) => applied,
+        applied = apply_edits(admin, manifest, &edits) => applied,
         lost = ledger.renew(lease) => Err(lost.into()),
     };
     ledger.release(lease).await;
-    applied.map(|_| true)
+    applied.map(|()| ProvisionOutcome::Applied)
 }
 
-/// Makes the next [`apply_once`] apply this manifest again.
+async fn apply_edits(
+    admin: &Admin,
+    manifest: &Manifest,
+    edits: &FileEdits<'_>,
+) -> Result<(), ProvisionError> {
+    apply_part(admin, manifest, Some(edits), false).await?;
+    // This precedes the report, whose failure must not cause a second application.
+    ProvisionLedger(admin).record(|history| history.record_applied(edits.file)).await?;
+    if !edits.history.is_complete() {
+        tracing::warn!(
+            "the entries of the previous provisioning file are not recorded, so this start \
+             grants no access and changes no secret key"
+        );
+    }
+    log_kept(admin, manifest).await;
+    Ok(())
+}
+
+/// Logs where the cluster still differs from the file.
+async fn log_kept(admin: &Admin, manifest: &Manifest) {
+    let mut buckets = Vec::new();
+    let mut kept = Vec::new();
+    for bucket in &manifest.buckets {
+        buckets.push(match buckets::stored_settings(admin, &bucket.name).await {
+            Ok(stored) => BucketPlan::from_stored(admin, bucket, stored).await,
+            Err(error) => Err(error),
+        });
+    }
+    let identities = Manifest { buckets: Vec::new(), ..manifest.clone() };
+    let of_users = apply_part(admin, &identities, None, true).await.map(|report| report.changes);
+    let of_buckets = buckets.into_iter().map(|plan| plan.map(|plan| plan.differences()));
+    for differences in of_buckets.chain([of_users]) {
+        match differences {
+            Ok(differences) => kept.extend(differences.iter().map(ToString::to_string)),
+            Err(ProvisionError::Invalid(error)) => kept.push(error.to_string()),
+            Err(ProvisionError::Interrupted(error)) => {
+                let why = error.message();
+                tracing::warn!("cannot compare the cluster with the provisioning file: {why}");
+            }
+        }
+    }
+    for difference in kept {
+        tracing::warn!(
+            "provisioning skipped `{difference}` to keep the cluster's own state; update the \
+             file, or enforce it with `adminctl apply`"
+        );
+    }
+}
+
+/// Makes the next [`apply_at_startup`] a first application, after an import.
 ///
 /// # Errors
 /// When the cluster is unavailable.
 #[dyn_async]
 pub async fn forget_applied(admin: &Admin, manifest: &Manifest) -> AdminResult<()> {
-    ProvisionLedger(admin).forget(&manifest.digest).await
+    ProvisionLedger(admin).record(|history| history.record_import(manifest)).await
 }
 
 /// Creates the buckets that do not exist, and leaves the others as they are.
@@ -153,7 +247,7 @@ async fn check_level_for_ldap(admin: &Admin, manifest: &Manifest) -> Result<(), 
     }
 }
 
-async fn write_bucket(admin: &Admin, plan: &BucketPlan<'_>) -> Result<(), StoreError> {
+async fn write_bucket(admin: &Admin, plan: &BucketPlan) -> Result<(), StoreError> {
     plan.write(admin).await?;
     log(&plan.differences());
     if let Some(warning) = plan.warning() {

@@ -223,6 +223,28 @@ impl Directory {
         Ok(changed)
     }
 
+    /// As [`Self::change_as`], for one of many changes to a copy. Its cost does not grow with the
+    /// directory, because the caller runs [`Self::check_size`] once at the end.
+    ///
+    /// # Errors
+    /// Why the change was refused.
+    pub fn change_in_batch(
+        &mut self,
+        dialect: Dialect,
+        change: Change,
+        now: u64,
+    ) -> Result<Changed, ChangeError> {
+        apply::DirectoryEdit { directory: self, now, takes_stored: false, dialect }.apply(change)
+    }
+
+    /// Checks that the directory can be stored.
+    ///
+    /// # Errors
+    /// When the directory, or one user's share of it, is too large.
+    pub fn check_size(&self) -> Result<(), ChangeError> {
+        room::check(self)
+    }
+
     /// Whose keys `name` asks for: root's when it is one of his access keys.
     #[must_use]
     pub fn parent(&self, name: &str) -> Parent {

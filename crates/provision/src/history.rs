@@ -1,0 +1,262 @@
+//! The record of applied files. It decides whether a starting node's file is new, reverted or
+//! stale, and which of its fields have changed. See docs/internals/format/directory.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_types::view::SecretText;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fields::{self, EntryFields, FileEntries, FileSection},
+    manifest::Manifest,
+};
+
+/// The oldest digests are dropped beyond this number, which takes 350 kB.
+const DIGESTS_MAX: usize = 10_000;
+
+/// The file that a node starts with.
+pub struct StartupFile {
+    node: Option<String>,
+    version: FileVersion,
+    entries: FileEntries,
+}
+
+impl StartupFile {
+    /// `node` must stay the same across restarts, and be unique among both sites.
+    #[must_use]
+    pub fn new(manifest: &Manifest, node: Option<String>) -> Self {
+        let entries = fields::entries(manifest);
+        let content = fields::hash(&entries);
+        Self { node, version: FileVersion { digest: manifest.digest.clone(), content }, entries }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct FileVersion {
+    digest: SecretText,
+    /// The hash of the entries, which ignores comments, order and formatting.
+    content: String,
+}
+
+/// The files that a cluster has applied.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProvisionHistory {
+    /// The digests of the applied files, oldest first. Release 5271ca85 keeps only this field.
+    applied: Vec<SecretText>,
+    /// The last file that was applied at startup.
+    current: Option<FileVersion>,
+    /// The fields that were applied at startup.
+    startup: FileEntries,
+    /// The fields from `adminctl apply`. They are separate, because the unchanged startup file
+    /// would otherwise look changed, and undo them.
+    manual: FileEntries,
+    /// The content hash of the file that each node last started with.
+    nodes: BTreeMap<String, String>,
+    /// Whether the fields of the earlier files are known; `None` if only digests are stored.
+    is_complete: Option<bool>,
+    /// Whether an import has replaced users and settings since `current`.
+    is_imported: bool,
+}
+
+impl ProvisionHistory {
+    /// The replacement of a record that cannot be decrypted.
+    #[must_use]
+    pub fn lost() -> Self {
+        Self { is_complete: Some(false), ..Self::default() }
+    }
+
+    /// Whether an edit of the file can be distinguished from an administrator's change.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.unwrap_or(self.applied.is_empty())
+    }
+
+    /// Whether the file has changes to apply. An earlier version has none, unless the node had the
+    /// current one before: then somebody has reverted its file.
+    #[must_use]
+    pub fn is_change(&self, file: &StartupFile) -> bool {
+        if self.is_imported {
+            return true;
+        }
+        let content = Some(&file.version.content);
+        if content == self.current_content() || content == self.previous_content(file) {
+            return false;
+        }
+        let position = self.position(&file.version);
+        position.is_none() || (self.had_current(file) && position < self.current_position())
+    }
+
+    /// Whether the file has the entries that were last applied at startup.
+    #[must_use]
+    pub fn is_current(&self, file: &StartupFile) -> bool {
+        self.current_content() == Some(&file.version.content)
+    }
+
+    /// Records a start with a file that is not a change.
+    pub fn record_skipped(&mut self, file: &StartupFile) {
+        let current = self.current_position();
+        match self.position(&file.version) {
+            // Nodes of 5271ca85 then skip this text too.
+            None => self.insert_digest(current.unwrap_or(0), &file.version.digest),
+            // `adminctl apply` or a node of 5271ca85 has applied it.
+            position if position > current => self.make_current(file),
+            Some(_) => {}
+        }
+        self.record_node(file);
+    }
+
+    /// Records that the changes of a file were applied at startup.
+    pub fn record_applied(&mut self, file: &StartupFile) {
+        self.applied.retain(|digest| *digest != file.version.digest);
+        self.insert_digest(self.applied.len(), &file.version.digest);
+        self.make_current(file);
+        self.record_node(file);
+    }
+
+    /// Records an `adminctl apply`.
+    pub fn record_manual(&mut self, manifest: &Manifest) {
+        self.is_complete = Some(self.is_complete());
+        if !self.applied.contains(&manifest.digest) {
+            self.insert_digest(self.applied.len(), &manifest.digest);
+        }
+        for (key, fields) in fields::entries(manifest) {
+            self.manual.entry(key).or_default().extend(fields);
+        }
+    }
+
+    /// Makes the next application a first one for everything that exists.
+    pub fn record_import(&mut self, manifest: &Manifest) {
+        self.is_complete = Some(self.is_complete());
+        self.is_imported = true;
+        self.applied.retain(|digest| *digest != manifest.digest);
+    }
+
+    /// Compares an entry of the file with its last applied state.
+    #[must_use]
+    pub fn compare<'a>(
+        &'a self,
+        file: &'a StartupFile,
+        section: FileSection,
+        name: &str,
+    ) -> EntryEdits<'a> {
+        let key = section.key(name);
+        let startup = self.startup.get(&key);
+        let manual = self.manual.get(&key);
+        EntryEdits {
+            is_known: startup.or(manual).is_some(),
+            is_complete: self.is_complete(),
+            wanted: file.entries.get(&key),
+            startup: startup.filter(|_| !self.is_imported),
+            manual: manual.filter(|_| !self.is_imported),
+        }
+    }
+
+    fn make_current(&mut self, file: &StartupFile) {
+        // Otherwise, the entries that the file lacks may belong to another node's file.
+        if self.had_current(file) {
+            let is_kept = |key: &String| file.entries.contains_key(key);
+            self.manual.retain(|key, _| is_kept(key) || !self.startup.contains_key(key));
+            self.startup.retain(|key, _| is_kept(key));
+        }
+        for (key, fields) in &file.entries {
+            let old = self.startup.insert(key.clone(), fields.clone()).unwrap_or_default();
+            if let Some(manual) = self.manual.get_mut(key) {
+                manual.retain(|field, _| old.get(field) == fields.get(field));
+            }
+        }
+        self.current = Some(file.version.clone());
+        self.is_complete = Some(true);
+        self.is_imported = false;
+    }
+
+    fn record_node(&mut self, file: &StartupFile) {
+        self.nodes.extend(file.node.clone().map(|node| (node, file.version.content.clone())));
+    }
+
+    fn insert_digest(&mut self, position: usize, digest: &SecretText) {
+        self.applied.insert(position, digest.clone());
+        self.applied.drain(..self.applied.len().saturating_sub(DIGESTS_MAX));
+    }
+
+    fn had_current(&self, file: &StartupFile) -> bool {
+        self.current.is_some() && self.previous_content(file) == self.current_content()
+    }
+
+    fn previous_content(&self, file: &StartupFile) -> Option<&String> {
+        self.nodes.get(file.node.as_ref()?)
+    }
+
+    fn current_content(&self) -> Option<&String> {
+        self.current.as_ref().map(|version| &version.content)
+    }
+
+    fn current_position(&self) -> Option<usize> {
+        self.position(self.current.as_ref()?)
+    }
+
+    fn position(&self, version: &FileVersion) -> Option<usize> {
+        self.applied.iter().position(|digest| *digest == version.digest)
+    }
+}
+
+/// The differences between an entry and its last applied state.
+pub struct EntryEdits<'a> {
+    /// Whether an applied file had the entry.
+    pub is_known: bool,
+    is_complete: bool,
+    wanted: Option<&'a EntryFields>,
+    startup: Option<&'a EntryFields>,
+    manual: Option<&'a EntryFields>,
+}
+
+impl EntryEdits<'_> {
+    /// Whether no applied file had the entry, so that it cannot have been removed since.
+    #[must_use]
+    pub const fn is_new(&self) -> bool {
+        self.is_complete && !self.is_known
+    }
+
+    /// Whether to apply a field to something that exists. The first application keeps a value
+    /// that `is_protected`.
+    #[must_use]
+    pub fn applies(&self, field: &str, is_protected: bool) -> bool {
+        let manual = value(self.manual, field);
+        let is_first = self.startup.is_none() && manual.is_none();
+        let is_changed = self.may_be_edited(field) && manual != value(self.wanted, field);
+        let is_kept = is_first && is_protected;
+        self.is_complete && is_changed && !is_kept
+    }
+
+    /// Whether the field may have been edited. That is enough for a value that takes access away.
+    #[must_use]
+    pub fn may_be_edited(&self, field: &str) -> bool {
+        value(self.startup, field) != value(self.wanted, field)
+    }
+
+    /// The `stored` list with the file's additions and removals. The first application replaces
+    /// the list, except for the protected names.
+    #[must_use]
+    pub fn merge(
+        &self,
+        field: &str,
+        mut stored: BTreeSet<String>,
+        is_protected: impl Fn(&str) -> bool,
+    ) -> BTreeSet<String> {
+        let wanted = value(self.wanted, field).filter(|_| self.is_complete);
+        let Some(wanted) = wanted else { return stored };
+        let manual = value(self.manual, field);
+        let last = value(self.startup, field).or(manual);
+        stored.retain(|name| {
+            wanted.contains(name)
+                || last.map_or_else(|| is_protected(name), |it| !it.contains(name))
+        });
+        let is_added = |name: &&String| !last.iter().chain(&manual).any(|it| it.contains(*name));
+        stored.extend(wanted.iter().filter(is_added).cloned());
+        stored
+    }
+}
+
+fn value<'a>(entry: Option<&'a EntryFields>, field: &str) -> Option<&'a BTreeSet<String>> {
+    entry?.get(field)
+}

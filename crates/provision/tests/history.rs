@@ -1,0 +1,90 @@
+//! Sequences of starts with new, stale and reverted files.
+
+use std::{io, path::Path};
+
+use holdfast_provision::{
+    FileSection, Manifest, ProvisionHistory, SecretSources, StartupFile, field, parse_file,
+};
+use serde_json::json;
+
+fn parse(text: &str) -> Manifest {
+    let sources = SecretSources {
+        path: Path::new("provision.yaml"),
+        variable: &|_| None,
+        file: &|_| Err(io::ErrorKind::NotFound.into()),
+    };
+    parse_file(text, &sources).unwrap()
+}
+
+fn with_secret(rest: &str) -> Manifest {
+    parse(&format!("users:\n- accessKey: ann\n  secretKey: {rest}"))
+}
+
+/// Returns whether the start sets the secret key.
+fn start(history: &mut ProvisionHistory, node: &str, rest: &str) -> bool {
+    let file = StartupFile::new(&with_secret(rest), Some(node.to_owned()));
+    if !history.is_change(&file) {
+        history.record_skipped(&file);
+        return false;
+    }
+    let is_set = history.compare(&file, FileSection::Users, "ann").applies(field::SECRET, false);
+    history.record_applied(&file);
+    is_set
+}
+
+#[test]
+fn a_reverted_file_is_a_change_and_a_stale_one_is_not() {
+    let mut history = ProvisionHistory::default();
+    let steps = [
+        ("a", "one", true),
+        ("b", "one", false),
+        ("a", "two", true),
+        ("b", "one", false),
+        ("b", "one # comment", false),
+        ("standby", "one", false),
+        ("a", "three", true),
+        ("b", "two", false),
+        ("b", "three", false),
+        ("b", "one", true),
+        ("a", "three", false),
+        ("a", "one", false),
+        ("a", "three", true),
+    ];
+    for (step, (node, secret, is_set)) in steps.into_iter().enumerate() {
+        assert_eq!(start(&mut history, node, secret), is_set, "step {step}");
+    }
+}
+
+#[test]
+fn a_manual_application_is_neither_undone_nor_repeated() {
+    let mut history = ProvisionHistory::default();
+    assert!(start(&mut history, "a", "one"));
+    history.record_manual(&with_secret("two"));
+    assert!(!start(&mut history, "a", "one\n  policy: readonly"));
+    assert!(!start(&mut history, "a", "two\n  policy: readonly"));
+    assert!(start(&mut history, "a", "one"));
+    assert!(start(&mut history, "a", "two"));
+}
+
+#[test]
+fn a_record_of_digests_takes_its_fields_from_the_newest_known_file() {
+    let stored = json!({ "applied": [with_secret("one").digest, with_secret("two").digest] });
+    let released: ProvisionHistory = serde_json::from_value(stored).unwrap();
+    assert!(!start(&mut released.clone(), "a", "two # comment"));
+    for order in [["one", "two"], ["two", "one"]] {
+        let mut history = released.clone();
+        assert!(order.iter().all(|secret| !start(&mut history, secret, secret)));
+        assert!(!start(&mut history, "one", "two\n  policy: readonly"));
+        assert!(start(&mut history, "two", "three"));
+    }
+}
+
+/// Other hashes would make an upgrade apply unchanged fields again.
+#[test]
+fn the_record_has_stable_hashes_and_no_secret() {
+    let mut history = ProvisionHistory::default();
+    history.record_applied(&StartupFile::new(&parse(include_str!("everything.yaml")), None));
+    let stored = serde_json::to_value(&history).unwrap();
+    assert!(["00123456", "1.2345e10"].iter().all(|secret| !stored.to_string().contains(secret)));
+    assert_eq!(stored["current"]["content"], "18c9b3388473cd2c917662a0d41a81b2");
+}
