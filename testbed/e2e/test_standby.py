@@ -544,3 +544,16 @@ def test_restart_after_a_failover_does_not_provision_a_removed_user_again(tmp_pa
         restart(b)
         until("the file should count as applied", lambda: "was applied before" in b.log(1))
         assert not can_sign_in(b, ("ann", "ann-secret-key"))
+
+
+def test_a_switch_works_while_the_first_url_of_each_site_is_down(sites):
+    a, b = sites.a, sites.b
+    first_a, first_b = sites.relays
+    own_urls = ["--primary-url", first_a.url, "--primary-url", a.endpoints[0]]
+    with_keys(a, root_keys(b), "site", "add", first_b.url, b.endpoints[0], *own_urls)
+    wait_caught_up(a)
+    with sites.partition():
+        a.s3().create_bucket(Bucket="late")
+        a.s3().put_object(Bucket="late", Key="key", Body=b"through the second URL")
+        assert a.ask("site", "switch")["role"] == "standby"
+        assert read(b.s3(), "late", "key") == b"through the second URL"

@@ -4,12 +4,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::select_ok;
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::SealingKeys;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root};
 use holdfast_services::{destinations::RemoteDestination, site::SiteState, users::fill};
 use holdfast_types::{OperationId, view::ClusterRole};
 use http::Method;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -21,6 +23,9 @@ use super::{
 /// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
 const CALL_SECONDS: u64 = 20;
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
+
+/// The time after which the other URLs of a site are tried beside its first.
+const OTHER_URLS_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) const REQUEST_CONTEXT: &str = "site request";
 const LEAVING_CONTEXT: &str = "site leaving";
@@ -121,26 +126,19 @@ pub(super) struct LinkMessage {
 pub(super) struct SitePeer {
     pub(super) state: Arc<SiteState>,
     pub(super) keys: SealingKeys,
+    destination: RemoteDestination,
+    /// A client of all URLs.
     client: PooledClient,
+    /// A client of the one URL that has replied, until a request to it fails.
+    chosen: Mutex<Option<Arc<PooledClient>>>,
 }
 
 impl SitePeer {
     pub(super) async fn new(site: &LocalSite, state: Arc<SiteState>) -> Result<Self, StoreError> {
         let destination = destination::of(site, &state).await?;
         let keys = SealingKeys::of_secret(destination.secret_key.as_bytes());
-        Ok(Self { client: connect(site, &destination)?, state, keys })
-    }
-
-    /// A peer that uses only one of the other site's URLs.
-    pub(super) async fn at(
-        site: &LocalSite,
-        state: Arc<SiteState>,
-        url: &str,
-    ) -> Result<Self, StoreError> {
-        let mut destination = destination::of(site, &state).await?;
-        destination.endpoints = vec![url.to_owned()];
-        let keys = SealingKeys::of_secret(destination.secret_key.as_bytes());
-        Ok(Self { client: connect(site, &destination)?, state, keys })
+        let client = connect(site, &destination)?;
+        Ok(Self { state, keys, destination, client, chosen: Mutex::default() })
     }
 
     /// Exchanges the roles, follows the other site's, and returns it.
@@ -178,10 +176,57 @@ impl SitePeer {
         request: LinkRequest,
         report: Option<SiteReport>,
     ) -> Result<LinkMessage, StoreError> {
+        if self.destination.endpoints.len() == 1 {
+            return Box::pin(self.send(site, &self.client, request, report)).await;
+        }
+        let chosen = self.chosen.lock().clone();
+        let client = match chosen {
+            Some(client) => client,
+            None if matches!(request, LinkRequest::Hello) => {
+                return Ok(Box::pin(self.choose_url(site, report)).await?.1);
+            }
+            None => Box::pin(self.choose_url(site, None)).await?.0,
+        };
+        let reply = Box::pin(self.send(site, &client, request, report)).await;
+        reply.inspect_err(|_| *self.chosen.lock() = None)
+    }
+
+    /// Chooses the first URL that replies to a [`LinkRequest::Hello`], which is safe to repeat.
+    async fn choose_url(
+        &self,
+        site: &LocalSite,
+        report: Option<SiteReport>,
+    ) -> Result<(Arc<PooledClient>, LinkMessage), StoreError> {
+        let mut attempts = Vec::new();
+        for (index, url) in self.destination.endpoints.iter().enumerate() {
+            let one =
+                RemoteDestination { endpoints: vec![url.clone()], ..self.destination.clone() };
+            let report = report.clone();
+            attempts.push(Box::pin(async move {
+                if index > 0 {
+                    tokio::time::sleep(OTHER_URLS_DELAY).await;
+                }
+                let client = Arc::new(connect(site, &one)?);
+                let reply = self.send(site, &client, LinkRequest::Hello, report).await?;
+                Ok::<_, StoreError>((client, reply))
+            }));
+        }
+        let ((client, reply), _) = select_ok(attempts).await?;
+        *self.chosen.lock() = Some(client.clone());
+        Ok((client, reply))
+    }
+
+    async fn send(
+        &self,
+        site: &LocalSite,
+        client: &PooledClient,
+        request: LinkRequest,
+        report: Option<SiteReport>,
+    ) -> Result<LinkMessage, StoreError> {
         let body =
             encrypt(site, &self.keys, REQUEST_CONTEXT, &self.state, to_json(&request), report);
         let context = reply_context(&body);
-        match post(&self.client, "link", body).await {
+        match post(client, "link", body).await {
             Ok(reply) => decrypt(&self.keys, &context, &reply),
             Err(CallError::Refused { code, message, .. }) if code == "InvalidAccessKeyId" => {
                 let why = "the cluster at the other site's URL is not paired with this one; the \

@@ -86,14 +86,9 @@ async fn ask(
     state: &Arc<SiteState>,
     report: &SiteReport,
 ) -> Option<(SitePeer, LinkMessage)> {
-    // The next request must go to the URL that has replied, because another may stay down.
-    for url in &state.link.endpoints {
-        let peer = SitePeer::at(site, state.clone(), url).await.ok()?;
-        if let Ok(reply) = peer.greet(site, report.clone()).await {
-            return Some((peer, reply));
-        }
-    }
-    None
+    let peer = SitePeer::new(site, state.clone()).await.ok()?;
+    let reply = peer.greet(site, report.clone()).await.ok()?;
+    Some((peer, reply))
 }
 
 async fn follow(site: &LocalSite, peer: &SitePeer, reply: &LinkMessage) -> Result<(), StoreError> {
