@@ -279,7 +279,9 @@ def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_
     assert "names no policies" in call_sts(endpoint, staff.token(sub="boss"))
     assert "AccessDenied" in adminctl(key, "user", "list", check=False).stderr
     until("the other node should follow", lambda: not can_read(s3))
-    assert created["accessKey"] in str(mc(session, "idp", "openid", "accesskey", "ls", "store", "boss"))
+    assert "AccessDenied" in adminctl(session, "user", "list", check=False).stderr
+    deputy = credentials(endpoint, staff.token(sub="deputy", policy="consoleAdmin"))
+    assert created["accessKey"] in str(mc(deputy, "idp", "openid", "accesskey", "ls", "store", "boss"))
 
 
 @pytest.mark.parametrize(("limit", "seconds"), [(2700, 2700), (86400, 8 * 3600)])

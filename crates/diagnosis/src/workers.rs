@@ -25,7 +25,9 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
 
 fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
     let NodeWorkerView { name, last_error, .. } = worker;
-    let seconds = worker.failing_seconds.filter(|seconds| *seconds >= FAILING_SECONDS_MIN)?;
+    // One failed refresh already leaves people with access that they have lost.
+    let seconds_min = if name == "ldap" { 0 } else { FAILING_SECONDS_MIN };
+    let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
     let fix = "`adminctl status workers` shows it on all nodes";
     // The site's error is also among the warnings, where older releases look for it.

@@ -99,8 +99,9 @@ impl Caller {
         };
         match directory.user(user) {
             Some(user) if !user.is_enabled => "the user is disabled",
+            _ if directory.external().is_disabled(user) => "the user is disabled",
             _ if directory.external().user(user).is_some_and(|user| !user.is_active) => {
-                "the LDAP server no longer has the user"
+                "the LDAP server no longer has the user, or has locked the account"
             }
             _ if key.is_some_and(|key| !key.is_enabled) => "the access key is disabled",
             _ => "the access key is no longer valid",

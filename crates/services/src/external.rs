@@ -1,12 +1,12 @@
 //! Users of LDAP and OpenID Connect: the interface to LDAP, and the records that sign-ins update.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_engine::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
 use holdfast_macros::dyn_async;
 
-use crate::users::{Users, UsersError};
+use crate::users::{REVOCATION_DELAY, Users, UsersError};
 
 /// A record outlasts a session by a week, so that most sign-ins write nothing.
 const RECORD_RESERVE_MICROS: u64 = 7 * 86_400 * 1_000_000;
@@ -26,63 +26,49 @@ pub trait LdapDirectory: Send + Sync + 'static {
 }
 
 impl Users {
-    /// Gives the access keys of an OpenID user the policies and claims of this sign-in, unless they
-    /// were created through another client.
+    /// Makes sure that a user's record is at least as new as this sign-in, and is kept until
+    /// `keep_micros`. Returns a directory in which that is so.
     #[dyn_async]
-    pub async fn record_openid_login(
-        &self,
-        name: &str,
-        policies: &[String],
-        claims: &BTreeMap<String, String>,
-    ) -> Result<(), StoreError> {
-        let user = ExternalUser::of_openid(policies, claims);
-        let is_outdated = |directory: &Directory| {
-            let known = directory.external().user(name);
-            known.is_some_and(|known| known.client() == user.client() && *known != user)
-        };
-        let directory = self.directory().await?;
-        if !is_outdated(&directory) {
-            return Ok(());
-        }
-        self.put_external_if(name, user.clone(), 0, is_outdated).await
-    }
-
-    /// Makes sure that an LDAP user's record is current, and is kept until a session expires.
-    #[dyn_async]
-    pub async fn record_ldap_login(
+    pub async fn record_sign_in(
         &self,
         name: &str,
         user: ExternalUser,
-        expires_micros: u64,
-    ) -> Result<(), StoreError> {
-        let current = |directory: &Directory| {
+        keep_micros: u64,
+    ) -> Result<Arc<Directory>, StoreError> {
+        let is_recorded = |directory: &Directory| {
             let external = directory.external();
-            let is_kept = external.sessions_end_micros(name) >= expires_micros;
-            (is_kept && external.user(name) == Some(&user)).then_some(())
-        };
-        if self.find(current).await?.is_some() {
-            return Ok(());
-        }
-        self.put_external_if(name, user, expires_micros + RECORD_RESERVE_MICROS, |_| true).await
-    }
-
-    async fn put_external_if(
-        &self,
-        name: &str,
-        user: ExternalUser,
-        sessions_end_micros: u64,
-        is_needed: impl Fn(&Directory) -> bool + Send + Sync,
-    ) -> Result<(), StoreError> {
-        let users = [(name.to_owned(), user)];
-        let put = self.change_at_any_site(|directory, now| {
-            if is_needed(directory) {
-                directory.put_external(&users, sessions_end_micros, now)?;
+            let is_extended = self.has_extended_records() || external.is_extended();
+            // The older format has only the OpenID client to which a user's keys belong.
+            if !is_extended && user.client().is_some() {
+                return external.of_client(name, user.client()).is_none()
+                    || external.is_current(name, &user);
             }
-            Ok(((), false))
-        });
-        put.await.map_err(|error| match error {
-            UsersError::Store(error) => error,
-            UsersError::Refused(error) => StoreError::Internal { message: error.to_string() },
-        })
+            is_extended == external.is_extended()
+                && external.sessions_end_micros(name) >= keep_micros
+                && external.is_current(name, &user)
+        };
+        // Another node may just have stored a promotion that this sign-in takes back.
+        let directory = self.newest().await?;
+        if is_recorded(&directory) {
+            return Ok(directory);
+        }
+        let turn = self.sign_in_turn.lock().await;
+        if !is_recorded(&*self.directory().await?) {
+            let users = [(name.to_owned(), user.clone())];
+            let put = self.change_at_any_site(|directory, now| {
+                directory.put_external(&users, keep_micros + RECORD_RESERVE_MICROS, now)?;
+                Ok(((), false))
+            });
+            put.await.map_err(|error| match error {
+                UsersError::Store(error) => error,
+                UsersError::Refused(error) => StoreError::Internal { message: error.to_string() },
+            })?;
+        }
+        drop(turn);
+        if directory.external().user(name).is_some_and(|known| known.is_namesake_of(&user)) {
+            // Until then, other nodes would give a new session the earlier person's groups.
+            tokio::time::sleep(REVOCATION_DELAY).await;
+        }
+        self.directory().await
     }
 }

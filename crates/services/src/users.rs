@@ -22,7 +22,7 @@ use holdfast_types::{
     ClusterLevel, OperationId,
     seam::{Clock, Random},
 };
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
     caller::Caller,
@@ -73,6 +73,8 @@ pub struct Users {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     document: CachedDocument<Arc<Directory>>,
+    /// Sign-ins write in turn, so that a burst does not use up their attempts.
+    pub(crate) sign_in_turn: Mutex<()>,
 }
 
 impl Users {
@@ -89,7 +91,17 @@ impl Users {
         let document = CachedDocument::new(DOCUMENT, clock.clone());
         let keys = OnceCell::new();
         let site = SiteDocument::new(store.clone(), clock.clone(), random.clone());
-        Arc::new(Self { site, root, secrets, keys, store, clock, random, document })
+        Arc::new(Self {
+            site,
+            root,
+            secrets,
+            keys,
+            store,
+            clock,
+            random,
+            document,
+            sign_in_turn: Mutex::new(()),
+        })
     }
 
     /// Reads the directory, so that requests find a recent copy.
@@ -150,7 +162,11 @@ impl Users {
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
         let edit = move |directory: &mut Arc<Directory>| {
-            change(Arc::make_mut(directory), self.clock.wall_micros()).map_err(UsersError::from)
+            let directory = Arc::make_mut(directory);
+            if self.has_extended_records() {
+                directory.extend_external();
+            }
+            change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
         let (outcome, takes_rights) = self.document.change(self, edit).await?;
         if takes_rights {
@@ -215,6 +231,12 @@ impl Users {
         };
         let secret = self.find(find).await?;
         Ok(secret.map(|secret| (Caller::Session(Arc::new(session)), secret)))
+    }
+
+    /// Whether the cluster level allows a full record for every LDAP and OpenID user.
+    #[must_use]
+    pub fn has_extended_records(&self) -> bool {
+        self.store.level() >= ClusterLevel::INTEGRITY
     }
 
     /// Root's access key.
@@ -291,6 +313,10 @@ impl DocumentOwner<Arc<Directory>> for Users {
         if !directory.external().is_empty() {
             let feature = "storing LDAP and OpenID users";
             self.store.require_level(ClusterLevel::RECOVERY, feature).await?;
+            if directory.external().is_extended() {
+                let feature = "disabling LDAP and OpenID users";
+                self.store.require_level(ClusterLevel::INTEGRITY, feature).await?;
+            }
         }
         let keys = self.keys().await?;
         Ok(directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer)))

@@ -7,6 +7,7 @@ use holdfast_remote::{Connector, within};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, SearchResult,
     StdStream,
+    controls::{ControlType, PagedResults},
 };
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,6 +18,16 @@ use crate::config::ldap::{LdapSettings, LdapTransport};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const SUCCESS: u32 = 0;
+const ADMIN_LIMIT_EXCEEDED: u32 = 11;
+const NO_SUCH_OBJECT: u32 = 32;
+
+/// Within the default limits of OpenLDAP and Active Directory.
+const PAGE_ENTRIES: i32 = 500;
+
+/// Ends a search at a server that never sends the last page.
+const PAGES_MAX: usize = 1_000;
+
+pub(super) const ANY_ENTRY: &str = "(objectClass=*)";
 
 /// referral, noSuchObject and invalidDNSyntax: this server does not have the entry.
 const NO_ENTRY: [u32; 3] = [10, 32, 34];
@@ -88,22 +99,19 @@ impl LdapConnection {
         }
     }
 
-    /// The matching entries in all subtrees. An incomplete result is an error, and so is a missing
-    /// base, because that is also how a server hides what the lookup account may not read.
+    /// The matching entries in all subtrees. An incomplete result is an error. A missing base
+    /// has no entries, so that a deleted subtree does not affect the others.
     pub(super) async fn search(
         &mut self,
         bases: &[String],
         filter: &str,
-        attribute: &str,
+        attributes: &[&str],
     ) -> Result<Vec<SearchEntry>, String> {
         let mut all = Vec::new();
         for base in bases {
-            let (entries, result) = self.query(base, Scope::Subtree, filter, attribute).await?;
-            if result.rc != SUCCESS {
-                return Err(format!(
-                    "search below `{base}`: {result}; check that this base DN exists, and the \
-                     permissions and limits of the lookup account"
-                ));
+            let (entries, result) = self.all_pages(base, filter, attributes).await?;
+            if ![SUCCESS, NO_SUCH_OBJECT].contains(&result.rc) {
+                return Err(search_failure(base, &result));
             }
             all.extend(entries);
         }
@@ -113,14 +121,49 @@ impl LdapConnection {
         Ok(all)
     }
 
-    /// The entry with this DN.
+    /// Fails if the base is missing, or hidden from the lookup account.
+    pub(super) async fn check_base(&mut self, base: &str, filter: &str) -> Result<(), String> {
+        let (_, result) = self.query(base, Scope::Subtree, filter, &["1.1"]).await?;
+        if result.rc == SUCCESS { Ok(()) } else { Err(search_failure(base, &result)) }
+    }
+
+    /// A paged search (RFC 2696), with the result of its last page.
+    async fn all_pages(
+        &mut self,
+        base: &str,
+        filter: &str,
+        attributes: &[&str],
+    ) -> Result<(Vec<SearchEntry>, LdapResult), String> {
+        let mut all = Vec::new();
+        let mut cookie = Vec::new();
+        let mut size = PAGE_ENTRIES;
+        for _ in 0..PAGES_MAX {
+            if size > 0 {
+                self.ldap.with_controls(PagedResults { size, cookie: cookie.clone() });
+            }
+            let (entries, result) = self.query(base, Scope::Subtree, filter, attributes).await?;
+            // OpenLDAP refuses pages above its limit, and may allow none.
+            if result.rc == ADMIN_LIMIT_EXCEEDED && cookie.is_empty() && size > 0 {
+                size /= 5;
+                continue;
+            }
+            all.extend(entries);
+            cookie = guarded(async { Ok::<_, String>(next_cookie(&result)) }).await?;
+            if result.rc != SUCCESS || cookie.is_empty() {
+                return Ok((all, result));
+            }
+        }
+        Err(format!("search below `{base}`: more than {PAGES_MAX} pages; narrow the filter"))
+    }
+
+    /// The entry with this DN, if it matches the filter.
     pub(super) async fn read(
         &mut self,
         dn: &str,
-        attribute: &str,
+        filter: &str,
+        attributes: &[&str],
     ) -> Result<Option<SearchEntry>, String> {
-        let (mut entries, result) =
-            self.query(dn, Scope::Base, "(objectClass=*)", attribute).await?;
+        let (mut entries, result) = self.query(dn, Scope::Base, filter, attributes).await?;
         match result.rc {
             SUCCESS => Ok(entries.pop()),
             code if NO_ENTRY.contains(&code) => Ok(None),
@@ -134,9 +177,9 @@ impl LdapConnection {
         base: &str,
         scope: Scope,
         filter: &str,
-        attribute: &str,
+        attributes: &[&str],
     ) -> Result<(Vec<SearchEntry>, LdapResult), String> {
-        let attributes = vec![attribute.to_owned()];
+        let attributes: Vec<String> = attributes.iter().copied().map(str::to_owned).collect();
         let search = async {
             let SearchResult(entries, result) =
                 self.ldap.search(base, scope, filter, attributes).await?;
@@ -144,6 +187,19 @@ impl LdapConnection {
         };
         guarded(search).await.map_err(|cause| format!("search below `{base}`: {cause}"))
     }
+}
+
+/// Empty after the last page.
+fn next_cookie(result: &LdapResult) -> Vec<u8> {
+    let paging = result.ctrls.iter().find(|it| matches!(it.0, Some(ControlType::PagedResults)));
+    paging.map(|control| control.1.parse::<PagedResults>().cookie).unwrap_or_default()
+}
+
+fn search_failure(base: &str, result: &LdapResult) -> String {
+    format!(
+        "search below `{base}`: {result}; check that this base DN exists, and the permissions and \
+         limits of the lookup account"
+    )
 }
 
 /// Runs a step with a timeout, and catches the panics with which ldap3 reports malformed replies.

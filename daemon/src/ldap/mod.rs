@@ -5,20 +5,23 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `account` | an entry's ID, and whether it is locked or expired |
 //! | `connection` | binds and searches, with timeouts |
 //! | `queries` | finding users and groups |
 //! | `refresh` | the task that keeps the records of LDAP users current |
 
+mod account;
 mod connection;
 mod queries;
 mod refresh;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use holdfast_iam::directory::{DistinguishedName, LdapUser};
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
 use holdfast_s3_gateway::identity::LdapDirectory;
+use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
 pub(crate) use self::refresh::{keep_refreshing, refresh_once};
@@ -34,13 +37,14 @@ const NAME_BYTES_MAX: usize = 512;
 pub(crate) struct LdapClient {
     settings: LdapSettings,
     connector: Connector,
+    clock: Arc<dyn Clock>,
     /// Tried first, so that a dead server delays only one sign-in.
     last_reached: Mutex<Option<SocketAddr>>,
 }
 
 impl LdapClient {
-    pub(crate) fn new(settings: LdapSettings, connector: Connector) -> Self {
-        Self { settings, connector, last_reached: Mutex::default() }
+    pub(crate) fn new(settings: LdapSettings, connector: Connector, clock: Arc<dyn Clock>) -> Self {
+        Self { settings, connector, clock, last_reached: Mutex::default() }
     }
 
     /// Connects to the first server that accepts the lookup account.
@@ -59,7 +63,8 @@ impl LdapClient {
             match LdapConnection::open(&self.settings, &self.connector, host, address).await {
                 Ok(connection) => {
                     *self.last_reached.lock() = Some(address);
-                    return Ok(LdapQueries { connection, settings: &self.settings });
+                    let now_seconds = (self.clock.wall_micros() / 1_000_000).cast_signed();
+                    return Ok(LdapQueries { connection, settings: &self.settings, now_seconds });
                 }
                 Err(cause) => failures.push(format!("{host} ({address}): {cause}")),
             }

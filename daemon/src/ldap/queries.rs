@@ -1,10 +1,15 @@
 //! Finds users and their groups. Binds and group searches use the server's own spelling of a DN.
 
+use std::collections::BTreeSet;
+
 use holdfast_iam::directory::{DistinguishedName, LdapUser};
 use ldap3::SearchEntry;
 
-use super::connection::LdapConnection;
-use crate::config::ldap::LdapSettings;
+use super::{
+    account,
+    connection::{ANY_ENTRY, LdapConnection},
+};
+use crate::config::ldap::{LdapSearch, LdapSettings};
 
 /// Asks for no attribute (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTE: &str = "1.1";
@@ -13,6 +18,7 @@ const NO_ATTRIBUTE: &str = "1.1";
 pub(super) struct LdapQueries<'a> {
     pub(super) connection: LdapConnection,
     pub(super) settings: &'a LdapSettings,
+    pub(super) now_seconds: i64,
 }
 
 impl<'a> LdapQueries<'a> {
@@ -26,7 +32,8 @@ impl<'a> LdapQueries<'a> {
             return Ok(None);
         }
         self.connection.bind_for_lookups(self.settings).await?;
-        self.with_groups(&entry, name).await.map(Some)
+        // The bind may have cleared a lockout that had run out.
+        self.usable_user(&entry.dn, name).await
     }
 
     pub(super) async fn user_by_name(&mut self, name: &str) -> Result<Option<LdapUser>, String> {
@@ -34,61 +41,81 @@ impl<'a> LdapQueries<'a> {
         self.with_groups(&entry, name).await.map(Some)
     }
 
-    /// The user at `dn`, if the user filter finds them under `last_name` or their current name.
+    /// The user at `dn`, if they may sign in under `last_name` or a current name. This reads their
+    /// own entry, so it does not depend on the other base DNs.
     pub(super) async fn user_by_dn(
         &mut self,
         dn: &DistinguishedName,
         last_name: &str,
     ) -> Result<Option<LdapUser>, String> {
-        if let Some(user) = self.user_by_both(dn, last_name).await? {
+        if !self.settings.users.bases.iter().any(|base| dn.is_within(base)) {
+            return Ok(None);
+        }
+        if let Some(user) = self.usable_user(dn.as_str(), last_name).await? {
             return Ok(Some(user));
         }
-        let login = self.login_attribute();
-        let entry = self.connection.read(dn.as_str(), login.attribute).await?;
-        match entry.and_then(|entry| login.name_in(&entry)) {
-            Some(name) if name != last_name => self.user_by_both(dn, &name).await,
-            _ => Ok(None),
+        let attributes = self.user_attributes();
+        let entry = self.connection.read(dn.as_str(), ANY_ENTRY, &attributes).await?;
+        let names = entry.map(|entry| self.login_names(&entry)).unwrap_or_default();
+        for name in names {
+            if let Some(user) = self.usable_user(dn.as_str(), &name).await? {
+                return Ok(Some(user));
+            }
         }
+        Ok(None)
     }
 
     pub(super) async fn group(
         &mut self,
         dn: &DistinguishedName,
     ) -> Result<Option<DistinguishedName>, String> {
-        let entry = self.connection.read(dn.as_str(), NO_ATTRIBUTE).await?;
+        let entry = self.connection.read(dn.as_str(), ANY_ENTRY, &[NO_ATTRIBUTE]).await?;
         let bases = &self.settings.groups.bases;
         let found = entry.as_ref().map(dn_of).transpose()?;
         Ok(found.filter(|dn| bases.iter().any(|base| dn.is_within(base))))
     }
 
-    /// Fails if the lookup account cannot search one of the base DNs.
-    pub(super) async fn check_bases(&mut self) -> Result<(), String> {
-        for search in [&self.settings.users, &self.settings.groups] {
-            let filter = search.filter_for("holdfast-check", "cn=holdfast-check");
-            self.connection.search(&search.bases, &filter, NO_ATTRIBUTE).await?;
+    /// An error for each base DN that the lookup account cannot search.
+    pub(super) async fn failing_bases(&mut self, search: &LdapSearch) -> Vec<String> {
+        let filter = search.filter_for("holdfast-check", "cn=holdfast-check");
+        let mut failures = Vec::new();
+        for base in &search.bases {
+            let outcome = self.connection.check_base(base, &filter).await;
+            failures.extend(outcome.err());
         }
-        Ok(())
+        failures
     }
 
-    async fn user_by_both(
-        &mut self,
-        dn: &DistinguishedName,
-        name: &str,
-    ) -> Result<Option<LdapUser>, String> {
-        for entry in self.entries_named(name).await? {
-            if dn_of(&entry)?.key() == dn.key() {
-                return self.with_groups(&entry, name).await.map(Some);
-            }
+    /// The user at `dn`, if they match the filter and are neither locked nor expired.
+    async fn usable_user(&mut self, dn: &str, name: &str) -> Result<Option<LdapUser>, String> {
+        if name.is_empty() {
+            return Ok(None);
         }
-        Ok(None)
+        let filter = self.settings.users.filter_for(name, "");
+        let attributes = self.user_attributes();
+        match self.connection.read(dn, &filter, &attributes).await? {
+            Some(entry) if !account::is_blocked(&entry, self.now_seconds) => {
+                self.with_groups(&entry, name).await.map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The entry that `typed` finds, unless another one has the same login name. A filter that also
     /// accepts a mail address would otherwise give two people one `ldap:username`.
     async fn only_entry(&mut self, typed: &str) -> Result<Option<SearchEntry>, String> {
         let mut entries = self.entries_named(typed).await?;
+        if entries.is_empty() {
+            // Without any base DN, the settings are wrong and not the name.
+            let users = &self.settings.users;
+            let failures = self.failing_bases(users).await;
+            if failures.len() == users.bases.len() {
+                return Err(failures.join("; "));
+            }
+        }
         if let [entry] = entries.as_slice()
-            && let Some(name) = self.login_attribute().name_in(entry).filter(|name| name != typed)
+            && let Some(name) =
+                self.login_names(entry).into_iter().next().filter(|name| name != typed)
         {
             let mut others = self.entries_named(&name).await?;
             others.retain(|other| other.dn != entry.dn);
@@ -111,28 +138,68 @@ impl<'a> LdapQueries<'a> {
             return Ok(Vec::new());
         }
         let users = &self.settings.users;
-        let attribute = self.login_attribute().attribute;
-        self.connection.search(&users.bases, &users.filter_for(name, ""), attribute).await
+        let attributes = self.user_attributes();
+        self.connection.search(&users.bases, &users.filter_for(name, ""), &attributes).await
     }
 
     async fn with_groups(&mut self, entry: &SearchEntry, typed: &str) -> Result<LdapUser, String> {
         // Servers ignore case and spaces, so the typed name could evade a policy's condition.
-        let username = self.login_attribute().name_in(entry);
-        let username = username.unwrap_or_else(|| typed.trim().to_lowercase());
+        let names = self.login_names(entry);
+        let username = names.first().cloned().unwrap_or_else(|| typed.trim().to_lowercase());
         let search = &self.settings.groups;
-        let filter = search.filter_for(&username, &entry.dn);
-        let groups = self.connection.search(&search.bases, &filter, NO_ATTRIBUTE).await?;
-        let groups = groups.iter().map(dn_of).collect::<Result<_, _>>()?;
-        Ok(LdapUser { dn: dn_of(entry)?, username, groups })
+        let mut filters = BTreeSet::from([search.filter_for(&username, &entry.dn)]);
+        // A group can list any name that the user can sign in with, and `memberUid` is
+        // case-sensitive. A name that also finds somebody else is not this user's.
+        let lower_case: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
+        for name in [names, lower_case].concat() {
+            let filter = search.filter_for(&name, &entry.dn);
+            if !filters.contains(&filter) {
+                let named = self.entries_named(&name).await?;
+                if matches!(named.as_slice(), [only] if only.dn == entry.dn) {
+                    filters.insert(filter);
+                }
+            }
+        }
+        let mut groups = Vec::new();
+        for filter in filters {
+            for group in self.connection.search(&search.bases, &filter, &[NO_ATTRIBUTE]).await? {
+                groups.push(dn_of(&group)?);
+            }
+        }
+        groups.sort_by_cached_key(DistinguishedName::key);
+        groups.dedup_by_key(|group| group.key());
+        Ok(LdapUser { dn: dn_of(entry)?, username, groups, id: account::id_of(entry) })
     }
 
-    fn login_attribute(&self) -> LoginAttribute<'a> {
-        let unknown = LoginAttribute { attribute: NO_ATTRIBUTE, prefix: "", suffix: "" };
-        LoginAttribute::of(&self.settings.users.filter).unwrap_or(unknown)
+    fn user_attributes(&self) -> Vec<&'a str> {
+        let mut attributes: Vec<&'a str> = account::attributes();
+        attributes.extend(self.login_attributes().iter().map(|login| login.attribute));
+        attributes
+    }
+
+    fn login_attributes(&self) -> Vec<LoginAttribute<'a>> {
+        self.settings.users.filter.split('(').filter_map(LoginAttribute::of).collect()
+    }
+
+    /// The entry's login names, in the order of the user filter.
+    fn login_names(&self, entry: &SearchEntry) -> Vec<String> {
+        // A server returns an attribute under its primary name, even if the filter has an alias.
+        let asked = self.user_attributes();
+        let is_asked = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let aliased = entry.attrs.iter().filter(|(name, _)| !is_asked(name)).min();
+        let mut names = Vec::new();
+        for login in self.login_attributes() {
+            let values = match (account::values_of(entry, login.attribute), aliased) {
+                ([], Some((_, values))) => values.as_slice(),
+                (values, _) => values,
+            };
+            names.extend(values.iter().filter_map(|value| login.name_in(value)));
+        }
+        names
     }
 }
 
-/// The first comparison with the login name in the user filter: `(ATTRIBUTE=PREFIX%sSUFFIX)`.
+/// A comparison with the login name in the user filter: `(ATTRIBUTE=PREFIX%sSUFFIX)`.
 struct LoginAttribute<'a> {
     attribute: &'a str,
     prefix: &'a str,
@@ -140,27 +207,20 @@ struct LoginAttribute<'a> {
 }
 
 impl<'a> LoginAttribute<'a> {
-    fn of(filter: &'a str) -> Option<Self> {
-        let (before, after) = filter.split_once("%s")?;
-        let (attribute, prefix) = before.rsplit('(').next()?.split_once('=')?;
+    fn of(comparison: &'a str) -> Option<Self> {
+        let (before, after) = comparison.split_once("%s")?;
+        let (attribute, prefix) = before.split_once('=')?;
         let attribute = attribute.split(':').next().filter(|name| !name.is_empty())?;
         Some(Self { attribute, prefix, suffix: after.split(')').next()? })
     }
 
-    /// The login name in an entry that was read with this attribute alone.
-    fn name_in(&self, entry: &SearchEntry) -> Option<String> {
-        let mut attributes = entry.attrs.iter();
-        let named = attributes.find(|(name, _)| name.eq_ignore_ascii_case(self.attribute));
-        // A server returns an attribute under its primary name, even if the filter has an alias.
-        let (_, values) = named.or_else(|| entry.attrs.iter().min())?;
-        values.iter().find_map(|value| {
-            let (prefix, rest) = value.split_at_checked(self.prefix.len())?;
-            let (name, suffix) =
-                rest.split_at_checked(rest.len().checked_sub(self.suffix.len())?)?;
-            let fits = prefix.eq_ignore_ascii_case(self.prefix)
-                && suffix.eq_ignore_ascii_case(self.suffix);
-            fits.then(|| name.to_owned())
-        })
+    /// The login name in a value of this attribute.
+    fn name_in(&self, value: &str) -> Option<String> {
+        let (prefix, rest) = value.split_at_checked(self.prefix.len())?;
+        let (name, suffix) = rest.split_at_checked(rest.len().checked_sub(self.suffix.len())?)?;
+        let fits =
+            prefix.eq_ignore_ascii_case(self.prefix) && suffix.eq_ignore_ascii_case(self.suffix);
+        fits.then(|| name.to_owned())
     }
 }
 

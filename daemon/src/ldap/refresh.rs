@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_iam::directory::ExternalUser;
+use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_services::{Services, Users};
@@ -13,7 +13,10 @@ use holdfast_types::seam::Clock;
 use super::LdapClient;
 use crate::config::ldap::LdapTransport;
 
-const FAILURE: &str = "cannot refresh LDAP users, so they keep their permissions";
+const FAILURE: &str = "cannot refresh LDAP users completely, so some may keep their permissions";
+
+/// Changes are stored after this time, so that they do not wait for the end of a long refresh.
+const STORE_AFTER_MICROS: u64 = 5_000_000;
 
 /// Refreshes at startup, which also reports wrong settings, and then at the configured interval.
 pub(crate) fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn Clock>) {
@@ -57,42 +60,89 @@ pub(crate) async fn refresh_once(client: &LdapClient, users: Arc<Users>, clock: 
 
 async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Result<(), String> {
     let mut queries = client.connect().await?;
-    queries.check_bases().await?;
-    let before = users.directory().await.map_err(|error| error.to_string())?;
+    let mut before = users.directory().await.map_err(|error| error.to_string())?;
+    if users.has_extended_records() {
+        // Records from a lower cluster level then count as changed, and get their IDs.
+        Arc::make_mut(&mut before).extend_external();
+    }
     let mut changed = Vec::new();
-    let mut outcome = Ok(());
-    for (name, record) in before.external_in_use(now_micros) {
-        let Some(known) = record.to_ldap() else { continue };
-        let mut current = record.clone();
-        match queries.user_by_dn(&known.dn, &known.username).await {
-            Ok(Some(user)) => current = ExternalUser::of_ldap(&user),
-            Ok(None) => current.is_active = false,
+    let mut failures = Vec::new();
+    let mut stored_micros = client.clock.monotonic_micros();
+    for dn in users_to_refresh(&before, now_micros) {
+        let name = dn.key();
+        let known = before.external().user(&name);
+        let last_name = known.and_then(ExternalUser::login_name).unwrap_or_default();
+        let current = match queries.user_by_dn(&dn, last_name).await {
+            Ok(Some(user)) => Some(ExternalUser::of_ldap(&user)),
+            Ok(None) => known.cloned().map(|mut user| {
+                user.is_active = false;
+                user
+            }),
             // One user's failure, such as a size limit, must not shield the following users.
             Err(cause) => {
-                outcome = Err(format!("`{name}`: {cause}"));
+                failures.push(format!("`{name}`: {cause}"));
                 let Ok(reconnected) = client.connect().await else { break };
                 queries = reconnected;
+                None
             }
+        };
+        if let Some(user) = current.filter(|user| !before.external().is_current(&name, user)) {
+            changed.push((name, user));
         }
-        if current != *record {
-            changed.push((name.to_owned(), current));
+        if client.clock.monotonic_micros() > stored_micros + STORE_AFTER_MICROS {
+            failures.extend(store(&users, &before, std::mem::take(&mut changed)).await.err());
+            stored_micros = client.clock.monotonic_micros();
         }
     }
+    failures.extend(store(&users, &before, changed).await.err());
+    for search in [&client.settings.users, &client.settings.groups] {
+        failures.extend(queries.failing_bases(search).await);
+    }
+    match failures.as_slice() {
+        [] => Ok(()),
+        [only] => Err(only.clone()),
+        [first, ..] => Err(format!("{first} (the first of {} failures)", failures.len())),
+    }
+}
+
+/// Users with an attached policy need a record before they sign in, to tell them from namesakes.
+fn users_to_refresh(directory: &Directory, now_micros: u64) -> Vec<DistinguishedName> {
+    let external = directory.external();
+    let in_use = directory.external_in_use(now_micros).into_iter();
+    let recorded =
+        in_use.filter_map(|(_, user)| DistinguishedName::parse(user.claim("ldap:user")?));
+    let attached = external.user_policies.iter();
+    let new = attached.filter(|(name, _)| external.is_extended() && external.user(name).is_none());
+    recorded.chain(new.map(|(_, attached)| attached.dn.clone())).collect()
+}
+
+async fn store(
+    users: &Users,
+    before: &Directory,
+    changed: Vec<(String, ExternalUser)>,
+) -> Result<(), String> {
     if changed.is_empty() {
-        return outcome;
+        return Ok(());
     }
     let stored = users.change_at_any_site(|directory, now| {
         // A sign-in or another node may have stored a newer answer in the meantime.
         let mut changed = changed.clone();
         changed.retain(|(name, _)| directory.external().user(name) == before.external().user(name));
-        directory.put_external(&changed, 0, now)?;
-        Ok((changed, false))
+        let (known, new): (Vec<_>, Vec<_>) =
+            changed.into_iter().partition(|(name, _)| before.external().user(name).is_some());
+        directory.put_external(&known, 0, now)?;
+        // A full directory refuses only the new records.
+        Ok(((known, directory.put_external(&new, 0, now)), false))
     });
-    for (user, record) in stored.await.map_err(|error| error.to_string())? {
-        match record.is_active {
-            true => tracing::info!(user, "an LDAP user's groups or status changed"),
-            false => tracing::warn!(user, "suspended the credentials of a user who left LDAP"),
+    let (known, added) = stored.await.map_err(|error| error.to_string())?;
+    for (user, record) in known {
+        if before.external().user(&user).is_some_and(|known| known.is_namesake_of(&record)) {
+            tracing::warn!(user, "suspended the credentials of a user whose DN has a new entry");
+        } else if record.is_active {
+            tracing::info!(user, "an LDAP user's groups or status changed");
+        } else {
+            tracing::warn!(user, "suspended the credentials of a user who left LDAP or is locked");
         }
     }
-    outcome
+    added.map_err(|error| error.to_string())
 }

@@ -74,6 +74,8 @@ pub(super) fn judge(
     };
     let (_, provider) = issuer.split_once("://").unwrap_or(("", issuer));
     let provider = provider.trim_end_matches('/').to_owned();
+    let issued = ["iat", "nbf"].into_iter().find_map(|name| claims.get(name)?.as_f64());
+    let issued = issued.unwrap_or_default() as u64;
     if policies.is_empty() {
         let message = format!(
             "the token is invalid: it names no policies; have the provider list them in the claim \
@@ -82,6 +84,7 @@ pub(super) fn judge(
         return Err(WebIdentityError::NoPolicies {
             user: format!("{provider}/{subject}"),
             client: client_id.to_owned(),
+            issued,
             message,
         });
     }
@@ -92,6 +95,7 @@ pub(super) fn judge(
         policies,
         claims: conditions(claims),
         expires,
+        issued,
     })
 }
 

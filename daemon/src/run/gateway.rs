@@ -116,7 +116,11 @@ impl Process {
     }
 
     pub(super) fn ldap_client(&self) -> Option<LdapClient> {
-        Some(LdapClient::new(self.config.ldap.clone()?, self.config.connector()))
+        Some(LdapClient::new(
+            self.config.ldap.clone()?,
+            self.config.connector(),
+            self.clock.clone(),
+        ))
     }
 
     /// Gives the key ring its root keys, and returns the gateway's settings for encryption.

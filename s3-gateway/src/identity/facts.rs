@@ -5,7 +5,6 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, OnceLock},
 };
@@ -287,7 +286,7 @@ pub(crate) struct Sender<'a> {
     /// Whether the request is signed with a service account or with temporary credentials.
     has_derived_key: bool,
     session: Option<&'a Session>,
-    claims: Option<&'a BTreeMap<String, String>>,
+    claims: Option<directory::ProviderClaims<'a>>,
 }
 
 impl<'a> Sender<'a> {
@@ -346,12 +345,8 @@ impl<'a> Sender<'a> {
                 let issued = self.session?.issued_micros / 1_000_000;
                 Some(vec![iso_8601(i64::try_from(issued).ok()?)])
             }
-            // What an identity provider says of him, several values in lines.
-            _ if key.starts_with("jwt:") || key.starts_with("ldap:") => {
-                let mut claims = self.claims?.iter();
-                let (_, text) = claims.find(|(name, _)| name.eq_ignore_ascii_case(key))?;
-                Some(text.lines().map(str::to_owned).collect())
-            }
+            // What an identity provider says of the user.
+            _ if key.starts_with("jwt:") || key.starts_with("ldap:") => self.claims?.values(key),
             _ => None,
         }
     }

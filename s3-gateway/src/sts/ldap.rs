@@ -16,7 +16,7 @@ use http::StatusCode;
 use s3s::{S3Error, S3Result};
 use tokio::sync::Mutex;
 
-use super::{TokenService, answer::StsResult, duration};
+use super::{TokenService, answer::StsResult, check_admitted, duration};
 use crate::{
     activity::{ANONYMOUS, RequestActivity, Requester},
     error::{coded, invalid, not_implemented, s3_error},
@@ -126,15 +126,12 @@ impl TokenService {
         let any_policy =
             |known: &Directory| known.external().policy_names(&name, &record).next().map(drop);
         if self.users.find(any_policy).await.map_err(s3_error)?.is_some() {
-            return self
-                .users
-                .record_ldap_login(&name, record, expires_micros)
-                .await
-                .map_err(s3_error);
+            let recorded = self.users.record_sign_in(&name, record, expires_micros).await;
+            return check_admitted(&*recorded.map_err(s3_error)?, &name);
         }
         // The user's earlier credentials lose the policies of the groups that the user has left.
         if self.users.directory().await.map_err(s3_error)?.external().user(&name).is_some() {
-            self.users.record_ldap_login(&name, record, 0).await.map_err(s3_error)?;
+            self.users.record_sign_in(&name, record, 0).await.map_err(s3_error)?;
         }
         let message = format!(
             "no policy is attached to `{}` or to its LDAP groups ({} found); ask an administrator \

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::StreamExt as _;
 use holdfast_iam::directory::{
-    Parent, SealingKeys, limits,
+    Directory, Parent, SealingKeys, limits,
     sessions::{self, SessionError, SessionRequest},
 };
 use holdfast_types::seam::{Clock, Random};
@@ -330,6 +330,19 @@ fn action_of(form: &[Pair<'_>]) -> S3Result<(&'static str, &'static str)> {
             Err(not_implemented(&format!("{action} with {name}")))
         }
     }
+}
+
+/// Refuses an LDAP or OpenID user whom only an administrator can admit.
+fn check_admitted(directory: &Directory, name: &str) -> S3Result<()> {
+    let why = if directory.external().has_namesake(name) {
+        "was another LDAP entry before; ask an administrator to run `adminctl user remove` if \
+         that was another person, or else `adminctl user enable`"
+    } else if directory.external().is_disabled(name) {
+        "is disabled; ask an administrator to enable the user"
+    } else {
+        return Ok(());
+    };
+    Err(denied("AccessDenied", Some(&format!("user `{name}` {why}")), &[]))
 }
 
 fn unsigned() -> s3s::S3Error {

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_iam::directory::{Directory, ExternalUser, Parent, sessions::SessionRequest};
+use holdfast_iam::directory::{Directory, ExternalUser, Parent, limits, sessions::SessionRequest};
 use holdfast_macros::dyn_async;
 use s3s::S3Result;
 
 use super::{
-    SESSION_SECONDS, SESSION_SECONDS_MAX, TokenService, answer::StsResult, duration,
-    role::AssumedRole,
+    SESSION_SECONDS, SESSION_SECONDS_MAX, TokenService, answer::StsResult, check_admitted,
+    duration, role::AssumedRole,
 };
 use crate::{
     activity::{ANONYMOUS, RequestActivity, Requester},
@@ -36,6 +36,8 @@ pub struct WebClaims {
     pub claims: BTreeMap<String, String>,
     /// When the token ends, seconds since 1970.
     pub expires: u64,
+    /// When it was issued, seconds since 1970; 0 if it does not say.
+    pub issued: u64,
 }
 
 impl WebClaims {
@@ -57,6 +59,8 @@ pub enum WebIdentityError {
         user: String,
         /// The client ID that the token matched.
         client: String,
+        /// See [`WebClaims::issued`].
+        issued: u64,
         /// The cause and the fix.
         message: String,
     },
@@ -101,7 +105,6 @@ impl TokenService {
         activity: &Arc<RequestActivity>,
     ) -> S3Result<StsResult> {
         let (user, said) = self.verify_token(field).await?;
-        self.check_policies(&said.policies).await?;
         let now = self.clock.wall_micros();
         let asked = now + duration(field)? * 1_000_000;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.clone() });
@@ -119,7 +122,7 @@ impl TokenService {
         };
         self.fit_lifetime(&mut request, ACTION, field, facts).await?;
         let (keys, expires_micros) = self.issue(&request).await?;
-        // Issuing stores nothing, so credentials that a policy denies are simply never returned.
+        // Sessions are not stored, so credentials that a policy denies are simply never returned.
         let caller = self.future_caller(&keys, now).await?;
         let lifetime = Lifetime::Session((expires_micros - now) / 1_000_000);
         let facts = facts.for_operation("AssumeRoleWithWebIdentity", Some(lifetime));
@@ -129,8 +132,8 @@ impl TokenService {
         Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
     }
 
-    /// Returns the user's name and claims. The user's access keys get the token's policies, also
-    /// if there are none.
+    /// Returns the user's name and claims. The user's sessions and access keys get the policies of
+    /// their newest token, also if there are none.
     async fn verify_token<'f>(
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
@@ -145,16 +148,41 @@ impl TokenService {
         // SDKs send a token file as it is, with its final newline.
         let access_token = field("WebIdentityAccessToken").map(str::trim);
         let said = provider.verify(token.trim(), access_token).await;
-        if let Err(WebIdentityError::NoPolicies { user, client, .. }) = &said {
+        if let Err(WebIdentityError::NoPolicies { user, client, issued, .. }) = &said {
             let claims = BTreeMap::from([(ExternalUser::CLIENT_CLAIM.to_owned(), client.clone())]);
-            self.users.record_openid_login(user, &[], &claims).await.map_err(s3_error)?;
+            let said = WebClaims { claims, issued: *issued, ..WebClaims::default() };
+            self.record_token(user, &said, 0).await?;
         }
         let mut said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
         said.claims.insert(ExternalUser::CLIENT_CLAIM.to_owned(), said.audience.clone());
         let user = format!("{}/{}", said.provider, said.subject);
-        let recorded = self.users.record_openid_login(&user, &said.policies, &said.claims).await;
-        recorded.map_err(s3_error)?;
+        self.record_token(&user, &said, duration(field)?).await?;
+        self.check_policies(&said.policies).await?;
         Ok((user, said))
+    }
+
+    /// Records a token for a session of `seconds`, or refuses it if it is revoked.
+    async fn record_token(&self, name: &str, said: &WebClaims, seconds: u64) -> S3Result<()> {
+        let mut user = ExternalUser::of_openid(&said.policies, &said.claims);
+        user.token_micros = said.issued * 1_000_000;
+        let directory = self.users.directory().await.map_err(s3_error)?;
+        check_not_revoked(&directory, name, said)?;
+        // A session that an earlier release issued would get its own policies back if the record
+        // were dropped before it expires.
+        let mut keep_seconds = *limits::SESSION_SECONDS.end();
+        // Workloads have many subjects and tokens, all with the same policies.
+        if said.claims.contains_key(WebClaims::WORKLOAD_CLAIM) {
+            keep_seconds = seconds;
+            let known = directory.external().of_client(name, user.client());
+            if let Some(known) = known.filter(|known| known.grants_same(&user)) {
+                user.token_micros = known.token_micros;
+            }
+        }
+        let keep_micros = self.clock.wall_micros() + keep_seconds * 1_000_000;
+        let recorded = self.users.record_sign_in(name, user, keep_micros).await;
+        let directory = recorded.map_err(s3_error)?;
+        check_not_revoked(&directory, name, said)?;
+        check_admitted(&directory, name)
     }
 
     /// Refuses a token if none of its policies exists, because its credentials would be useless.
@@ -171,4 +199,13 @@ impl TokenService {
             invalid("InvalidParameterValue", format!("there is no policy named {names}{more}"))
         })
     }
+}
+
+fn check_not_revoked(directory: &Directory, name: &str, said: &WebClaims) -> S3Result<()> {
+    if !directory.is_token_revoked(name, said.issued * 1_000_000) {
+        return Ok(());
+    }
+    let message = "the token was not issued (iat) after the user's sessions were ended; get a new \
+                   token from the identity provider";
+    Err(invalid("ExpiredTokenException", message))
 }

@@ -38,7 +38,7 @@ use crate::{
     users::{
         KeyRequest, UserAdmin,
         decision::decide,
-        external::{NameScope, resolve_holder},
+        external::{NameScope, end_sessions_of, resolve_holder, resolve_user},
         import::ImportOptions,
         order::{DirectoryOrder, OrderPrecondition},
         parsed, reach,
@@ -183,12 +183,16 @@ async fn order_of(
             return Ok((DirectoryOrder::new(changes, vec![OrderPrecondition::User(user)]), made));
         }
         UserOrder::AddAccessKey(key) => return new_key(users, request, key).await,
-        UserOrder::EnableUser { user, is_enabled } => Change::EnableUser { user, is_enabled },
-        UserOrder::RemoveUser { user } => Change::RemoveUser { user },
+        UserOrder::EnableUser { user, is_enabled } => {
+            let user = resolve_user(users, request, &user, "admin:EnableUser").await?;
+            Change::EnableUser { user, is_enabled }
+        }
+        UserOrder::RemoveUser { user } => {
+            let user = resolve_user(users, request, &user, "admin:DeleteUser").await?;
+            Change::RemoveUser { user }
+        }
         UserOrder::EndSessions { user } => {
-            let directory = users.directory().await?;
-            let lookup = users.lookup(request, &directory, NameScope::Any, "admin:EnableUser");
-            users.end_sessions(lookup.parent(&user).await?)
+            return Ok((end_sessions_of(users, request, &user, NameScope::Any).await?, None));
         }
         UserOrder::AddMembers { group, users } => Change::AddMembers { group, users },
         UserOrder::RemoveMembers { group, users } => Change::RemoveMembers { group, users },

@@ -15,7 +15,7 @@ use holdfast_s3_gateway::{
 };
 use http::StatusCode;
 
-use super::{UserAdmin, refusal, rights};
+use super::{UserAdmin, order::DirectoryOrder, refusal, rights};
 
 /// The users that a name can refer to.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -57,6 +57,38 @@ impl UserLookup<'_> {
             return Ok(Parent::Federated(self.ldap_user(name).await?.dn.key().into()));
         }
         Ok(self.directory.parent(name))
+    }
+
+    /// The user whose access is to change. Users with a record are also found while the LDAP
+    /// server is down, and after it has deleted them.
+    pub(crate) async fn subject(&self, name: &str) -> AdminResult<Parent> {
+        let external = self.directory.external();
+        let parent = self.directory.parent(name);
+        if parent.is_ldap() {
+            let key = self.directory.name_of(&parent);
+            if external.user(key).is_none() && !external.user_policies.contains_key(key) {
+                self.ldap_user(name).await?;
+            }
+            return Ok(parent);
+        }
+        let found = self.parent(name).await;
+        match &found {
+            Ok(Parent::User(user)) if self.directory.user(user).is_none() => {}
+            Ok(_) => return found,
+            Err(_) => {}
+        }
+        rights::check(&self.request.permissions, self.action).await?;
+        let mut stored = external.users().filter(|(_, user)| {
+            user.login_name().is_some_and(|login| login.eq_ignore_ascii_case(name))
+        });
+        match (stored.next(), stored.next()) {
+            (None, _) => found,
+            (Some((only, _)), None) => Ok(Parent::Federated(only.into())),
+            (Some((one, _)), Some((other, _))) => {
+                let message = format!("`{one}` and `{other}` are both named `{name}`; use the DN");
+                Err(invalid("InvalidArgument", message))
+            }
+        }
     }
 
     /// The owner of a new access key, and the record to store for an external one.
@@ -120,6 +152,48 @@ impl UserLookup<'_> {
         let missing = || coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, message);
         self.admin.ldap.as_deref().ok_or_else(missing)
     }
+}
+
+/// The directory's name for a user who is to be enabled, disabled or removed.
+pub(crate) async fn resolve_user(
+    admin: &UserAdmin,
+    request: &AdminRequest<'_>,
+    name: &str,
+    action: &'static str,
+) -> AdminResult<String> {
+    let directory = admin.directory().await?;
+    if name.is_empty() {
+        return Ok(name.to_owned());
+    }
+    Ok(match admin.lookup(request, &directory, NameScope::Any, action).subject(name).await? {
+        Parent::Federated(external) => external.to_string(),
+        Parent::Root | Parent::User(_) => name.to_owned(),
+    })
+}
+
+/// The order that ends a user's sessions.
+pub(crate) async fn end_sessions_of(
+    admin: &UserAdmin,
+    request: &AdminRequest<'_>,
+    name: &str,
+    scope: NameScope,
+) -> AdminResult<DirectoryOrder> {
+    let directory = admin.directory().await?;
+    let parent = admin.lookup(request, &directory, scope, "admin:EnableUser").subject(name).await?;
+    let is_unknown = directory.parent(name).is_openid()
+        && admin.users.has_extended_records()
+        && directory.external().user(directory.name_of(&parent)).is_none();
+    let order = DirectoryOrder::from(admin.end_sessions(parent));
+    if !is_unknown {
+        return Ok(order);
+    }
+    // Sessions from before cluster level 5 have no record, and must be revocable too.
+    admin.carry_out(request, order).await?;
+    let message = format!(
+        "user `{name}` does not exist; check the name, which is ISSUER/SUBJECT without https://. \
+         Any sessions that this name got before cluster level 5 were ended"
+    );
+    Err(coded("XMinioAdminNoSuchUser", StatusCode::NOT_FOUND, message))
 }
 
 /// Verifies an LDAP user or group whose policies are to change, and names it by its DN. One that

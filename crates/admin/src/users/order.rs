@@ -51,9 +51,9 @@ impl DirectoryOrder {
     ) -> Result<Changed, ChangeError> {
         self.expected.iter().try_for_each(|expected| expected.check(directory))?;
         if let Some((name, record)) = &self.external_owner {
-            // A stored record from the same OpenID client is at least as new as the session.
-            let stored_client = directory.external().user(name).and_then(ExternalUser::client);
-            if stored_client.is_none() || stored_client != record.client() {
+            if record.client().is_some() {
+                directory.set_client_of_keys(name, record);
+            } else {
                 directory.put_external(self.external_owner.as_slice(), 0, now)?;
             }
         }

@@ -5,16 +5,13 @@ use std::{collections::HashMap, sync::Arc};
 use super::{
     Account, Directory, ExternalUsers, LdapPolicies,
     change::{Change, ChangeError, Changed, KeyUpdate, NewKey},
-    limits,
+    external_changes, limits,
     records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Parent, SortedNames, User},
     sealing::Secret,
 };
 use crate::{Dialect, Policy, PolicyKind};
 
 type Result<T = Changed> = std::result::Result<T, ChangeError>;
-
-/// How far the clock of a client can be ahead when its signatures are still accepted.
-const CLOCK_SKEW_MICROS: u64 = 900_000_000;
 
 /// A directory that is changed at a certain time.
 pub(super) struct DirectoryEdit<'a> {
@@ -31,7 +28,12 @@ impl DirectoryEdit<'_> {
         match change {
             Change::PutUser { user, secret, is_enabled } => self.put_user(user, secret, is_enabled),
             Change::EnableUser { user, is_enabled } => {
-                self.edit_user(&user, |user| user.is_enabled = is_enabled)?;
+                match self.directory.parent(&user) {
+                    Parent::Federated(name) => {
+                        external_changes::enable(self.directory, &name, is_enabled)?;
+                    }
+                    _ => self.edit_user(&user, |user| user.is_enabled = is_enabled)?,
+                }
                 Ok(taking(!is_enabled))
             }
             Change::RemoveUser { user } => self.remove_user(user),
@@ -101,6 +103,10 @@ impl DirectoryEdit<'_> {
     }
 
     fn remove_user(&mut self, user: String) -> Result {
+        if let Parent::Federated(name) = self.directory.parent(&user) {
+            external_changes::remove(self.directory, &name, self.now)?;
+            return Ok(taking(true));
+        }
         self.directory.user(&user).ok_or_else(|| no_user(&user))?;
         let parent = Parent::user(&user);
         self.accounts().retain(|name, account| match account {
@@ -114,6 +120,9 @@ impl DirectoryEdit<'_> {
     fn end_sessions(&mut self, parent: Parent, before_micros: u64) -> Result {
         if let Parent::User(user) = &parent {
             self.directory.user(user).ok_or_else(|| no_user(user))?;
+        }
+        if let Parent::Federated(name) = &parent {
+            external_changes::end_sessions(self.directory, name, self.now);
         }
         // No session is left that was issued so long ago.
         let oldest = self.now.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
@@ -367,7 +376,7 @@ impl DirectoryEdit<'_> {
 
     fn check_expiry(&self, parent: &Parent, access_key: &str, expires_micros: u64) -> Result<()> {
         // A client that asks for the longest lifetime computes the time with its own clock.
-        let latest = self.now + limits::OPENID_KEY_MICROS_MAX + CLOCK_SKEW_MICROS;
+        let latest = self.now + limits::OPENID_KEY_MICROS_MAX + limits::CLOCK_SKEW_MICROS;
         if parent.is_openid() && !(1..=latest).contains(&expires_micros) {
             return Err(ChangeError::ExpiresTooLate);
         }

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use super::{Account, Directory, ExternalUser, Parent, User, sessions::Session};
+use super::{
+    Account, Directory, ExternalUser, Parent, User, external::claim_values, sessions::Session,
+};
 use crate::{ExplainedPolicy, Policy, Principal};
 
 /// Somebody who may sign now.
@@ -26,8 +28,30 @@ pub struct DirectoryCaller<'a> {
     pub expires: bool,
     /// Whether the user comes from LDAP or OpenID Connect.
     pub is_external: bool,
-    /// The condition keys that an identity provider has set, with one value in each line.
-    pub claims: Option<&'a BTreeMap<String, String>>,
+    /// The condition keys that an identity provider has set.
+    pub claims: Option<ProviderClaims<'a>>,
+}
+
+/// Claims that describe one token and not its user. A session keeps its own.
+const TOKEN_CLAIMS: [&str; 4] = ["jwt:aud", "jwt:client_id", "jwt:jti", "jwt:scope"];
+
+/// What an identity provider said about a caller.
+#[derive(Clone, Copy, Debug)]
+pub struct ProviderClaims<'a> {
+    record: Option<&'a ExternalUser>,
+    session: Option<&'a BTreeMap<String, String>>,
+}
+
+impl ProviderClaims<'_> {
+    /// The values of a condition key.
+    #[must_use]
+    pub fn values(self, key: &str) -> Option<Vec<String>> {
+        let is_of_token = TOKEN_CLAIMS.iter().any(|claim| claim.eq_ignore_ascii_case(key));
+        match self.session {
+            Some(claims) if is_of_token || self.record.is_none() => claim_values(claims, key),
+            _ => self.record?.values(key),
+        }
+    }
 }
 
 /// What somebody signs with.
@@ -92,8 +116,8 @@ pub struct Rights<'a> {
 }
 
 impl<'a> Rights<'a> {
-    fn claims(self) -> Option<&'a BTreeMap<String, String>> {
-        self.external.map(|(_, user)| &user.claims)
+    fn claims(self, session: Option<&'a BTreeMap<String, String>>) -> ProviderClaims<'a> {
+        ProviderClaims { record: self.external.map(|(_, user)| user), session }
     }
 
     /// One by one, as [`crate::decide`] takes them. One that the user has from two sides comes twice.
@@ -156,7 +180,7 @@ impl Directory {
             limit: key.policy.as_deref(),
             expires: key.expires_micros != 0,
             is_external: matches!(key.parent, Parent::Federated(_)),
-            claims: policies.claims(),
+            claims: Some(policies.claims(None)),
         };
         (key.is_enabled && !has_expired).then_some(child)
     }
@@ -169,7 +193,7 @@ impl Directory {
         now_micros: u64,
     ) -> Option<DirectoryCaller<'a>> {
         let policies = match session.parent.is_openid() {
-            true => Rights { named: &session.policies, ..self.no_rights() },
+            true => self.rights_of_openid(session)?,
             false => self.rights_of(&session.parent)?,
         };
         let is_current = session.expires_micros > now_micros
@@ -184,8 +208,23 @@ impl Directory {
             limit: session.policy.as_ref(),
             expires: true,
             is_external: matches!(session.parent, Parent::Federated(_)),
-            claims: policies.claims().or(Some(&session.claims)),
+            claims: Some(policies.claims(Some(&session.claims))),
         })
+    }
+
+    /// A session follows the newest token of its client. It has its own policies only without a
+    /// record, which earlier releases did not store.
+    fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<Rights<'a>> {
+        let name = self.name_of(&session.parent);
+        let record = match session.claims.get(ExternalUser::CLIENT_CLAIM) {
+            Some(client) => self.external.of_client(name, Some(client.as_str())),
+            None => self.external.user(name),
+        };
+        let rights = match record {
+            Some(user) => Rights { external: Some((name, user)), ..self.no_rights() },
+            None => Rights { named: &session.policies, ..self.no_rights() },
+        };
+        (!self.external.is_disabled(name)).then_some(rights)
     }
 
     /// What a user may do by himself and by his groups, whether he may sign or not.
@@ -207,6 +246,7 @@ impl Directory {
                 let user = self.user(name).filter(|user| user.is_enabled)?;
                 Some(self.policies_of(user))
             }
+            Parent::Federated(name) if self.external.is_disabled(name) => None,
             Parent::Federated(name) => {
                 let user = self.external.user(name).filter(|user| user.is_active)?;
                 Some(Rights { external: Some((name, user)), ..self.no_rights() })

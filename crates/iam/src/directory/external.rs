@@ -1,10 +1,12 @@
 //! Users of LDAP and OpenID Connect, and the policies of LDAP users and groups.
 //!
-//! Requests are authorized from these records, so they never wait for an identity provider. An
-//! OpenID user has a record only for their access keys, because a session token carries their
-//! policies. An LDAP user's sessions use the record too, so that a refresh reaches them.
+//! Requests are authorized from these records, so they never wait for an identity provider.
+//! Sessions and access keys both follow the record of their user.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use super::{
     dn::{DistinguishedName, fold_case},
@@ -14,6 +16,7 @@ use super::{
 const USER: &str = "ldap:user";
 const USERNAME: &str = "ldap:username";
 const GROUPS: &str = "ldap:groups";
+const OPENID_GROUPS: &str = "jwt:groups";
 
 /// A user as an LDAP server describes them.
 #[derive(Clone, Debug)]
@@ -24,19 +27,45 @@ pub struct LdapUser {
     pub username: String,
     /// The groups that the user is a member of.
     pub groups: Vec<DistinguishedName>,
+    /// The server's ID of the entry, which a later entry with this DN lacks. Empty if unknown.
+    pub id: String,
+}
+
+/// A group at an identity provider. Its members share one copy.
+#[derive(Debug, Eq)]
+pub(super) struct ExternalGroup {
+    pub(super) name: String,
+    key: String,
+    /// Its number in [`ExternalUsers::groups`], once it is there.
+    pub(super) index: usize,
+}
+
+impl ExternalGroup {
+    fn new(name: &str, index: usize) -> Arc<Self> {
+        Arc::new(Self { name: name.to_owned(), key: fold_case(name), index })
+    }
+}
+
+impl PartialEq for ExternalGroup {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
 }
 
 /// The last that an identity provider said about a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalUser {
-    /// False while the LDAP server does not have the user. Their credentials are refused then.
+    /// False while the LDAP server lacks or locks the user. Their credentials are refused then.
     pub is_active: bool,
     /// The policies that an OpenID provider named.
     pub(super) policies: Vec<String>,
-    /// The values of condition keys, one in each line.
+    /// The values of condition keys other than the groups, one in each line.
     pub(super) claims: BTreeMap<String, String>,
-    /// The keys of the DNs in the claim `ldap:groups`.
-    pub(super) group_keys: Vec<String>,
+    pub(super) groups: Vec<Arc<ExternalGroup>>,
+    /// See [`LdapUser::id`]. An OpenID user's name is their ID.
+    pub(super) id: String,
+    /// When the OpenID provider issued the token; 0 if unknown.
+    pub token_micros: u64,
 }
 
 impl ExternalUser {
@@ -76,28 +105,76 @@ impl ExternalUser {
             (USERNAME.to_owned(), user.username.replace('\n', " ")),
             (GROUPS.to_owned(), groups.join("\n")),
         ]);
-        Self::new(true, Vec::new(), claims)
+        Self { id: user.id.clone(), ..Self::new(true, Vec::new(), claims) }
     }
 
     pub(super) fn new(
         is_active: bool,
         policies: Vec<String>,
-        claims: BTreeMap<String, String>,
+        mut claims: BTreeMap<String, String>,
     ) -> Self {
-        let groups = claims.get(GROUPS).into_iter().flat_map(|groups| groups.lines());
-        let group_keys = groups.map(fold_case).collect();
-        Self { is_active, policies, claims, group_keys }
+        let groups = claims.remove(groups_claim(&claims)).unwrap_or_default();
+        let groups = groups.lines().map(|name| ExternalGroup::new(name, 0)).collect();
+        Self { is_active, policies, claims, groups, id: String::new(), token_micros: 0 }
+    }
+
+    /// The login name of an LDAP user.
+    #[must_use]
+    pub fn login_name(&self) -> Option<&str> {
+        self.claim(USERNAME)
+    }
+
+    /// Whether the two are known to be different entries of an LDAP server.
+    #[must_use]
+    pub fn is_namesake_of(&self, other: &Self) -> bool {
+        !self.id.is_empty() && !other.id.is_empty() && self.id != other.id
+    }
+
+    /// Whether the two differ at most in their IDs and times.
+    #[must_use]
+    pub fn grants_same(&self, other: &Self) -> bool {
+        (self.is_active, &self.policies, &self.claims, &self.groups)
+            == (other.is_active, &other.policies, &other.claims, &other.groups)
+    }
+
+    /// The values of a condition key.
+    pub(super) fn values(&self, key: &str) -> Option<Vec<String>> {
+        let claim = groups_claim(&self.claims);
+        if !claim.eq_ignore_ascii_case(key) {
+            return claim_values(&self.claims, key);
+        }
+        let is_set = claim == GROUPS || !self.groups.is_empty();
+        is_set.then(|| self.groups.iter().map(|group| group.name.clone()).collect())
+    }
+
+    /// The claims including the groups, as [`Self::new`] takes them.
+    pub(super) fn all_claims(&self) -> BTreeMap<String, String> {
+        let mut claims = self.claims.clone();
+        let claim = groups_claim(&claims);
+        claims.extend(self.values(claim).map(|groups| (claim.to_owned(), groups.join("\n"))));
+        claims
     }
 
     /// The inverse of [`Self::of_ldap`]; `None` for an OpenID user.
     #[must_use]
     pub fn to_ldap(&self) -> Option<LdapUser> {
+        let groups = self.groups.iter().filter_map(|group| DistinguishedName::parse(&group.name));
         Some(LdapUser {
             dn: DistinguishedName::parse(self.claims.get(USER)?)?,
             username: self.claims.get(USERNAME)?.clone(),
-            groups: self.claims.get(GROUPS)?.lines().filter_map(DistinguishedName::parse).collect(),
+            groups: groups.collect(),
+            id: self.id.clone(),
         })
     }
+}
+
+fn groups_claim(claims: &BTreeMap<String, String>) -> &'static str {
+    if claims.contains_key(USER) { GROUPS } else { OPENID_GROUPS }
+}
+
+pub(super) fn claim_values(claims: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> {
+    let (_, text) = claims.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+    Some(text.lines().map(str::to_owned).collect())
 }
 
 /// The policies that are attached to an LDAP user or group.
@@ -113,9 +190,22 @@ pub struct LdapPolicies {
 
 #[derive(Clone)]
 pub(super) struct ExternalRecord {
+    /// What the user's access keys follow.
     pub(super) user: Arc<ExternalUser>,
+    /// The newest token of each other OpenID client, for that client's sessions.
+    pub(super) other_clients: Vec<Arc<ExternalUser>>,
     /// No session needs the record after this time.
     pub(super) sessions_end_micros: u64,
+    /// Only an administrator changes this.
+    pub(super) is_disabled: bool,
+    /// The ID of another LDAP entry that now has the user's DN, or empty.
+    pub(super) namesake_id: String,
+}
+
+impl ExternalRecord {
+    pub(super) fn clients(&self) -> impl Iterator<Item = &ExternalUser> {
+        std::iter::once(&self.user).chain(&self.other_clients).map(|user| &**user)
+    }
 }
 
 /// The part of the directory that is about external users.
@@ -123,6 +213,9 @@ pub(super) struct ExternalRecord {
 pub struct ExternalUsers {
     /// By the name in [`super::Parent::Federated`].
     pub(super) records: BTreeMap<Arc<str>, ExternalRecord>,
+    /// The groups of all records, by name. Unused ones are not stored.
+    pub(super) groups: HashMap<String, Arc<ExternalGroup>>,
+    pub(super) is_extended: bool,
     /// The policies of LDAP users, by the keys of their DNs.
     pub user_policies: BTreeMap<String, LdapPolicies>,
     /// The policies of LDAP groups, by the keys of their DNs.
@@ -134,6 +227,42 @@ impl ExternalUsers {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.user_policies.is_empty() && self.group_policies.is_empty()
+    }
+
+    /// Whether the records have the format of cluster level 5, with IDs, token times and flags.
+    #[must_use]
+    pub const fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
+    /// Whether an administrator has disabled the user.
+    #[must_use]
+    pub fn is_disabled(&self, name: &str) -> bool {
+        self.records.get(name).is_some_and(|record| record.is_disabled)
+    }
+
+    /// Whether another LDAP entry now has the user's DN.
+    #[must_use]
+    pub fn has_namesake(&self, name: &str) -> bool {
+        self.records.get(name).is_some_and(|record| !record.namesake_id.is_empty())
+    }
+
+    /// What the newest token of an OpenID client said about a user. LDAP users have no client.
+    #[must_use]
+    pub fn of_client(&self, name: &str, client: Option<&str>) -> Option<&ExternalUser> {
+        self.records.get(name)?.clients().find(|user| user.client() == client)
+    }
+
+    /// Whether storing `user` would change nothing.
+    #[must_use]
+    pub fn is_current(&self, name: &str, user: &ExternalUser) -> bool {
+        let Some(known) = self.of_client(name, user.client()) else { return false };
+        if user.is_namesake_of(known) {
+            return self.records.get(name).is_some_and(|record| record.namesake_id == user.id);
+        }
+        let adds_id = known.id.is_empty() && !user.id.is_empty();
+        let adds = self.is_extended && (adds_id || user.token_micros > known.token_micros);
+        user.token_micros < known.token_micros || known.grants_same(user) && !adds
     }
 
     /// The record of a user.
@@ -169,7 +298,9 @@ impl ExternalUsers {
         name: &'a str,
         user: &'a ExternalUser,
     ) -> impl Iterator<Item = &'a str> {
-        let of_groups = user.group_keys.iter().filter_map(|group| self.group_policies.get(group));
+        // An OpenID provider's groups get no policies, even if their names are DNs.
+        let groups = if user.claims.contains_key(USER) { user.groups.as_slice() } else { &[] };
+        let of_groups = groups.iter().filter_map(|group| self.group_policies.get(&group.key));
         let attached = self.user_policies.get(name).into_iter().chain(of_groups);
         let attached = attached.flat_map(|attached| &attached.policies).map(|name| &**name);
         attached.chain(user.policies.iter().map(String::as_str))
@@ -181,10 +312,33 @@ impl ExternalUsers {
         users.chain(self.group_policies.values().map(|it| (Holder::Group(it.dn.to_string()), it)))
     }
 
+    /// Sets what the user's access keys follow, and keeps the rest of the record.
     pub(super) fn put(&mut self, name: &str, user: ExternalUser, sessions_end_micros: u64) {
-        let sessions_end_micros = sessions_end_micros.max(self.sessions_end_micros(name));
-        let record = ExternalRecord { user: Arc::new(user), sessions_end_micros };
-        self.records.insert(name.into(), record);
+        let user = self.share_groups(user);
+        let record = self.records.entry(name.into()).or_insert_with(|| ExternalRecord {
+            user: user.clone(),
+            other_clients: Vec::new(),
+            sessions_end_micros,
+            is_disabled: false,
+            namesake_id: String::new(),
+        });
+        record.other_clients.push(record.user.clone());
+        record.other_clients.retain(|other| other.client() != user.client());
+        record.user = user;
+        record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
+    }
+
+    pub(super) fn share_groups(&mut self, mut user: ExternalUser) -> Arc<ExternalUser> {
+        for group in &mut user.groups {
+            *group = self.shared_group(&group.name);
+        }
+        Arc::new(user)
+    }
+
+    pub(super) fn shared_group(&mut self, name: &str) -> Arc<ExternalGroup> {
+        let index = self.groups.len();
+        let group = self.groups.entry(name.to_owned());
+        group.or_insert_with(|| ExternalGroup::new(name, index)).clone()
     }
 
     pub(super) fn set_policies(&mut self, holder: &Holder, attached: LdapPolicies) {

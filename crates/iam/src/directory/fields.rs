@@ -16,6 +16,14 @@ pub(super) fn read_text<'a>(from: &mut Reader<'a>) -> Result<&'a str> {
     std::str::from_utf8(from.blob()?).map_err(|_| CodecError::Unknown("characters"))
 }
 
+pub(super) fn read_flag(from: &mut Reader<'_>) -> Result<bool> {
+    match from.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(CodecError::Unknown("flag")),
+    }
+}
+
 pub(super) fn write_all<T>(
     out: &mut Writer,
     all: impl ExactSizeIterator<Item = T>,

@@ -42,6 +42,9 @@ pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=31_536_000;
 /// The lifetime of an OpenID user's access key, 90 days. Providers do not report who has left.
 pub const OPENID_KEY_MICROS_MAX: u64 = 90 * 86_400 * 1_000_000;
 
+/// How far the clock of a client can be ahead when its signatures are still accepted.
+pub(super) const CLOCK_SKEW_MICROS: u64 = 900_000_000;
+
 /// What access keys of sessions begin with, and no stored one. Programs that look for leaked keys know `ASIA`.
 pub(crate) const SESSION_KEY_PREFIX: &str = "ASIAHF";
 

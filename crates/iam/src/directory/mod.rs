@@ -17,6 +17,7 @@
 //! |---|---|
 //! | [`records`] | users, groups, policies and keys as others may read them |
 //! | `external`, `dn` | users of LDAP and OpenID Connect, and the names of LDAP entries |
+//! | `external_changes`, `external_stored` | how their records change, and their stored form |
 //! | [`caller`] | who signed, and with what policies |
 //! | [`change`] | what can be changed, and why it may not be |
 //! | `apply`, `room` | the changes carried out, within bounds |
@@ -33,6 +34,8 @@ pub mod change;
 mod dn;
 pub mod exchange;
 mod external;
+mod external_changes;
+mod external_stored;
 mod fields;
 pub mod limits;
 pub mod records;
@@ -43,12 +46,12 @@ mod stored;
 mod views;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     fmt,
     sync::Arc,
 };
 
-pub use caller::{CallerKind, DirectoryCaller, Rights};
+pub use caller::{CallerKind, DirectoryCaller, ProviderClaims, Rights};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
 pub use dn::DistinguishedName;
 pub use exchange::{Import, Imported};
@@ -152,10 +155,19 @@ impl Directory {
         change: Change,
         now_micros: u64,
     ) -> Result<Changed, ChangeError> {
-        self.edit(now_micros, false, |edit| {
-            edit.dialect = dialect;
-            edit.apply(change)
-        })
+        // Users edit their own keys, which must not be a way around the limit.
+        let edits_key = matches!(change, Change::UpdateKey { .. });
+        let mut next = self.clone();
+        let mut edit = apply::DirectoryEdit {
+            directory: &mut next,
+            now: now_micros,
+            takes_stored: false,
+            dialect,
+        };
+        let changed = edit.apply(change)?;
+        room::check_change(self, &next, changed.takes_rights && !edits_key)?;
+        *self = next;
+        Ok(changed)
     }
 
     /// Takes in what another cluster exported, entry by entry, and tells what became of each. What is here stays as it
@@ -189,23 +201,47 @@ impl Directory {
     /// Drops the other records that no access key or session needs any more.
     ///
     /// # Errors
-    /// [`ChangeError::Full`].
+    /// [`ChangeError::Full`], but only for users without a record.
     pub fn put_external(
         &mut self,
         users: &[(String, ExternalUser)],
         sessions_end_micros: u64,
         now_micros: u64,
     ) -> Result<(), ChangeError> {
-        self.edit(now_micros, false, |edit| {
-            let in_use = edit.directory.external_in_use(now_micros).into_iter();
-            let in_use: HashSet<String> = in_use.map(|(name, _)| name.to_owned()).collect();
-            let external = edit.external();
-            external.records.retain(|name, _| in_use.contains(&**name));
-            for (name, user) in users {
-                external.put(name, user.clone(), sessions_end_micros);
+        let are_known = users.iter().all(|(name, _)| self.external.user(name).is_some());
+        let mut next = self.clone();
+        external_changes::prune(&mut next, now_micros);
+        for (name, user) in users {
+            external_changes::update(&mut next, name, user, now_micros);
+            if let Some(record) = Arc::make_mut(&mut next.external).records.get_mut(name.as_str()) {
+                record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
             }
-            Ok(())
-        })
+        }
+        room::check_change(self, &next, are_known)?;
+        *self = next;
+        Ok(())
+    }
+
+    /// Makes an OpenID user's access keys follow the client of `session`. A stored token of that
+    /// client is at least as new as the session, and stays.
+    pub fn set_client_of_keys(&mut self, name: &str, session: &ExternalUser) {
+        let newest = self.external.of_client(name, session.client()).unwrap_or(session).clone();
+        Arc::make_mut(&mut self.external).put(name, newest, 0);
+    }
+
+    /// Stores external users in the format of cluster level 5 from now on.
+    pub fn extend_external(&mut self) {
+        if !self.external.is_extended {
+            Arc::make_mut(&mut self.external).is_extended = true;
+        }
+    }
+
+    /// Whether an OpenID user's sessions were ended after the provider issued a token.
+    #[must_use]
+    pub fn is_token_revoked(&self, name: &str, token_micros: u64) -> bool {
+        // The stored time is ahead of the command's by the allowance for clocks.
+        let since = self.sessions_since(&Parent::Federated(name.into()));
+        token_micros + limits::CLOCK_SKEW_MICROS <= since
     }
 
     fn edit<T>(

@@ -1,10 +1,10 @@
 //! Whether a directory stays within its bounds. All of it is looked at, once a change: a count that is kept along could
 //! go wrong.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    Account, Directory, ExternalUser,
+    Account, Directory, ExternalUser, ExternalUsers,
     change::ChangeError,
     limits::{DOCUMENT_BYTES_MAX, KEYS_OF_A_USER_BYTES_MAX},
     records::{AccessKey, Parent, SortedNames, User},
@@ -14,8 +14,27 @@ use super::{
 /// Every release must count alike, or one refuses all changes to a directory that another filled.
 const RECORD_BYTES: usize = 88;
 
+/// The most that a member's reference to a group takes.
+const MEMBERSHIP_BYTES: usize = 3;
+
 /// Refuses a directory that would be too long to store, or of which one user takes too much.
 pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
+    if measure(directory)? > DOCUMENT_BYTES_MAX { Err(ChangeError::Full) } else { Ok(()) }
+}
+
+/// Refuses a change that grows the directory beyond its limit, unless it `may_exceed` that, and
+/// one after which a user takes too much.
+pub(super) fn check_change(
+    before: &Directory,
+    after: &Directory,
+    may_exceed: bool,
+) -> Result<(), ChangeError> {
+    let bytes = measure(after)?;
+    let fits = may_exceed || bytes <= DOCUMENT_BYTES_MAX || bytes <= measure(before)?;
+    if fits { Ok(()) } else { Err(ChangeError::Full) }
+}
+
+fn measure(directory: &Directory) -> Result<usize, ChangeError> {
     let (mut of_keys, mut all) = (0, 0);
     for (name, account) in &*directory.accounts {
         match account {
@@ -34,10 +53,10 @@ pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
         policies.map(|(name, own)| record(name.len() + own.policy.stored_bytes())).sum::<usize>();
     all += directory.sessions_since.keys().map(|of| record(parent(of))).sum::<usize>();
     let external = directory.external();
-    all += external.users().map(|(name, user)| name.len() + external_bytes(user)).sum::<usize>();
+    all += records_bytes(external);
     let attached = external.user_policies.values().chain(external.group_policies.values());
     all += attached.map(|it| record(it.dn.as_str().len() + names(&it.policies))).sum::<usize>();
-    if all + of_keys > DOCUMENT_BYTES_MAX { Err(ChangeError::Full) } else { Ok(()) }
+    Ok(all + of_keys)
 }
 
 /// Root has no share: his keys are the cluster's.
@@ -61,8 +80,21 @@ fn user_bytes(user: &User) -> usize {
     record(user.secret.reveal().len() + names(&user.policies) + names(&user.groups))
 }
 
-fn external_bytes(user: &ExternalUser) -> usize {
-    let texts = user.policies.iter().chain(user.claims.keys()).chain(user.claims.values());
+fn records_bytes(external: &ExternalUsers) -> usize {
+    if !external.is_extended {
+        let bytes = |user: &ExternalUser| external_bytes(user, &user.all_claims());
+        return external.users().map(|(name, user)| name.len() + bytes(user)).sum();
+    }
+    let bytes = |user: &ExternalUser| {
+        external_bytes(user, &user.claims) + user.id.len() + user.groups.len() * MEMBERSHIP_BYTES
+    };
+    let records = external.records.iter();
+    let records = records.map(|(name, it)| name.len() + it.clients().map(bytes).sum::<usize>());
+    records.chain(external.groups.keys().map(|name| name.len() + 4)).sum()
+}
+
+fn external_bytes(user: &ExternalUser, claims: &BTreeMap<String, String>) -> usize {
+    let texts = user.policies.iter().chain(claims.keys()).chain(claims.values());
     record(texts.map(|text| text.len() + 4).sum())
 }
 

@@ -7,9 +7,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, Holder, LdapPolicies,
+    external_stored,
     fields::{
-        read_all, read_claims, read_parent, read_text, write_all, write_claims, write_parent,
-        write_text,
+        read_all, read_claims, read_flag, read_parent, read_text, write_all, write_claims,
+        write_parent, write_text,
     },
     records::{AccessKey, Group, KeptSecret, NamedPolicy, Parent, SortedNames, User},
     sealing::{FillRandom, SealingKeys, Secret},
@@ -17,7 +18,9 @@ use super::{
 use crate::Policy;
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
+/// The version with external users that cluster level 4 allows.
+const SECOND_VERSION: u8 = 2;
 /// The version without external users. It is written whenever it suffices.
 const FIRST_VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 16;
@@ -67,7 +70,11 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
     out.raw(MAGIC);
     let has_external = !directory.external.is_empty();
-    out.u8(if has_external { VERSION } else { FIRST_VERSION });
+    out.u8(match (has_external, directory.external.is_extended) {
+        (false, _) => FIRST_VERSION,
+        (true, false) => SECOND_VERSION,
+        (true, true) => VERSION,
+    });
     out.raw(&key.number.to_be_bytes());
 
     let own: Vec<_> = directory.policies().filter(|(_, named)| !named.is_built_in).collect();
@@ -119,6 +126,9 @@ pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
             add(kind, attached.dn.as_str(), &|out| write_names(out, &attached.policies));
         }
     }
+    for (name, _) in directory.external.records.iter().filter(|(_, record)| record.is_disabled) {
+        add("disabled user", name, &|_| ());
+    }
     records
 }
 
@@ -147,13 +157,17 @@ fn write_user(out: &mut Writer, name: &str, user: &User, secret: &[u8]) {
 }
 
 fn write_external(out: &mut Writer, external: &ExternalUsers) {
-    write_all(out, external.records.iter(), |out, (name, record)| {
-        write_text(out, name);
-        out.u8(record.user.is_active.into());
-        write_all(out, record.user.policies.iter(), |out, policy| write_text(out, policy));
-        write_claims(out, &record.user.claims);
-        out.varint(record.sessions_end_micros);
-    });
+    if external.is_extended {
+        external_stored::write(out, external);
+    } else {
+        write_all(out, external.records.iter(), |out, (name, record)| {
+            write_text(out, name);
+            out.u8(record.user.is_active.into());
+            write_all(out, record.user.policies.iter(), |out, policy| write_text(out, policy));
+            write_claims(out, &record.user.all_claims());
+            out.varint(record.sessions_end_micros);
+        });
+    }
     for all in [&external.user_policies, &external.group_policies] {
         write_all(out, all.values(), |out, attached| {
             write_text(out, attached.dn.as_str());
@@ -199,7 +213,7 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     }
     let mut from = Reader::new(content_behind);
     let version = from.u8()?;
-    if !matches!(version, FIRST_VERSION | VERSION) {
+    if !matches!(version, FIRST_VERSION..=VERSION) {
         return Err(DirectoryError::Newer { version });
     }
     let number = u64::from_be_bytes(from.array()?);
@@ -217,7 +231,11 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     reading.each(Reading::group)?;
     reading.each(Reading::user)?;
     if version != FIRST_VERSION {
-        reading.each(Reading::external_user)?;
+        if version == SECOND_VERSION {
+            reading.each(Reading::external_user)?;
+        } else {
+            reading.directory.external = Arc::new(external_stored::read(&mut reading.from)?);
+        }
         reading.each(|reading| reading.ldap_policies(Holder::User))?;
         reading.each(|reading| reading.ldap_policies(Holder::Group))?;
     }
@@ -331,11 +349,7 @@ impl<'a> Reading<'a> {
     }
 
     fn flag(&mut self) -> Result<bool> {
-        match self.from.u8()? {
-            0 => Ok(false),
-            1 => Ok(true),
-            _ => Err(CodecError::Unknown("flag").into()),
-        }
+        Ok(read_flag(&mut self.from)?)
     }
 
     /// Names of what was read before.

@@ -82,13 +82,16 @@ impl Directory {
         &self.external
     }
 
-    /// The external users who have access keys, or may have sessions.
+    /// The external users who are disabled, have access keys or policies, or may have sessions.
     #[must_use]
     pub fn external_in_use(&self, now_micros: u64) -> Vec<(&str, &ExternalUser)> {
         let owners: HashSet<_> =
             self.unsorted_keys().map(|(_, key)| self.name_of(&key.parent)).collect();
         let in_use = self.external.users().filter(|(name, _)| {
-            owners.contains(name) || self.external.sessions_end_micros(name) > now_micros
+            owners.contains(name)
+                || self.external.is_disabled(name)
+                || self.external.user_policies.contains_key(*name)
+                || self.external.sessions_end_micros(name) > now_micros
         });
         in_use.collect()
     }

@@ -4,7 +4,7 @@ use holdfast_iam::directory::{
     Change, ChangeError, Directory, DistinguishedName, ExternalUser, Import, KeyUpdate, LdapUser,
     NewKey,
     exchange::{ImportUpdate, export},
-    limits::OPENID_KEY_MICROS_MAX,
+    limits::{DOCUMENT_BYTES_MAX, OPENID_KEY_MICROS_MAX},
 };
 
 use crate::support::*;
@@ -21,6 +21,7 @@ fn zoe() -> ExternalUser {
         dn: dn(ZOE),
         username: "zoe".into(),
         groups: vec![dn(STAFF)],
+        id: String::new(),
     })
 }
 
@@ -106,10 +107,12 @@ fn an_openid_key_cannot_outlive_its_limit() {
 }
 
 #[test]
-fn a_record_is_dropped_after_its_last_key_and_session() {
+fn a_record_is_dropped_after_its_last_key_policy_and_session() {
     let mut directory = with_external_users();
     directory.put_external(&[(ZOE.into(), zoe())], NOW + SECOND, NOW).expect("stored");
     directory.change(Change::RemoveKey { access_key: "zoe-key".into() }, NOW).expect("removed");
+    let detach = Change::Detach { holder: user(ZOE), policies: strings(&["spare"]) };
+    directory.change(detach, NOW).expect("detached");
     for (now, count) in [(NOW, 2), (NOW + SECOND, 1)] {
         directory.put_external(&[], 0, now).expect("stored");
         assert_eq!(directory.external().users().count(), count);
@@ -128,4 +131,44 @@ fn a_repeated_import_follows_ldap_policies() {
         directory.import_again(&import, update, NOW).expect("imported");
         assert_eq!(caller(&directory, "zoe-key", NOW), Some(format!("{ZOE}: {expected}")));
     }
+}
+
+#[test]
+fn a_person_in_200_groups_takes_less_than_600_bytes() {
+    let groups: Vec<_> = (0..200).map(|at| dn(&format!("cn={at:060},dc=org"))).collect();
+    let person = |at: usize| {
+        let dn = dn(&format!("cn=person{at},ou=people,dc=example,dc=org"));
+        let username = format!("person{at}");
+        let id = format!("{at:036}");
+        (dn.key(), ExternalUser::of_ldap(&LdapUser { dn, username, groups: groups.clone(), id }))
+    };
+    let people: Vec<_> = (0..200).map(person).collect();
+    let mut directory = Directory::new(&[ROOT]);
+    directory.extend_external();
+    directory.put_external(&people, NOW + SECOND, NOW).expect("stored");
+    let bytes = to_bytes(&directory);
+    assert!(bytes.len() < 600 * people.len(), "{}", bytes.len());
+    let stored = Directory::read(&bytes, &keys(), &[ROOT]).expect("read");
+    assert!(people.iter().all(|(name, user)| stored.external().user(name) == Some(user)));
+}
+
+#[test]
+fn a_full_directory_accepts_revocations() {
+    let mut directory = with_external_users();
+    let claims = [("jwt:name".to_owned(), "x".repeat(DOCUMENT_BYTES_MAX))].into();
+    let demoted = [("idp/eve".into(), ExternalUser::of_openid(&strings(&["spare"]), &claims))];
+    directory.put_external(&demoted, 0, NOW).expect("a known user");
+    assert_eq!(caller(&directory, "eve-key", NOW).as_deref(), Some("idp/eve: spare"));
+    let newcomer = [("cn=new,dc=org".into(), zoe())];
+    assert_eq!(directory.put_external(&newcomer, 0, NOW), Err(ChangeError::Full));
+    let disable = KeyUpdate { is_enabled: Some(false), ..KeyUpdate::default() };
+    for change in [
+        update("eve-key", disable),
+        Change::EndSessions { parent: directory.parent("alice"), before_micros: NOW },
+        Change::EnableUser { user: "cn=new,dc=org".into(), is_enabled: false },
+        Change::RemoveUser { user: ZOE.into() },
+    ] {
+        directory.change(change, NOW).expect("a revocation");
+    }
+    assert_eq!(["eve-key", "zoe-key"].map(|key| caller(&directory, key, NOW)), [None, None]);
 }

@@ -8,7 +8,7 @@ use holdfast_services::{
     events::targets,
     users::{self, fill},
 };
-use holdfast_types::OperationId;
+use holdfast_types::{ClusterLevel, OperationId};
 
 use super::{local::LocalSite, refused};
 
@@ -41,7 +41,12 @@ pub(super) fn reencrypt(
         users::DOCUMENT => {
             let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
             let directory = directory.map_err(|error| refused(error.to_string()))?;
-            Ok(directory.unwrap_or_else(|| Directory::new(&[])).to_bytes(to, random))
+            let directory = directory.unwrap_or_else(|| Directory::new(&[]));
+            if directory.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
+                let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
+                return Err(refused(why));
+            }
+            Ok(directory.to_bytes(to, random))
         }
         targets::DOCUMENT => {
             Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*site.random))

@@ -16,7 +16,7 @@ use crate::{
     minio::refusals,
     operations::Admin,
     users::{
-        external::NameScope,
+        external::{NameScope, end_sessions_of, resolve_user},
         refusal,
         rights::{self, Touch},
     },
@@ -73,7 +73,8 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let parent = directory.parent(name);
     rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
     if let Some(attached) = directory.external().user_policies.get(directory.name_of(&parent)) {
-        let shown = json!({ "status": status(true), "policyName": joined(&attached.policies) });
+        let status = status(!directory.external().is_disabled(directory.name_of(&parent)));
+        let shown = json!({ "status": status, "policyName": joined(&attached.policies) });
         return Ok(ResponseForm::Plain(shown));
     }
     Ok(ResponseForm::Plain(shown(find(&directory, name)?)))
@@ -83,15 +84,18 @@ pub(super) async fn set_status(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
-    let (user, is_enabled) =
-        (request.value("accessKey").to_owned(), is_enabled(request.value("status"))?);
+    let is_enabled = is_enabled(request.value("status"))?;
+    let name = request.value("accessKey");
+    let user = resolve_user(&admin.users, request, name, "admin:EnableUser").await?;
     let change = Change::EnableUser { user, is_enabled };
     admin.users.carry_out(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
 pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
-    let change = Change::RemoveUser { user: request.value("accessKey").to_owned() };
+    let name = request.value("accessKey");
+    let user = resolve_user(&admin.users, request, name, "admin:DeleteUser").await?;
+    let change = Change::RemoveUser { user };
     admin.users.carry_out(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
@@ -107,10 +111,8 @@ pub(super) async fn end_sessions(
             "token types are not supported; revoke all of the user's temporary credentials instead",
         ));
     }
-    let directory = admin.users.directory().await?;
-    let lookup = admin.users.lookup(request, &directory, scope, "admin:EnableUser");
-    let parent = lookup.parent(request.value("user")).await?;
-    admin.users.carry_out(request, admin.users.end_sessions(parent).into()).await?;
+    let order = end_sessions_of(&admin.users, request, request.value("user"), scope).await?;
+    admin.users.carry_out(request, order).await?;
     Ok(ResponseForm::Gone)
 }
 

@@ -74,6 +74,7 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
     let parent = directory.name_of(&key.parent);
     let kind = if key.policy.is_some() { "embedded-policy" } else { "inherited-policy" };
     let claims = [("accessKey", access_key), ("parent", parent), ("sa-policy", kind)];
+    let is_enabled = key.is_enabled && !directory.external().is_disabled(parent);
     let mut exported = ExportedKey {
         parent: parent.to_owned(),
         access_key: access_key.to_owned(),
@@ -81,7 +82,7 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
         groups: Vec::new(),
         claims: claims.map(|(name, value)| (name.to_owned(), json!(value))).into(),
         session_policy: key.policy.as_deref().map_or(Value::Null, document),
-        status: if key.is_enabled { "on" } else { "off" }.to_owned(),
+        status: if is_enabled { "on" } else { "off" }.to_owned(),
         name: key.name.clone(),
         description: key.description.clone(),
         expiration: Time(key.expires_micros),

@@ -11,17 +11,19 @@ const USER: &str = "ldapUser";
 
 /// Our claims for what MinIO's format has no place for.
 const INACTIVE: &str = "holdfastInactive";
+const ENTRY_ID: &str = "holdfastId";
 const OPENID: &str = "holdfastOpenId";
 
 pub(super) fn describe_owner(key: &mut ExportedKey, owner: &ExternalUser) {
     let Some(user) = owner.to_ldap() else {
-        key.claims.insert(OPENID.to_owned(), json!([owner.policies, owner.claims]));
+        key.claims.insert(OPENID.to_owned(), json!([owner.policies, owner.all_claims()]));
         return;
     };
     key.parent = user.dn.to_string();
     key.groups = user.groups.iter().map(ToString::to_string).collect();
     key.claims.insert(USER.to_owned(), json!(key.parent));
     key.claims.insert(USERNAME.to_owned(), json!(user.username));
+    key.claims.extend((!user.id.is_empty()).then(|| (ENTRY_ID.to_owned(), json!(user.id))));
     key.claims.extend((!owner.is_active).then(|| (INACTIVE.to_owned(), json!(true))));
 }
 
@@ -35,8 +37,9 @@ pub(super) fn owner_of(key: &ExportedKey) -> Option<(String, ExternalUser)> {
     // Old keys lack the login name. The next refresh finds it.
     let username = key.claims.get(USERNAME).and_then(Value::as_str).unwrap_or_default().to_owned();
     let groups = key.groups.iter().filter_map(|group| DistinguishedName::parse(group)).collect();
+    let id = key.claims.get(ENTRY_ID).and_then(Value::as_str).unwrap_or_default().to_owned();
     let name = dn.key();
-    let mut user = ExternalUser::of_ldap(&LdapUser { dn, username, groups });
+    let mut user = ExternalUser::of_ldap(&LdapUser { dn, username, groups, id });
     user.is_active = !key.claims.contains_key(INACTIVE);
     Some((name, user))
 }

@@ -1,0 +1,104 @@
+//! How sign-ins, refreshes and administrators change the records of LDAP and OpenID users.
+
+use std::{collections::HashSet, sync::Arc};
+
+use super::{
+    Account, ChangeError, Directory, DistinguishedName, ExternalUser, LdapUser, Parent,
+    limits::CLOCK_SKEW_MICROS,
+};
+
+/// Stores what a provider said, unless the record is newer or belongs to a namesake.
+pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) {
+    if directory.external.is_current(name, user) {
+        return;
+    }
+    let known = directory.external.records.get(name).map(|record| record.user.clone());
+    let Some(known) = known else {
+        Arc::make_mut(&mut directory.external).put(name, user.clone(), 0);
+        return;
+    };
+    let is_namesake = user.is_namesake_of(&known);
+    // A rebuilt LDAP server has new IDs too, so an administrator decides what is deleted.
+    let needs_decision = is_namesake && has_belongings(directory, name);
+    if is_namesake {
+        end_sessions(directory, name, now);
+    }
+    let external = Arc::make_mut(&mut directory.external);
+    let id = if user.id.is_empty() { &known.id } else { &user.id };
+    let user = external.share_groups(ExternalUser { id: id.clone(), ..user.clone() });
+    let Some(record) = external.records.get_mut(name) else { return };
+    if needs_decision {
+        record.namesake_id.clone_from(&user.id);
+        Arc::make_mut(&mut record.user).is_active = false;
+    } else if user.client() == known.client() {
+        record.namesake_id.clear();
+        record.user = user;
+    } else {
+        record.other_clients.retain(|other| other.client() != user.client());
+        record.other_clients.push(user);
+    }
+}
+
+fn has_belongings(directory: &Directory, name: &str) -> bool {
+    directory.external.is_disabled(name)
+        || directory.external.user_policies.contains_key(name)
+        || !directory.keys_of(&Parent::Federated(name.into())).is_empty()
+}
+
+/// Drops the records that nothing needs any more.
+pub(super) fn prune(directory: &mut Directory, now: u64) {
+    let in_use = directory.external_in_use(now).into_iter();
+    let in_use: HashSet<String> = in_use.map(|(name, _)| name.to_owned()).collect();
+    Arc::make_mut(&mut directory.external).records.retain(|name, _| in_use.contains(&**name));
+}
+
+/// An LDAP user can be disabled before their first sign-in. Enabling accepts a namesake as the
+/// same person.
+pub(super) fn enable(
+    directory: &mut Directory,
+    name: &str,
+    is_enabled: bool,
+) -> Result<(), ChangeError> {
+    let external = Arc::make_mut(&mut directory.external);
+    if let Some(dn) = DistinguishedName::parse(name).filter(|_| external.user(name).is_none()) {
+        let user = LdapUser { dn, username: String::new(), groups: Vec::new(), id: String::new() };
+        external.put(name, ExternalUser { is_active: false, ..ExternalUser::of_ldap(&user) }, 0);
+    }
+    let record = external.records.get_mut(name);
+    let record = record.ok_or_else(|| ChangeError::NoSuchUser { user: name.to_owned() })?;
+    record.is_disabled = !is_enabled;
+    if is_enabled && !record.namesake_id.is_empty() {
+        Arc::make_mut(&mut record.user).id = std::mem::take(&mut record.namesake_id);
+    }
+    external.is_extended |= !is_enabled;
+    Ok(())
+}
+
+/// Removes a user's keys, sessions and attached policies. A disabled user stays disabled, because
+/// their provider may still accept them.
+pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<(), ChangeError> {
+    if directory.external.user(name).is_none() && !has_belongings(directory, name) {
+        return Err(ChangeError::NoSuchUser { user: name.to_owned() });
+    }
+    end_sessions(directory, name, now);
+    let parent = Parent::Federated(name.into());
+    Arc::make_mut(&mut directory.accounts)
+        .retain(|_, account| !matches!(account, Account::Key(key) if key.parent == parent));
+    let external = Arc::make_mut(&mut directory.external);
+    external.user_policies.remove(name);
+    if !external.is_disabled(name) || external.has_namesake(name) {
+        external.records.remove(name);
+    }
+    Ok(())
+}
+
+/// Ends all sessions, and revokes the tokens issued so far: see [`Directory::is_token_revoked`].
+pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
+    // The provider's clock may be ahead.
+    let latest =
+        directory.external.records.get(name).map_or(now, |record| {
+            record.clients().map(|user| user.token_micros).fold(now, u64::max)
+        });
+    let since = directory.sessions_since.entry(Parent::Federated(name.into())).or_default();
+    *since = (latest + CLOCK_SKEW_MICROS).max(*since + 1);
+}
