@@ -75,6 +75,8 @@ pub struct GatewayConfig {
     pub encryption: EncryptionConfig,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
+    /// Whether ACLs grant nothing in any bucket, as in MinIO.
+    pub ignores_acls: bool,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
     pub cors_origins: Vec<String>,
     /// Proxies that say who their clients are.
@@ -120,6 +122,7 @@ impl GatewayConfig {
             deployment_id: String::new(),
             encryption: EncryptionConfig::default(),
             allows_public: true,
+            ignores_acls: false,
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,

@@ -23,7 +23,7 @@ use crate::client::Client;
 /// The XML settings that are imported, by their query parameter and root element.
 const DOCUMENTS: [(&str, &str); 8] = [
     ("object-lock", "ObjectLockConfiguration"),
-    ("publicAccessBlock", "PublicAccessBlockConfiguration"),
+    (PUBLIC_ACCESS_BLOCK, "PublicAccessBlockConfiguration"),
     ("ownershipControls", "OwnershipControls"),
     ("encryption", "ServerSideEncryptionConfiguration"),
     ("tagging", "Tagging"),
@@ -41,9 +41,10 @@ const LEFT_BEHIND: [(&str, &str); 4] = [
 ];
 
 /// The imported settings that MinIO does not have.
-const NOT_IN_MINIO: [&str; 3] = ["publicAccessBlock", "ownershipControls", "cors"];
+const NOT_IN_MINIO: [&str; 2] = ["ownershipControls", "cors"];
 
 const NOTIFICATION: &str = "notification";
+const PUBLIC_ACCESS_BLOCK: &str = "publicAccessBlock";
 const POLICY: &str = "policy";
 const QUOTA: &str = "quota";
 const QUOTA_PATH: &str = "/minio/admin/v3/get-bucket-quota";
@@ -146,6 +147,9 @@ impl SettingsPass<'_> {
     }
 
     async fn document(&self, name: &'static str, root: &str) -> Result<(), CallError> {
+        if name == PUBLIC_ACCESS_BLOCK && self.source.server.is_minio {
+            return self.ignore_public_acls(root).await;
+        }
         let Some(found) = self.of_source(name).await? else { return self.unsupported(name) };
         let mut wanted = match found.is_empty() {
             true => XmlElement { name: root.to_owned(), ..XmlElement::default() },
@@ -167,13 +171,30 @@ impl SettingsPass<'_> {
         self.differs(name, self.put(name, text.into())).await
     }
 
+    /// MinIO accepts `public-read` on uploads and ignores it, so applications send it for objects
+    /// that are private. This is not a setting of the source, so it is not counted as one.
+    async fn ignore_public_acls(&self, root: &str) -> Result<(), CallError> {
+        const SWITCH: &str = "IgnorePublicAcls";
+        let stored = self.of_destination(PUBLIC_ACCESS_BLOCK).await?;
+        let mut block = XmlElement::parse(&stored).unwrap_or_default();
+        let message = "it honours public ACLs, which MinIO ignores; `run` sets IgnorePublicAcls";
+        if block.text_of(SWITCH) == "true" || !self.report.difference(self.subject(), message) {
+            return Ok(());
+        }
+        root.clone_into(&mut block.name);
+        block.children.retain(|child| child.name != SWITCH);
+        let text = "true".to_owned();
+        block.children.push(XmlElement { name: SWITCH.to_owned(), text, children: Vec::new() });
+        self.put(PUBLIC_ACCESS_BLOCK, block.to_xml().into()).await
+    }
+
     /// Makes `plan` fail for a document that the destination would refuse.
     async fn check_in_plan(&self, name: &str, document: &[u8]) -> Result<(), CallError> {
         if self.report.mode != PassMode::Plan || document.is_empty() {
             return Ok(());
         }
         let file = match name {
-            "publicAccessBlock" => "public-access-block.xml",
+            PUBLIC_ACCESS_BLOCK => "public-access-block.xml",
             "ownershipControls" => "ownership-controls.xml",
             "encryption" => "bucket-encryption.xml",
             POLICY => "policy.json",

@@ -235,7 +235,7 @@ const ACCESS: SettingGroup = SettingGroup {
             "HOLDFAST_PUBLIC_ACCESS",
             "`on`",
             "`off` disables all [anonymous access](users.md#anonymous-public-access) to buckets \
-             and objects",
+             and objects; `ignore-acls` allows it only through bucket policies, as MinIO does",
         ),
         Setting::new(
             "HOLDFAST_CORS_ALLOW_ORIGIN",

@@ -2,6 +2,9 @@
 
 use crate::failure::FatalError;
 
+/// The value of `HOLDFAST_PUBLIC_ACCESS` with which only bucket policies give public access.
+pub(super) const IGNORE_ACLS: &str = "ignore-acls";
+
 /// Whether everybody may read metrics. `jwt` is MinIO's word for that they may not.
 pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
     match text {
@@ -17,12 +20,12 @@ pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
 /// Whether buckets and objects can be public.
 pub(super) fn parse_access(text: &str) -> Result<bool, FatalError> {
     match text {
-        "on" => Ok(true),
+        "on" | IGNORE_ACLS => Ok(true),
         "off" => Ok(false),
         _ => Err(FatalError::new(
             format!("invalid settings: HOLDFAST_PUBLIC_ACCESS is {text}"),
-            "use off to block public access to all buckets and objects, or on to let their \
-             owners decide",
+            "use off to block public access to all buckets and objects, ignore-acls to allow it \
+             only through bucket policies, or on to let their owners decide",
         )),
     }
 }

@@ -26,6 +26,11 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         openid,
         ..
     } = config;
+    let public = if *allows_public {
+        config.ignores_acls.then_some(super::public::IGNORE_ACLS)
+    } else {
+        Some("off")
+    };
     let (volumes, nodes) = match role {
         Role::Server { pools, .. } => {
             let all = pools.iter().flat_map(|pool| &pool.endpoints).map(ToString::to_string);
@@ -51,7 +56,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_REQUESTS", requests.map(|count| count.to_string())),
         ("HOLDFAST_AUDIT_FILE", audit.file.as_ref().map(|file| file.display().to_string())),
         ("HOLDFAST_AUDIT_WEBHOOK", audit.webhook.as_ref().map(WebhookSettings::place)),
-        ("HOLDFAST_PUBLIC_ACCESS", (!allows_public).then(|| "off".to_owned())),
+        ("HOLDFAST_PUBLIC_ACCESS", public.map(str::to_owned)),
         (
             "HOLDFAST_TRUSTED_PROXIES",
             Some(trusted_proxies.to_string()).filter(|all| !all.is_empty()),

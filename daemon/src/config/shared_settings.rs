@@ -24,6 +24,9 @@ impl Config {
             ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);
+        if self.ignores_acls {
+            settings.insert("HOLDFAST_PUBLIC_ACCESS", super::public::IGNORE_ACLS.to_owned());
+        }
         settings.extend(openid::shared(&self.openid));
         SharedSettings(settings)
     }

@@ -59,6 +59,7 @@ impl Process {
         let mut config = GatewayConfig::new(self.clock.clone(), self.random.clone());
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
+        config.ignores_acls = self.config.ignores_acls;
         config.web_identity = openid.for_sts();
         if let Some(client) = self.ldap_client() {
             config.ldap = Some(Arc::new(client));

@@ -490,6 +490,9 @@ impl Authority {
     /// What of public access is blocked, by the bucket and by the cluster.
     pub(crate) fn block(&self, rules: &BucketRules) -> PublicAccessBlock {
         match self.authorizer.allows_public {
+            true if self.authorizer.ignores_acls => {
+                PublicAccessBlock { ignore_acls: true, ..rules.block }
+            }
             true => rules.block,
             false => PublicAccessBlock::ALL,
         }

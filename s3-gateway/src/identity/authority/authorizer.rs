@@ -17,6 +17,8 @@ pub(crate) struct Authorizer {
     pub(crate) rules: RuleCache,
     /// Whether buckets and objects can be public at all.
     pub(crate) allows_public: bool,
+    /// Whether ACLs grant nothing in any bucket, as in MinIO.
+    pub(crate) ignores_acls: bool,
     /// The id of root as an owner.
     pub(crate) owner: String,
     /// The cluster's region.
