@@ -150,7 +150,7 @@ impl ImportSource {
     }
 
     /// A document of MinIO's admin API; null if the server does not provide it to this key.
-    async fn minio_info(&self, name: &str) -> Result<Value, CallError> {
+    pub(super) async fn minio_info(&self, name: &str) -> Result<Value, CallError> {
         if !self.is_minio {
             return Ok(Value::Null);
         }

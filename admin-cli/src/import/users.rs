@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use holdfast_minio_drives::MinioIdentities;
 use holdfast_types::view::ImportedView;
+use serde_json::Value;
 
 use super::{
     drives::{report_unread, unreadable},
@@ -15,6 +16,9 @@ use crate::client::{Client, ClientError};
 
 const EXPORT_PATH: &str = "/minio/admin/v3/export-iam";
 const IMPORT_PATH: &str = "/minio/admin/holdfast/v1/users/import";
+
+/// MinIO began to normalise DNs in the spring of 2024. Its versions are dates.
+const NORMALISES_DNS_SINCE: &str = "2024-03";
 
 pub(super) struct UsersPass<'a> {
     pub(super) source: &'a ImportSource,
@@ -49,19 +53,23 @@ impl UsersPass<'_> {
 
     async fn entries(&self) -> Result<Vec<ImportedView>, ClientError> {
         let archive = self.export().await?;
+        let info = match self.source.drives() {
+            Some(_) => Value::Null,
+            None => self.source.minio_info("info").await?,
+        };
         // A change takes some seconds to reach every node, so it is made only if there is one.
-        let tried = self.send(archive.clone(), true).await?;
+        let tried = self.send(archive.clone(), &info, true).await?;
         if self.report.mode != PassMode::Run || self.is_finished || !tried.iter().any(is_change) {
             return Ok(tried);
         }
         if removed(&tried).next().is_some() {
-            let again = self.send(self.export().await?, true).await?;
+            let again = self.send(self.export().await?, &info, true).await?;
             if removed(&tried).ne(removed(&again)) {
                 let message = "two exports of the source differ, so repeat the pass";
                 return Err(ClientError::Import(message.to_owned()));
             }
         }
-        self.send(archive, false).await
+        self.send(archive, &info, false).await
     }
 
     async fn export(&self) -> Result<Bytes, ClientError> {
@@ -84,11 +92,13 @@ impl UsersPass<'_> {
     async fn send(
         &self,
         archive: Bytes,
+        info: &Value,
         is_dry_run: bool,
     ) -> Result<Vec<ImportedView>, ClientError> {
         let since = self.since_micros.to_string();
         let mut query = vec![("since", since.as_str())];
         query.extend(self.roots.iter().map(|root| ("root", *root)));
+        query.extend(ldap_parameters(info));
         query.extend(self.prunes.then_some(("prune", "true")));
         query.extend(is_dry_run.then_some(("dry-run", "true")));
         Ok(serde_json::from_slice(&self.destination.order(IMPORT_PATH, &query, archive).await?)?)
@@ -116,10 +126,26 @@ impl UsersPass<'_> {
             self.report.count_identity();
         } else if outcome == "failed" {
             self.report.problem(subject, &format!("{kind} {name}: {why}"));
+        } else if outcome == "withheld" {
+            self.report.warn(subject, &format!("{kind} {name}: {why}"));
         } else if why.contains("identity provider") || why.contains("expired") {
             self.report.warn(subject, &format!("{kind} {name}: not imported, because {why}"));
         }
     }
+}
+
+/// What MinIO's server information says about LDAP. Anything that it does not say is left out.
+fn ldap_parameters<'a>(info: &Value) -> Vec<(&'a str, &'a str)> {
+    let word = |is_true: bool| if is_true { "true" } else { "false" };
+    let mut parameters = Vec::new();
+    if let Some(services) = info.get("services") {
+        let status = services["ldap"]["status"].as_str().unwrap_or_default();
+        parameters.push(("ldap", word(!status.is_empty())));
+    }
+    if let Some(date) = info["servers"][0]["version"].as_str().filter(|it| it.starts_with("20")) {
+        parameters.push(("normalises-dns", word(date >= NORMALISES_DNS_SINCE)));
+    }
+    parameters
 }
 
 fn removed(entries: &[ImportedView]) -> impl Iterator<Item = (&String, &String)> {

@@ -14,6 +14,7 @@
 //! | `users?ldap=true` | the same, but the holder of policies is never a local user or group |
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
 //! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
+//! | `users/import?ldap=BOOL&normalises-dns=BOOL` | adds a [`SourceReport`] |
 //! | `users/reset?confirm=` | replaces secret keys that cannot be decrypted |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
 //! | `decision?any=true` | the same, but a final `*` in the resource means "at least one name" |
@@ -43,6 +44,7 @@ use crate::{
         order::{DirectoryOrder, OrderPrecondition},
         parsed, reach,
         rights::{self, Touch},
+        source_ldap::SourceReport,
         views,
     },
 };
@@ -86,10 +88,12 @@ fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
     let since = request.parameter("since").map(str::parse::<u64>).transpose();
     let since = since.map_err(|_| invalid("InvalidArgument", "since is not a number"))?;
     let prunes = request.is_true("prune");
+    let known = |name: &str| request.parameter(name).map(|value| value == "true");
     Ok(ImportOptions {
         roots: roots.map(|(_, root)| root.to_string()).collect(),
         update: since.map(|since_micros| ImportUpdate { since_micros, prunes }),
         is_dry_run: request.is_true("dry-run"),
+        source: SourceReport { uses_ldap: known("ldap"), normalises_dns: known("normalises-dns") },
     })
 }
 

@@ -10,7 +10,10 @@ use holdfast_s3_gateway::admin::{
     error::{AdminError, AdminResult, denied, invalid},
 };
 
-use super::{UserAdmin, refusal, rights};
+use super::{
+    UserAdmin, refusal, rights,
+    source_ldap::{self, SourceReport},
+};
 use crate::archive;
 
 /// Bytes of an archive: a full directory, deflated.
@@ -25,6 +28,7 @@ pub(crate) struct ImportOptions {
     pub(crate) update: Option<ImportUpdate>,
     /// Whether it only reports what it would do.
     pub(crate) is_dry_run: bool,
+    pub(crate) source: SourceReport,
 }
 
 impl UserAdmin {
@@ -49,7 +53,7 @@ impl UserAdmin {
         &self,
         request: &AdminRequest<'_>,
         archive: Bytes,
-        ImportOptions { roots, update, is_dry_run }: ImportOptions,
+        ImportOptions { roots, update, is_dry_run, source }: ImportOptions,
     ) -> AdminResult<Vec<Imported>> {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
@@ -64,6 +68,10 @@ impl UserAdmin {
         }
         if !is_root && update.is_some() {
             return Err(denied("only root can update imported users; pass --skip-users"));
+        }
+        if import.files.is_of_minio() {
+            let server = self.ldap.as_deref();
+            import.files.ldap = source_ldap::find_out(&import.files, source, server).await?;
         }
         let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
         let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {
@@ -88,6 +96,8 @@ impl UserAdmin {
         for Imported { kind, name, outcome } in &imported {
             if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
                 tracing::warn!(policy = name, "a policy was not carried over: {why}");
+            } else if let EntryOutcome::Withheld(why) = outcome {
+                tracing::warn!(entry = name, "the import withheld access: {why}");
             }
         }
         imported.extend(left_out);

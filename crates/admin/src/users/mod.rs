@@ -8,6 +8,7 @@
 //! | [`order`] | changes that belong together |
 //! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | users that a cluster has exported |
+//! | [`source_ldap`] | how the source of an import used LDAP |
 //! | `reset` | new secret keys after a lost cluster secret |
 //! | [`views`] | the directory as adminctl shows it |
 //! | [`reach`] | the buckets and prefixes that the caller may use |
@@ -20,6 +21,7 @@ pub(crate) mod order;
 pub(crate) mod reach;
 mod reset;
 pub(crate) mod rights;
+pub(crate) mod source_ldap;
 pub(crate) mod views;
 
 use std::sync::Arc;

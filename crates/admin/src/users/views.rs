@@ -109,6 +109,7 @@ pub(crate) fn imported(entry: Imported) -> ImportedView {
         EntryOutcome::Updated => ("updated", String::new()),
         EntryOutcome::Removed => ("removed", String::new()),
         EntryOutcome::Skipped(why) => ("skipped", why),
+        EntryOutcome::Withheld(why) => ("withheld", why),
         EntryOutcome::Failed(why) => ("failed", why),
     };
     let (kind, outcome) = (kind.to_owned(), outcome.to_owned());

@@ -109,6 +109,7 @@ fn an_archive_of_minio() {
             EntryOutcome::Added => "added",
             EntryOutcome::Updated | EntryOutcome::Removed => "changed",
             EntryOutcome::Skipped(_) => "skipped",
+            EntryOutcome::Withheld(_) => "withheld",
             EntryOutcome::Failed(_) => "failed",
         });
         assert_eq!(reported.collect::<Vec<_>>(), expected, "{name}: {report:#?}");
@@ -122,7 +123,6 @@ fn an_archive_of_minio() {
         (Policy, "readonly-imported", "added"),
         (Policy, "later", "added"),
         (Policy, "broken", "failed"),
-        (User, "anna", "added"),
         (User, "emma", "added"),
         (User, "alice", "skipped"),
         (User, "carol", "failed"),
@@ -153,6 +153,10 @@ fn an_archive_of_minio() {
     is(AccessKey, "limited", &["added", "failed"]);
     assert_eq!(report.len(), 31);
 
+    // Her group is disabled.
+    is(User, "anna", &["added", "withheld"]);
+    assert_eq!(caller(&directory, "anna-key", NOW), None);
+    directory.change(put_user("anna", None, Some(true)), NOW).expect("enabled");
     let anna = caller(&directory, "anna-key", NOW);
     assert_eq!(anna.as_deref(), Some("anna: later readonly-imported"));
     assert_eq!(directory.members()["readers"], ["anna"]);

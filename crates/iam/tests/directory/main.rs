@@ -5,6 +5,7 @@ mod changes;
 mod exchange;
 mod external;
 mod model;
+mod screening;
 mod sessions;
 mod stored;
 mod support;

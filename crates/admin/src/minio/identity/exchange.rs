@@ -27,7 +27,9 @@ pub(super) async fn import(
         return Ok(ResponseForm::Plain(report(imported)));
     }
     let mut failures = imported.iter().filter_map(|entry| match &entry.outcome {
-        EntryOutcome::Failed(why) => Some(format!("{} ({why})", entry.name)),
+        EntryOutcome::Failed(why) | EntryOutcome::Withheld(why) => {
+            Some(format!("{} ({why})", entry.name))
+        }
         _ => None,
     });
     let Some(first) = failures.next() else { return Ok(ResponseForm::Done) };
@@ -59,7 +61,9 @@ fn report(imported: Vec<Imported>) -> Value {
             EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),
             EntryOutcome::Removed => ("removed", entry),
             EntryOutcome::Skipped(_) => ("skipped", entry),
-            EntryOutcome::Failed(why) => ("failed", json!({ "name": format!("{name} ({why})") })),
+            EntryOutcome::Failed(why) | EntryOutcome::Withheld(why) => {
+                ("failed", json!({ "name": format!("{name} ({why})") }))
+            }
         };
         match &mut report[became][kind] {
             Value::Array(entries) => entries.push(entry),

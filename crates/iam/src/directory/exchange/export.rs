@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     external::describe_owner,
-    files::{Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
+    files::{Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping, SourceLdap},
     times::Time,
 };
 use crate::{
@@ -50,6 +50,7 @@ pub fn export(directory: &Directory) -> ExportFiles {
         group_policies: mappings(group_policies.chain(of_ldap(&external.group_policies))),
         federated_policies: mappings(of_ldap(&external.user_policies)),
         dialects: Some(dialects(directory)),
+        ldap: SourceLdap::default(),
         users: users
             .into_iter()
             .map(|(name, user)| {

@@ -30,6 +30,21 @@ pub struct ExportFiles {
     pub federated_policies: BTreeMap<String, Mapping>,
     /// The dialects of the documents. Only Holdfast writes this file, and MinIO ignores it.
     pub dialects: Option<Dialects>,
+    /// What is known about the source's use of LDAP. No file has it.
+    pub ldap: SourceLdap,
+}
+
+/// How MinIO used LDAP, which decides the entries that it honoured.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceLdap {
+    /// Whether LDAP may have been on.
+    pub doubts_local_users: bool,
+    /// Whether LDAP may have been off.
+    pub doubts_ldap_keys: bool,
+    /// Whether its release normalises a DN before it looks up policies; `None` if unknown.
+    pub normalises: Option<bool>,
+    /// DNs as the LDAP server capitalises them, by their keys.
+    pub spellings: BTreeMap<String, String>,
 }
 
 /// The dialects of the policies in an export of Holdfast. Those that are not listed have AWS's.
@@ -120,6 +135,12 @@ pub struct Mapping {
     pub updated_at: Time,
 }
 
+impl Mapping {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.policy.split(',').map(str::trim).filter(|name| !name.is_empty())
+    }
+}
+
 /// A file that is not what its name says. What is there instead may be a secret, and is not told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path} is not in MinIO's export format at line {line}, column {column}")]
@@ -133,6 +154,12 @@ pub struct FileError {
 }
 
 impl ExportFiles {
+    /// Whether MinIO wrote the archive, and not Holdfast.
+    #[must_use]
+    pub const fn is_of_minio(&self) -> bool {
+        self.dialects.is_none()
+    }
+
     /// The dialect of a named policy.
     pub(super) fn policy_dialect(&self, name: &str) -> Dialect {
         let listed = |all: &Dialects| all.policies.get(name).copied().unwrap_or_default();

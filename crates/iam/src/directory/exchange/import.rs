@@ -13,6 +13,8 @@ use serde_json::Value;
 use super::{
     external::owner_of,
     files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
+    outcome::{EntryOutcome, Imported, ImportedKind},
+    screen::{IMPORTED_CLAIM, ScreenedFiles},
 };
 use crate::{
     Policy,
@@ -39,57 +41,6 @@ pub struct ImportUpdate {
     pub prunes: bool,
 }
 
-/// What became of one entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Imported {
-    /// Of what kind it is.
-    pub kind: ImportedKind,
-    /// Its name here.
-    pub name: String,
-    /// What became of it.
-    pub outcome: EntryOutcome,
-}
-
-/// Kinds of entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ImportedKind {
-    /// A policy.
-    Policy,
-    /// A user.
-    User,
-    /// A group with its members.
-    Group,
-    /// A further access key of somebody.
-    AccessKey,
-    /// Policies of a user.
-    UserPolicies,
-    /// Policies of a group.
-    GroupPolicies,
-    /// Policies of a user whom an identity provider knows.
-    FederatedPolicies,
-}
-
-/// What became of an entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EntryOutcome {
-    /// It is here now.
-    Added,
-    /// It was here, and is now as in the files.
-    Updated,
-    /// It is not in the files, and is gone now.
-    Removed,
-    /// There was no need, for this reason.
-    Skipped(String),
-    /// It is not here, for this reason.
-    Failed(String),
-}
-
-impl From<ChangeError> for EntryOutcome {
-    fn from(error: ChangeError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
 type Result = std::result::Result<(), EntryOutcome>;
 
 /// Takes in all entries that can be.
@@ -98,10 +49,36 @@ pub(in crate::directory) fn import(
     import: &Import,
     update: Option<ImportUpdate>,
 ) -> Vec<Imported> {
-    let files = &import.files;
+    let before = edit.directory.clone();
+    let mut screened = ScreenedFiles::new(&import.files, &before, edit.now);
+    // Each further round has disabled or blocked somebody, so this ends.
+    loop {
+        let Importing { policies, users, mut report, .. } =
+            import_entries(edit, &screened.files, &import.roots, update);
+        let policies = policies.into_iter().map(|(name, here)| (name.to_owned(), here)).collect();
+        let users: BTreeSet<String> = users.into_iter().map(str::to_owned).collect();
+        if !screened.withhold_for_lost_denials(edit.directory, &policies, &users) {
+            // A user who failed did not arrive disabled.
+            screened
+                .withheld
+                .retain(|it| it.kind != ImportedKind::User || users.contains(&it.name));
+            report.append(&mut screened.withheld);
+            return report;
+        }
+        edit.directory.clone_from(&before);
+    }
+}
+
+fn import_entries<'a, 'b>(
+    edit: &'a mut DirectoryEdit<'b>,
+    files: &'a ExportFiles,
+    roots: &'a [String],
+    update: Option<ImportUpdate>,
+) -> Importing<'a, 'b> {
     let mut to = Importing {
         edit,
-        import,
+        files,
+        roots,
         update,
         policies: BTreeMap::new(),
         users: BTreeSet::new(),
@@ -147,13 +124,14 @@ pub(in crate::directory) fn import(
         }
     }
     to.handle_leftovers();
-    to.report
+    to
 }
 
 /// An import on its way.
 struct Importing<'a, 'b> {
     edit: &'a mut DirectoryEdit<'b>,
-    import: &'a Import,
+    files: &'a ExportFiles,
+    roots: &'a [String],
     update: Option<ImportUpdate>,
     /// What policies of the files are called here; `None`: they are not here.
     policies: BTreeMap<&'a str, Option<String>>,
@@ -173,7 +151,7 @@ impl<'a> Importing<'a, '_> {
     /// Under its own name, or under another one when that is taken by a policy that says something else.
     fn policy(&mut self, name: &'a str, document: &Value) {
         let other_name = format!("{name}-imported");
-        let dialect = self.import.files.policy_dialect(name);
+        let dialect = self.files.policy_dialect(name);
         self.edit.dialect = dialect;
         let is_free = |name: &str| match self.edit.directory.policy(name) {
             Some(known) => known.policy.dialect() == dialect && says(known.policy.text(), document),
@@ -205,6 +183,12 @@ impl<'a> Importing<'a, '_> {
             if known.secret.reveal() != user.secret_key.reveal() {
                 return Err(failed(
                     "a user with this name and a different secret key already exists",
+                ));
+            }
+            if known.is_enabled && is_enabled(&user.status) == Ok(false) {
+                return Err(failed(
+                    "the user should arrive disabled but is enabled here, and so gets no policies, \
+                     groups or keys; disable the user, and repeat the import",
                 ));
             }
             self.users.insert(name);
@@ -257,7 +241,7 @@ impl<'a> Importing<'a, '_> {
 
     /// What the policies of a mapping are called here.
     fn policies_here(&self, mapping: &Mapping) -> std::result::Result<Vec<String>, EntryOutcome> {
-        let names = mapping.policy.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let names = mapping.names();
         // Policies that are built in are not always in the files.
         let here = names.map(|name| match self.policies.get(name) {
             Some(here) => here.clone().ok_or_else(|| format!("policy `{name}` was not imported")),
@@ -281,7 +265,7 @@ impl<'a> Importing<'a, '_> {
         if self.update.is_some() && (1..=self.edit.now).contains(&key.expiration.0) {
             return Err(skipped("it has expired"));
         }
-        self.edit.dialect = self.import.files.key_dialect(access_key);
+        self.edit.dialect = self.files.key_dialect(access_key);
         self.edit.apply(Change::AddKey(NewKey {
             parent,
             access_key: access_key.to_owned(),
@@ -295,15 +279,19 @@ impl<'a> Importing<'a, '_> {
         Ok(())
     }
 
-    /// Records the external owner of a key. A record that is here already is newer.
+    /// Records the external owner of a key. A record that a sign-in has written is newer.
     fn external_owner(
         &mut self,
         key: &ExportedKey,
     ) -> std::result::Result<Option<Parent>, EntryOutcome> {
         let Some((name, mut owner)) = owner_of(key) else { return Ok(None) };
-        if self.edit.directory.external().user(&name).is_none() {
+        let known = self.edit.directory.external().user(&name);
+        if known.is_none_or(|it| self.update.is_some() && it.claim(IMPORTED_CLAIM).is_some()) {
             let named = Mapping { policy: owner.policies.join(","), ..Mapping::default() };
             owner.policies = self.policies_here(&named)?;
+            if known.is_some_and(|it| !it.grants_same(&owner)) {
+                self.tell(ImportedKind::FederatedPolicies, &name, Err(EntryOutcome::Updated));
+            }
             self.edit.external().put(&name, owner, 0);
         }
         Ok(Some(Parent::Federated(name.into())))
@@ -314,8 +302,8 @@ impl<'a> Importing<'a, '_> {
         if self.users.contains(name) {
             return Ok(Parent::user(name));
         }
-        let is_user = self.import.files.users.contains_key(name);
-        let was_root = self.import.roots.iter().any(|root| root == name);
+        let is_user = self.files.users.contains_key(name);
+        let was_root = self.roots.iter().any(|root| root == name);
         if !is_user && (was_root || self.edit.directory.parent(name) == Parent::Root) {
             return Ok(Parent::Root);
         }

@@ -6,12 +6,15 @@ mod export;
 mod external;
 mod files;
 mod import;
+mod outcome;
+mod screen;
 mod times;
 
 pub use export::export;
 pub use files::{
-    Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping,
+    Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping, SourceLdap,
 };
 pub(super) use import::import;
-pub use import::{EntryOutcome, Import, ImportUpdate, Imported, ImportedKind};
+pub use import::{Import, ImportUpdate};
+pub use outcome::{EntryOutcome, Imported, ImportedKind};
 pub use times::Time;

@@ -69,7 +69,7 @@ impl<'a> Importing<'a, '_> {
         if self.update.is_none() {
             return;
         }
-        let files = &self.import.files;
+        let files = self.files;
         for (name, document) in &files.policies {
             let names = [name.clone(), format!("{name}-imported")];
             let Some(here) = names.iter().find(|name| self.owns_policy(name)) else { continue };
@@ -131,7 +131,7 @@ impl<'a> Importing<'a, '_> {
         if self.update.is_none() {
             return;
         }
-        let files = &self.import.files;
+        let files = self.files;
         let directory = &self.edit.directory;
         let users = files.users.keys().filter(|name| self.owns_user(name)).filter_map(|name| {
             Some((
@@ -160,7 +160,7 @@ impl<'a> Importing<'a, '_> {
 
     /// Detaches the policies that LDAP users and groups no longer have.
     pub(super) fn update_ldap_policies(&mut self) {
-        let files = &self.import.files;
+        let files = self.files;
         let users =
             self.policies_by_dn(files.federated_policies.iter().chain(&files.user_policies));
         let groups = self.policies_by_dn(files.group_policies.iter());
@@ -216,7 +216,7 @@ impl<'a> Importing<'a, '_> {
     /// that it refers to.
     pub(super) fn handle_leftovers(&mut self) {
         let Some(update) = self.update else { return };
-        let files = &self.import.files;
+        let files = self.files;
         let directory = &self.edit.directory;
         let mut leftovers = Vec::new();
         for (name, key) in directory.keys() {

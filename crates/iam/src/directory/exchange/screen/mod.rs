@@ -1,0 +1,111 @@
+//! Rewrites an archive so that it grants nothing that its source refused.
+//!
+//! MinIO stores and exports entries that it does not honour. The result depends on the archive and
+//! not on earlier passes, so a repeated import finds no difference. The rules follow `policyDBGet`
+//! and `IsAllowedServiceAccount` in minio/minio.
+
+mod denials;
+mod ldap;
+mod openid;
+
+use serde_json::Value;
+
+pub(super) use self::openid::IMPORTED_CLAIM;
+use super::{
+    files::ExportFiles,
+    outcome::{EntryOutcome, Imported, ImportedKind},
+};
+use crate::directory::Directory;
+
+/// The policies that MinIO has without storing them.
+const MINIO_POLICIES: [&str; 5] =
+    ["consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"];
+
+/// An archive, and the list of what was taken out of it.
+pub(super) struct ScreenedFiles {
+    pub(super) files: ExportFiles,
+    pub(super) withheld: Vec<Imported>,
+}
+
+impl ScreenedFiles {
+    pub(super) fn new(files: &ExportFiles, directory: &Directory, now: u64) -> Self {
+        let mut screened = Self { files: files.clone(), withheld: Vec::new() };
+        if files.is_of_minio() {
+            screened.drop_deleted_policies();
+            screened.screen_ldap();
+            screened.disable_members_of_disabled_groups(files);
+            openid::convert_keys(&mut screened, directory, now);
+        }
+        screened
+    }
+
+    /// MinIO ignores the name of a deleted policy. Here it could name another policy.
+    fn drop_deleted_policies(&mut self) {
+        let files = &mut self.files;
+        let exists =
+            |name: &&str| files.policies.contains_key(*name) || MINIO_POLICIES.contains(name);
+        for (kind, mappings) in [
+            (ImportedKind::UserPolicies, &mut files.user_policies),
+            (ImportedKind::GroupPolicies, &mut files.group_policies),
+            (ImportedKind::FederatedPolicies, &mut files.federated_policies),
+        ] {
+            for (holder, mapping) in mappings {
+                let (kept, deleted): (Vec<&str>, Vec<&str>) = mapping.names().partition(exists);
+                if !deleted.is_empty() {
+                    let why = format!("the source has no policy named {}", deleted.join(", "));
+                    self.withheld.push(withheld(kind, holder, &why));
+                    mapping.policy = kept.join(",");
+                }
+            }
+        }
+    }
+
+    /// In Holdfast, a disabled group only stops contributing its own policies.
+    fn disable_members_of_disabled_groups(&mut self, original: &ExportFiles) {
+        for (name, group) in original.groups.iter().filter(|(_, it)| is_off(&it.status)) {
+            let why = format!("MinIO refuses all members of the disabled group `{name}`");
+            for member in &group.members {
+                self.disable_user(member, &why);
+            }
+        }
+    }
+
+    fn disable_user(&mut self, name: &str, why: &str) {
+        if let Some(user) = self.files.users.get_mut(name).filter(|user| !is_off(&user.status)) {
+            "disabled".clone_into(&mut user.status);
+            let why = format!(
+                "arrives disabled, because {why}; after the import, `adminctl user enable` gives \
+                 the user and their keys access"
+            );
+            self.withheld.push(withheld(ImportedKind::User, name, &why));
+        }
+    }
+
+    fn disable_key(&mut self, name: &str, why: &str) {
+        if let Some(key) = self.files.keys.get_mut(name).filter(|key| !is_off(&key.status)) {
+            "off".clone_into(&mut key.status);
+            let why = format!(
+                "arrives disabled, because {why}; check its owner's policies, and enable it after \
+                 the import"
+            );
+            self.withheld.push(withheld(ImportedKind::AccessKey, name, &why));
+        }
+    }
+}
+
+fn withheld(kind: ImportedKind, name: &str, why: &str) -> Imported {
+    Imported { kind, name: name.to_owned(), outcome: EntryOutcome::Withheld(why.to_owned()) }
+}
+
+fn is_off(status: &str) -> bool {
+    matches!(status, "disabled" | "off")
+}
+
+/// Whether a document, which may be invalid, has a statement with this effect.
+fn has_effect(document: &Value, effect: &str) -> bool {
+    match document {
+        Value::Array(items) => items.iter().any(|item| has_effect(item, effect)),
+        Value::Object(members) => members.values().any(|member| has_effect(member, effect)),
+        other => other.as_str() == Some(effect),
+    }
+}

@@ -1,0 +1,91 @@
+//! An import withholds the access that MinIO refused.
+
+use holdfast_iam::directory::{
+    Directory,
+    exchange::{EntryOutcome, ExportFiles, Import, ImportUpdate},
+};
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+/// The name `no/books` is not valid here.
+fn archive(contents: &Value) -> ExportFiles {
+    let mut files = ExportFiles::default();
+    let policies = format!(r#"{{"no/books": {NO_BOOKS}, "denial": {NO_BOOKS}}}"#);
+    files.read("iam-assets/policies.json", policies.as_bytes()).expect("valid");
+    for (name, file) in contents.as_object().expect("an object") {
+        files.read(&format!("iam-assets/{name}.json"), file.to_string().as_bytes()).expect(name);
+    }
+    files
+}
+
+/// Returns the names of the withheld entries, and checks that a second pass changes nothing.
+fn import_twice(directory: &mut Directory, files: ExportFiles) -> Vec<String> {
+    let import = Import { files, roots: strings(&["hash"]) };
+    let update = ImportUpdate { since_micros: NOW + 1, prunes: false };
+    directory.import_again(&import, update, NOW + 1).expect("imported");
+    let report = directory.import_again(&import, update, NOW + SECOND).expect("imported");
+    let withheld = report.into_iter().filter_map(|entry| match entry.outcome {
+        EntryOutcome::Withheld(_) => Some(entry.name),
+        EntryOutcome::Skipped(_) | EntryOutcome::Failed(_) => None,
+        _ => panic!("the second pass has changed {entry:?}"),
+    });
+    withheld.collect()
+}
+
+#[test]
+fn a_lost_deny_disables_users_and_blocks_ldap_groups() {
+    let user = json!({"secretKey": "a secret key"});
+    let files = archive(&json!({
+        "users": {"ann": user, "ben": user, "cyd": user},
+        "groups": {"all": {"members": ["ann", "ben", "cyd"]}, "team": {"members": ["ben"]}},
+        "user_mappings": {"ann": {"policy": "no/books"}, "cyd": {"policy": "spare,denial"}},
+        "group_mappings": {
+            "all": {"policy": "readwrite"},
+            "team": {"policy": "denial"},
+            "cn=g,dc=org": {"policy": "no/books"},
+        },
+        "svcaccts": {
+            "key": {"parent": "cn=u,dc=org", "groups": ["cn=g,dc=org"], "secretKey": "a secret"},
+        },
+    }));
+    let mut directory = cluster();
+    assert_eq!(import_twice(&mut directory, files), ["cyd", "ann", "ben", "cn=g,dc=org"]);
+    assert_eq!(["ann", "ben"].map(|name| caller(&directory, name, NOW)), [None, None]);
+    assert_eq!(caller(&directory, "cyd", NOW).as_deref(), Some("cyd: denial readwrite"));
+    assert_eq!(caller(&directory, "key", NOW).as_deref(), Some("cn=u,dc=org: import-blocked"));
+}
+
+#[test]
+fn a_stale_spelling_grants_nothing_and_a_doubtful_one_still_denies() {
+    let mut files = archive(&json!({
+        "stsuser_mappings": {
+            "cn=U,dc=org": {"policy": "readonly"},
+            "cn=u,dc=org": {"policy": "readwrite"},
+        },
+        "group_mappings": {"CN=g,dc=org": {"policy": "readwrite,denial"}},
+        "svcaccts": {
+            "key": {"parent": "cn=U,dc=org", "groups": ["cn=g,dc=org"], "secretKey": "a secret"},
+            "old": {"parent": "CN=U,dc=org", "secretKey": "a secret"},
+        },
+    }));
+    files.ldap.spellings.insert("cn=u,dc=org".into(), "cn=U,dc=org".into());
+    let mut directory = cluster();
+    assert_eq!(import_twice(&mut directory, files), ["cn=u,dc=org", "CN=g,dc=org", "old"]);
+    assert_eq!(caller(&directory, "key", NOW).as_deref(), Some("cn=u,dc=org: denial readonly"));
+    assert_eq!(caller(&directory, "old", NOW), None);
+}
+
+#[test]
+fn an_sso_key_follows_a_demotion_at_the_source_and_never_becomes_roots() {
+    let claims = json!({"iss": "https://idp/", "sub": "eve", "aud": "store"});
+    let mut directory = cluster();
+    for policy in ["readwrite", "readonly"] {
+        let files = archive(&json!({
+            "stsuser_mappings": {"hash": {"policy": policy}},
+            "svcaccts": {"key": {"parent": "hash", "claims": claims, "secretKey": "a secret"}},
+        }));
+        assert_eq!(import_twice(&mut directory, files), ["key"]);
+        assert_eq!(caller(&directory, "key", NOW), Some(format!("idp/eve: {policy}")));
+    }
+}
