@@ -18,14 +18,18 @@ PASSWORD = "pass wörd&+=%"
 class Slapd:
     """Only the lookup account can search. A bind with an empty password succeeds, as in Active Directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *database_settings: str) -> None:
         self.dir = directory
         self.port = free_port()
         self.tls_port = free_port()
         (directory / "db").mkdir(parents=True)
         self.ca = Path(run(BIN / "testbed", "certs", "--dir", directory / "certs").stdout.strip())
         lines = [
-            f"include {PACKAGE}/etc/ldap/schema/core.schema",
+            *(f"include {PACKAGE}/etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "nis")),
+            *(
+                f"attributetype ( 2.999.{number} NAME '{name}' SUP description )"
+                for number, name in enumerate(("accountExpires", "krbPrincipalExpiration", "nsAccountLock"))
+            ),
             "attributetype ( 1.2.840.113556.1.4.8 NAME 'userAccountControl'",
             " EQUALITY integerMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )",
             f"modulepath {PACKAGE}/usr/lib/ldap",
@@ -39,6 +43,7 @@ class Slapd:
             f"rootdn {LOOKUP[0]}",
             f"rootpw {LOOKUP[1]}",
             f"directory {directory}/db",
+            *database_settings,
             "access to * by anonymous auth",
         ]
         (directory / "slapd.conf").write_text("\n".join(lines) + "\n")
