@@ -235,7 +235,7 @@ impl EntryEdits<'_> {
     }
 
     /// The `stored` list with the file's additions and removals. The first application replaces
-    /// the list, except for the protected names.
+    /// the list, except for the protected names. An incomplete record allows only removals.
     #[must_use]
     pub fn merge(
         &self,
@@ -243,8 +243,7 @@ impl EntryEdits<'_> {
         mut stored: BTreeSet<String>,
         is_protected: impl Fn(&str) -> bool,
     ) -> BTreeSet<String> {
-        let wanted = value(self.wanted, field).filter(|_| self.is_complete);
-        let Some(wanted) = wanted else { return stored };
+        let Some(wanted) = value(self.wanted, field) else { return stored };
         let manual = value(self.manual, field);
         let last = value(self.startup, field).or(manual);
         stored.retain(|name| {
@@ -252,7 +251,9 @@ impl EntryEdits<'_> {
                 || last.map_or_else(|| is_protected(name), |it| !it.contains(name))
         });
         let is_added = |name: &&String| !last.iter().chain(&manual).any(|it| it.contains(*name));
-        stored.extend(wanted.iter().filter(is_added).cloned());
+        if self.is_complete {
+            stored.extend(wanted.iter().filter(is_added).cloned());
+        }
         stored
     }
 }

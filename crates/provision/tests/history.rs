@@ -79,6 +79,16 @@ fn a_record_of_digests_takes_its_fields_from_the_newest_known_file() {
     }
 }
 
+#[test]
+fn an_incomplete_record_detaches_policies_and_attaches_none() {
+    let history = ProvisionHistory::lost();
+    let file = StartupFile::new(&with_secret("one\n  policy: [kept, added]"), None);
+    let edits = history.compare(&file, FileSection::Users, "ann");
+    let stored = ["deny", "kept", "removed"].map(str::to_owned);
+    let merged = edits.merge(field::POLICY, stored.into(), |name| name == "deny");
+    assert_eq!(merged.into_iter().collect::<Vec<_>>(), ["deny", "kept"]);
+}
+
 /// Other hashes would make an upgrade apply unchanged fields again.
 #[test]
 fn the_record_has_stable_hashes_and_no_secret() {
