@@ -298,6 +298,8 @@ def test_a_start_says_finished_only_about_the_drives_as_they_are(start, folder):
     assert serves(folder / "empty", "nothing was imported") == []
     assert serves(old, "importing MinIO's data") == expected
     assert serves(old, "checking that") == expected
+    shutil.copytree(old / ".minio.sys", folder / "emptied/.minio.sys")
+    assert serves(folder / "emptied", "its buckets are gone") == expected
     add_object(folder)
     shutil.rmtree(old / ".minio.sys/config/iam/users/anna")
     daemon = node.start()

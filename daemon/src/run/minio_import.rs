@@ -75,9 +75,12 @@ async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
         return Ok(());
     };
     tracing::info!("checking that MinIO's data in {drives} has not changed since its import");
-    match MinioSourceState::read(drives).await.map(|now| now.describe_change(&imported)) {
-        Ok(None) => log_finished(),
-        Ok(Some(change)) => return Err(changed_source(drives, &change)),
+    match MinioSourceState::read(drives).await {
+        Ok(now) if now.is_emptied(&imported) => log_unchecked(drives, "its buckets are gone"),
+        Ok(now) => match now.describe_change(&imported) {
+            None => log_finished(),
+            Some(change) => return Err(changed_source(drives, &change)),
+        },
         Err(why) => log_unchecked(drives, &why),
     }
     Ok(())

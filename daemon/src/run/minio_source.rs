@@ -38,6 +38,14 @@ impl MinioSourceState {
         .await
     }
 
+    /// Whether the only change is that all buckets are gone, as after `rm -r VOLUME/*`.
+    pub(super) fn is_emptied(&self, imported: &Self) -> bool {
+        self.buckets.is_empty()
+            && !imported.buckets.is_empty()
+            && self.deployment_id == imported.deployment_id
+            && self.users == imported.users
+    }
+
     pub(super) fn describe_change(&self, imported: &Self) -> Option<String> {
         if self.deployment_id != imported.deployment_id {
             let now = &self.deployment_id;
