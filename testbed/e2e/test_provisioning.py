@@ -231,6 +231,13 @@ def test_an_edit_applies_only_its_fields_and_can_be_reverted(node):
     assert node.apply(TEAM, "--dry-run") == drift
 
 
+def test_a_start_with_an_unchanged_file_reports_the_differences(node):
+    node.restart_with(TEAM)
+    revoke(node)
+    node.restart_with(TEAM)
+    node.wait_skipped(*REVOKED)
+
+
 def test_the_first_application_keeps_passwords_and_deny_policies(node, folder):
     node.restart()
     deny = {"Effect": "Deny", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::work/*"}

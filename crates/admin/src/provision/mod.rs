@@ -112,7 +112,11 @@ pub async fn apply_at_startup(
     let (lease, history) = ledger.acquire(&file).await?;
     let lease = match lease {
         Some(lease) => lease,
-        None if history.is_current(&file) => return Ok(ProvisionOutcome::Unchanged),
+        None if history.is_current(&file) => {
+            // An earlier start may have skipped an edit, which must not be forgotten.
+            log_kept(admin, manifest).await;
+            return Ok(ProvisionOutcome::Unchanged);
+        }
         None => return Ok(ProvisionOutcome::Stale),
     };
     let edits = FileEdits { history: &history, file: &file };
