@@ -298,12 +298,14 @@ def test_a_start_says_finished_only_about_the_drives_as_they_are(start, folder):
     assert serves(folder / "empty", "nothing was imported") == []
     assert serves(old, "importing MinIO's data") == expected
     assert serves(old, "checking that") == expected
-    shutil.copytree(old / ".minio.sys", folder / "emptied/.minio.sys")
-    assert serves(folder / "emptied", "its buckets are gone") == expected
+    shutil.copytree(old, folder / "pruned")
+    shutil.rmtree(folder / "pruned/plain")
+    assert serves(folder / "pruned", "imported buckets are gone") == expected
     add_object(folder)
     shutil.rmtree(old / ".minio.sys/config/iam/users/anna")
     daemon = node.start()
     assert daemon.ended() == 1 and "differs in bucket plain, users or policies" in daemon.output()
+    assert "only copy" in daemon.output()
     assert serves(folder / "absent", "cannot check whether") == expected
 
 

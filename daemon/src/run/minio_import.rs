@@ -76,10 +76,10 @@ async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
     };
     tracing::info!("checking that MinIO's data in {drives} has not changed since its import");
     match MinioSourceState::read(drives).await {
-        Ok(now) if now.is_emptied(&imported) => log_unchecked(drives, "its buckets are gone"),
-        Ok(now) => match now.describe_change(&imported) {
-            None => log_finished(),
-            Some(change) => return Err(changed_source(drives, &change)),
+        Ok(now) => match (now.describe_change(&imported), now.describe_removed(&imported)) {
+            (None, None) => log_finished(),
+            (None, Some(removed)) => log_removed(drives, &removed),
+            (Some(change), _) => return Err(changed_source(drives, &change)),
         },
         Err(why) => log_unchecked(drives, &why),
     }
@@ -88,6 +88,13 @@ async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
 
 fn log_finished() {
     tracing::info!("the import from MinIO is finished; HOLDFAST_IMPORT_FROM can be removed");
+}
+
+fn log_removed(drives: &str, removed: &str) {
+    tracing::warn!(
+        "imported buckets are gone from {drives}: {removed}; Holdfast keeps its copies. If you \
+         deleted them on purpose, remove HOLDFAST_IMPORT_FROM"
+    );
 }
 
 fn log_unchecked(drives: &str, why: &str) {
@@ -101,8 +108,9 @@ fn log_unchecked(drives: &str, why: &str) {
 fn changed_source(drives: &str, change: &str) -> FatalError {
     FatalError::new(
         format!("MinIO's data in {drives} is not what was imported: {change}"),
-        "keep MinIO's drives. To import them as they are now, start with a new, empty data volume. \
-         To serve this node's data without the changes, remove HOLDFAST_IMPORT_FROM",
+        "keep MinIO's drives and this node's data volume, which may hold the only copy of later \
+         writes. To serve this node's data without the changes, remove HOLDFAST_IMPORT_FROM. To \
+         import the drives as they are now, start with a second, empty data volume",
     )
 }
 

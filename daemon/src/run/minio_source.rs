@@ -1,10 +1,7 @@
 //! The state of the drives of `HOLDFAST_IMPORT_FROM`, which each start compares with the state that
 //! was imported.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use holdfast_minio_drives::{MinioDrives, MinioFingerprint};
 use holdfast_placement::notation::expand;
@@ -38,32 +35,33 @@ impl MinioSourceState {
         .await
     }
 
-    /// Whether the only change is that all buckets are gone, as after `rm -r VOLUME/*`.
-    pub(super) fn is_emptied(&self, imported: &Self) -> bool {
-        self.buckets.is_empty()
-            && !imported.buckets.is_empty()
-            && self.deployment_id == imported.deployment_id
-            && self.users == imported.users
+    /// The imported buckets that are gone from the drives.
+    pub(super) fn describe_removed(&self, imported: &Self) -> Option<String> {
+        let removed = imported.buckets.keys().filter(|name| !self.buckets.contains_key(*name));
+        let names = name_buckets(removed);
+        (!names.is_empty()).then(|| names.join(", "))
     }
 
+    /// What is new or different. A bucket that is gone has nothing left to import.
     pub(super) fn describe_change(&self, imported: &Self) -> Option<String> {
         if self.deployment_id != imported.deployment_id {
             let now = &self.deployment_id;
             let before = &imported.deployment_id;
             return Some(format!("it is from the deployment {now}, not {before}"));
         }
-        let names: BTreeSet<_> = self.buckets.keys().chain(imported.buckets.keys()).collect();
-        let mut changes: Vec<_> = names
-            .into_iter()
-            .filter(|name| self.buckets.get(*name) != imported.buckets.get(*name))
-            .map(|name| format!("bucket {name}"))
-            .collect();
-        let more = changes.len().saturating_sub(NAMED_MAX);
-        changes.truncate(NAMED_MAX);
-        changes.extend((more > 0).then(|| format!("{more} more buckets")));
+        let differs = |name: &&String| self.buckets.get(*name) != imported.buckets.get(*name);
+        let mut changes = name_buckets(self.buckets.keys().filter(differs));
         changes.extend((self.users != imported.users).then(|| "users or policies".to_owned()));
         (!changes.is_empty()).then(|| format!("it differs in {}", changes.join(", ")))
     }
+}
+
+fn name_buckets<'a>(buckets: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut names: Vec<_> = buckets.map(|name| format!("bucket {name}")).collect();
+    let more = names.len().saturating_sub(NAMED_MAX);
+    names.truncate(NAMED_MAX);
+    names.extend((more > 0).then(|| format!("{more} more buckets")));
+    names
 }
 
 /// The deployment ID; `None` if the drives have neither buckets nor users.
