@@ -140,7 +140,8 @@ fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<
     if is_placeholder(secret, name == "secretKey") {
         return Err(field.error(
             "the secret key looks like a placeholder, and variables are not expanded; write \
-             `secretKeyEnv: NAME`, and set that variable to the secret key itself",
+             `secretKeyEnv: NAME`, and set that variable to the secret key itself. If this is the \
+             real secret key, choose another, or set it with `adminctl` and omit the field",
         ));
     }
     Ok(Some(SecretText(secret.to_owned())))

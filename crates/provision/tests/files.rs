@@ -41,6 +41,7 @@ fn secrets_keep_their_exact_text() {
         ("secretKey: 1.2345670", "1.2345670"),
         ("secretKey: |\n      in-a-block", "in-a-block"),
         ("secretKey: pa$$W0RD", "pa$$W0RD"),
+        ("secretKey: $uperSecret1", "$uperSecret1"),
         ("secretKeyFile: /generated", "$x7Kq2mZp"),
         ("secretKeyEnv: PASSWORD", "sesame-1"),
         ("secretKeyFile: password", "sesame-2"),
