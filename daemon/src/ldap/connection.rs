@@ -99,18 +99,21 @@ impl LdapConnection {
         }
     }
 
-    /// The matching entries in all subtrees. An incomplete result is an error. A missing base
-    /// has no entries, so that a deleted subtree does not affect the others.
+    /// The matching entries in all subtrees, and the bases that are missing. Any other incomplete
+    /// result is an error.
     pub(super) async fn search(
         &mut self,
         bases: &[String],
         filter: &str,
         attributes: &[&str],
-    ) -> Result<Vec<SearchEntry>, String> {
+    ) -> Result<(Vec<SearchEntry>, Vec<String>), String> {
+        let mut missing = Vec::new();
         let mut all = Vec::new();
         for base in bases {
             let (entries, result) = self.all_pages(base, filter, attributes).await?;
-            if ![SUCCESS, NO_SUCH_OBJECT].contains(&result.rc) {
+            if result.rc == NO_SUCH_OBJECT {
+                missing.push(base.clone());
+            } else if result.rc != SUCCESS {
                 return Err(search_failure(base, &result));
             }
             all.extend(entries);
@@ -118,7 +121,7 @@ impl LdapConnection {
         // The subtrees may overlap.
         all.sort_by(|one, other| one.dn.cmp(&other.dn));
         all.dedup_by(|one, other| one.dn == other.dn);
-        Ok(all)
+        Ok((all, missing))
     }
 
     /// Fails if the base is missing, or hidden from the lookup account.

@@ -64,7 +64,12 @@ impl LdapClient {
                 Ok(connection) => {
                     *self.last_reached.lock() = Some(address);
                     let now_seconds = (self.clock.wall_micros() / 1_000_000).cast_signed();
-                    return Ok(LdapQueries { connection, settings: &self.settings, now_seconds });
+                    return Ok(LdapQueries {
+                        connection,
+                        settings: &self.settings,
+                        now_seconds,
+                        missing_group_bases: None,
+                    });
                 }
                 Err(cause) => failures.push(format!("{host} ({address}): {cause}")),
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_iam::directory::{DistinguishedName, LdapUser};
+use holdfast_iam::directory::{DistinguishedName, ExternalUser, LdapUser};
 use ldap3::SearchEntry;
 
 use super::{
@@ -19,6 +19,8 @@ pub(super) struct LdapQueries<'a> {
     pub(super) connection: LdapConnection,
     pub(super) settings: &'a LdapSettings,
     pub(super) now_seconds: i64,
+    /// Collects the missing group base DNs during a refresh. Otherwise they are errors.
+    pub(super) missing_group_bases: Option<Vec<String>>,
 }
 
 impl<'a> LdapQueries<'a> {
@@ -63,6 +65,30 @@ impl<'a> LdapQueries<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// The next record of a user. The groups below a missing base DN may have Deny policies, so
+    /// the record then stays as it is, or is suspended if anything else about the user changed.
+    pub(super) async fn refreshed(
+        &mut self,
+        dn: &DistinguishedName,
+        known: Option<&ExternalUser>,
+    ) -> Result<Option<ExternalUser>, String> {
+        let last_name = known.and_then(ExternalUser::login_name).unwrap_or_default();
+        self.missing_group_bases = Some(Vec::new());
+        let found = self.user_by_dn(dn, last_name).await;
+        let missing = self.missing_group_bases.take().unwrap_or_default();
+        let found = found?.as_ref().map(ExternalUser::of_ldap);
+        if found.is_some() && missing.is_empty() {
+            return Ok(found);
+        }
+        let Some(mut record) = known.cloned() else { return Ok(None) };
+        let is_unchanged = found.zip(record.to_ldap()).is_some_and(|(found, mut last)| {
+            last.groups.retain(|group| !missing.iter().any(|base| group.is_within(base)));
+            found.grants_same(&ExternalUser::of_ldap(&last)) && !found.is_namesake_of(&record)
+        });
+        record.is_active &= is_unchanged;
+        Ok(Some(record))
     }
 
     pub(super) async fn group(
@@ -139,7 +165,9 @@ impl<'a> LdapQueries<'a> {
         }
         let users = &self.settings.users;
         let attributes = self.user_attributes();
-        self.connection.search(&users.bases, &users.filter_for(name, ""), &attributes).await
+        let filter = users.filter_for(name, "");
+        let (entries, _) = self.connection.search(&users.bases, &filter, &attributes).await?;
+        Ok(entries)
     }
 
     async fn with_groups(&mut self, entry: &SearchEntry, typed: &str) -> Result<LdapUser, String> {
@@ -162,7 +190,16 @@ impl<'a> LdapQueries<'a> {
         }
         let mut groups = Vec::new();
         for filter in filters {
-            for group in self.connection.search(&search.bases, &filter, &[NO_ATTRIBUTE]).await? {
+            let (found, missing) =
+                self.connection.search(&search.bases, &filter, &[NO_ATTRIBUTE]).await?;
+            if let Some(bases) = &mut self.missing_group_bases {
+                bases.extend(missing);
+            } else if let Some(base) = missing.first() {
+                return Err(format!(
+                    "cannot search groups below `{base}`; check that this base DN exists"
+                ));
+            }
+            for group in found {
                 groups.push(dn_of(&group)?);
             }
         }

@@ -71,13 +71,8 @@ async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Res
     for dn in users_to_refresh(&before, now_micros) {
         let name = dn.key();
         let known = before.external().user(&name);
-        let last_name = known.and_then(ExternalUser::login_name).unwrap_or_default();
-        let current = match queries.user_by_dn(&dn, last_name).await {
-            Ok(Some(user)) => Some(ExternalUser::of_ldap(&user)),
-            Ok(None) => known.cloned().map(|mut user| {
-                user.is_active = false;
-                user
-            }),
+        let current = match queries.refreshed(&dn, known).await {
+            Ok(current) => current,
             // One user's failure, such as a size limit, must not shield the following users.
             Err(cause) => {
                 failures.push(format!("`{name}`: {cause}"));
