@@ -85,6 +85,13 @@ def test_the_newest_token_decides(node, provider):
     assert outcomes(node, [*both, sign_in(20, "readwrite")]) == ["AccessDenied"] * 3
 
 
+def test_a_wider_token_does_not_widen_a_session(node, provider):
+    both = [credentials(node.url, provider.token(sub="ola", policy=name)) for name in ("readonly", "readwrite")]
+    assert outcomes(node, both) == ["AccessDenied", "ok"]
+    env = dict(zip(("HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD", "HOLDFAST_SESSION_TOKEN"), both[0], strict=True))
+    assert "sign in again" in node.adminctl("accesskey", "create", check=False, **env)
+
+
 @pytest.mark.long("each revocation takes three seconds")
 def test_commands_reach_an_openid_user(node, provider):
     def token():
@@ -164,6 +171,23 @@ def test_groups_are_found_on_all_pages_and_by_any_login_name(slapd, node):
     groups = [slapd.add(f"cn=unix{n},{GROUPS}", "posixGroup", gidNumber=str(n), memberUid="lea") for n in range(7)]
     node.adminctl("policy", "attach", "readwrite", "--to-group", groups[-1])
     assert node.put(node.sign_in("lea")) == "ok"
+
+
+def test_a_missing_group_base_keeps_groups_and_revocation(slapd, node):
+    group = slapd.add_group("kept", slapd.add_user("pia"))
+    node.adminctl("policy", "attach", "readwrite", "--to-group", group)
+    member = node.sign_in("pia")
+    leaver = slapd.add_user("rex")
+    both = writer(node, "rex")
+    rdn, parent = GROUPS.split(",", 1)
+    run("ldapmodrdn", *slapd.client_options(), "-r", GROUPS, "ou=Moved")
+    try:
+        assert node.sts("pia")[0] == 503
+        slapd.change(leaver, "delete")
+        wait_refused(node, both)
+        assert node.put(member) == "ok"
+    finally:
+        run("ldapmodrdn", *slapd.client_options(), "-r", f"ou=Moved,{parent}", rdn)
 
 
 def test_a_deleted_base_dn_affects_only_its_users(slapd, node):

@@ -19,7 +19,8 @@ use holdfast_engine::{
     settings::{BucketSettings, Terms},
 };
 use holdfast_iam::{
-    Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal, directory::Directory,
+    Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal,
+    directory::{Directory, DirectoryCaller},
 };
 use holdfast_macros::dyn_async;
 use parking_lot::Mutex;
@@ -395,20 +396,28 @@ impl Authority {
             let why = self.caller.why_unknown(directory).to_owned();
             return AccessVerdict::new(Effect::Denied, Why::Text(why));
         };
-        let policies: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
         // A user who is made under the name of one who left does not get his buckets.
         let made = directory.user(caller.user).map(|user| user.created_micros);
         let is_other =
             rules.owner == caller.user && rules.owner_since.is_some_and(|at| made != Some(at));
         let owner = if is_other { "" } else { &rules.owner };
-        self.of(
-            asked,
-            rules,
-            object,
-            (Sender::of(&self.caller, &caller, directory), owner),
-            &policies,
-            caller.named_limit().as_slice(),
-        )
+        let decide = |caller: &DirectoryCaller<'_>| {
+            let policies: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
+            let sender = Sender::of(&self.caller, caller, directory);
+            self.of(
+                asked,
+                rules,
+                object,
+                (sender, owner),
+                &policies,
+                caller.named_limit().as_slice(),
+            )
+        };
+        let verdict = decide(&caller);
+        match caller.by_own_token(self.caller.session()) {
+            Some(own) => verdict.stricter(decide(&own)),
+            None => verdict,
+        }
     }
 
     /// The decision: policies, then access control lists.

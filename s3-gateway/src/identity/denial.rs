@@ -33,14 +33,16 @@ fn find(
     owner: &str,
 ) -> Option<Reason> {
     let known = caller.known_in(directory, request.now_micros())?;
-    let identity: Vec<ExplainedPolicy<'_>> = known.policies.iter().collect();
-    let limit = known.named_limit();
-    let sender = Sender::of(caller, &known, directory);
-    let wants_tags = &Cell::new(false);
-    let facts = InBucket { request, asked: None, owner, sender, object_tags: None, wants_tags };
-    let ask =
-        Ask { principal: known.principal(), action, resource: "arn:aws:s3:::*", facts: &facts };
-    let policies = Policies { identity: &identity, limits: limit.as_slice(), bucket: None };
-    let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
-    decision.by.filter(|_| decision.effect == Effect::Denied)
+    std::iter::once(known).chain(known.by_own_token(caller.session())).find_map(|known| {
+        let identity: Vec<ExplainedPolicy<'_>> = known.policies.iter().collect();
+        let limit = known.named_limit();
+        let sender = Sender::of(caller, &known, directory);
+        let wants_tags = &Cell::new(false);
+        let facts = InBucket { request, asked: None, owner, sender, object_tags: None, wants_tags };
+        let ask =
+            Ask { principal: known.principal(), action, resource: "arn:aws:s3:::*", facts: &facts };
+        let policies = Policies { identity: &identity, limits: limit.as_slice(), bucket: None };
+        let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
+        decision.by.filter(|_| decision.effect == Effect::Denied)
+    })
 }

@@ -71,6 +71,14 @@ impl AccessVerdict {
         self.effect == Effect::Allowed
     }
 
+    /// Combines two decisions that must both allow a request.
+    pub(super) fn stricter(self, other: Self) -> Self {
+        let wants_tags = self.wants_tags || other.wants_tags;
+        let rank = |it: &Self| (it.effect == Effect::Denied, !it.is_allowed(), !it.is_open());
+        let stricter = if rank(&other) > rank(&self) { other } else { self };
+        Self { wants_tags, ..stricter }
+    }
+
     /// Whether nothing but the bucket allows it, by its policy or its list.
     pub(super) fn is_by_bucket(&self) -> bool {
         let is_buckets = matches!(self.why, Why::BucketPolicy(_) | Why::List("bucket", _));

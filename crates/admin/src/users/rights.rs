@@ -107,12 +107,12 @@ pub(super) async fn check_order(
         match change {
             Change::AddKey(NewKey { parent, .. }) | Change::EndSessions { parent, .. } => {
                 check_keys_of(permissions, directory, parent, action, Touch::Change).await?;
-                order.expected.extend(same_client(permissions, parent, change)?);
+                order.expected.extend(same_client(permissions, directory, parent, change)?);
             }
             Change::UpdateKey { access_key, .. } | Change::RemoveKey { access_key } => {
                 let parent =
                     parent_of(permissions, directory, access_key, action, Touch::Change).await?;
-                order.expected.extend(same_client(permissions, &parent, change)?);
+                order.expected.extend(same_client(permissions, directory, &parent, change)?);
                 order.expected.push(OrderPrecondition::KeyOf(access_key.clone(), parent));
             }
             Change::PutUser { user, secret: Some(_), is_enabled: None | Some(true) }
@@ -132,6 +132,7 @@ pub(super) async fn check_order(
 /// record, so a session from a client with fewer permissions must not get hold of one.
 fn same_client(
     permissions: &Permissions,
+    directory: &Directory,
     owner: &Parent,
     change: &Change,
 ) -> AdminResult<Option<OrderPrecondition>> {
@@ -143,6 +144,12 @@ fn same_client(
         let why = "an older release issued these temporary credentials; sign in again";
         refused(permissions, action_of(change), why)
     })?;
+    // Keys follow the newest token, which may allow more than this session's.
+    let known = directory.session(session, permissions.now_micros());
+    if known.and_then(|known| known.by_own_token(permissions.caller().session())).is_some() {
+        let why = "a newer token of this user has other policies or claims; sign in again";
+        return Err(refused(permissions, action_of(change), why));
+    }
     Ok(Some(OrderPrecondition::KeysFromClient(owner.clone(), client.clone())))
 }
 

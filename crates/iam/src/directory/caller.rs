@@ -1,6 +1,9 @@
 //! Who signed a request, and with what policies.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use super::{
     Account, Directory, ExternalUser, Parent, User, external::claim_values, sessions::Session,
@@ -34,6 +37,10 @@ pub struct DirectoryCaller<'a> {
 
 /// Claims that describe one token and not its user. A session keeps its own.
 const TOKEN_CLAIMS: [&str; 4] = ["jwt:aud", "jwt:client_id", "jwt:jti", "jwt:scope"];
+
+fn user_claims(claims: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
+    claims.iter().filter(|(key, _)| !TOKEN_CLAIMS.contains(&key.as_str()))
+}
 
 /// What an identity provider said about a caller.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +87,21 @@ impl<'a> DirectoryCaller<'a> {
             CallerKind::User | CallerKind::AccessKey => "the access key's policy",
         };
         self.limit.map(|policy| ExplainedPolicy { name, policy })
+    }
+
+    /// An OpenID session with the policies and claims of its own token, if the user's record has
+    /// others. Both must allow a request.
+    #[must_use]
+    pub fn by_own_token(&self, session: Option<&'a Session>) -> Option<Self> {
+        let session = session.filter(|session| session.parent.is_openid())?;
+        let (_, record) = self.policies.external?;
+        let policies = Rights { named: &session.policies, external: None, ..self.policies };
+        let [own, recorded] = [policies, self.policies]
+            .map(|rights| rights.iter().map(|named| named.name).collect::<BTreeSet<_>>());
+        let newest = record.all_claims();
+        let is_same = own == recorded && user_claims(&session.claims).eq(user_claims(&newest));
+        let claims = Some(policies.claims(Some(&session.claims)));
+        (!is_same).then_some(Self { policies, claims, ..*self })
     }
 
     /// Whether he may make and change access keys of his own. Whoever is limited, in time or in rights, could make himself one that is not.
@@ -212,8 +234,8 @@ impl Directory {
         })
     }
 
-    /// A session follows the newest token of its client. It has its own policies only without a
-    /// record, which earlier releases did not store.
+    /// A session follows the newest token of its client. Earlier releases stored no record of it.
+    /// See also [`DirectoryCaller::by_own_token`].
     fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<Rights<'a>> {
         let name = self.name_of(&session.parent);
         let record = match session.claims.get(ExternalUser::CLIENT_CLAIM) {
