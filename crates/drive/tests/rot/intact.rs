@@ -196,3 +196,22 @@ fn a_bad_sector_spares_the_filter_of_its_blocks() {
     accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
 }
+
+/// Goal: a location that the log has released does not return and free another shard's blocks.
+/// Method: the locations of the second run are corrupt only during replay.
+#[test]
+fn a_block_that_reads_again_revives_no_released_location() {
+    let (mut rig, second) = three_layers();
+    let mut blocks = blocks_of(&rig.sim, &second);
+    blocks.retain(|(_, key)| key[0] == PLACE_SPACE);
+    let flip_bits = |rig: &Rig| {
+        for (offset, _) in &blocks {
+            rig.sim.rot(&second, offset + 10, 0x10);
+        }
+    };
+    flip_bits(&rig);
+    rig.reopen();
+    flip_bits(&rig);
+    find_damage(&mut rig);
+    assert_recovered(&mut rig);
+}

@@ -269,7 +269,8 @@ impl Table {
             self.layers.put(key, Some(Value::Place(record)), basis, was_absent);
             return Ok(None);
         }
-        if self.layers.is_hidden(&key) {
+        // An unreadable location is removed, because its block may be read again (INV-FILL-3).
+        if !was_absent && self.layers.is_hidden(&key) {
             // More entries may name it than are known of: nothing of it is given back.
             return Ok(None);
         }
@@ -291,6 +292,11 @@ impl Table {
         let copied = matches!(old, Place::Extents { .. }) && matches!(new, Place::Extents { .. });
         let basis = if copied && !record.rotten { basis } else { basis.max(self.batch) };
         if record.place != *old || record.references == 0 {
+            let key = PlaceRecord::key(operation);
+            if record.references == 0 && record.place.is_none() && self.layers.is_hidden(&key) {
+                // The old location must not return if its block is read again (INV-FILL-3).
+                self.layers.put(key.to_vec().into(), None, basis, false);
+            }
             let record = PlaceRecord { shard: record.shard, place: new, ..PlaceRecord::default() };
             let lost = (!record.place.is_none()).then_some(Dropped { operation, record });
             return Ok(lost.into_iter().collect());
