@@ -192,6 +192,8 @@ def test_a_recreated_destination_is_filled_before_it_has_a_recovery_point(pair, 
     wait_replicated(pair.source, bucket)
     purge(destination, bucket)
     destination.delete_bucket(Bucket=bucket)
+    # A mirror knows its bucket by the creation date, which has whole seconds.
+    time.sleep(1)
     create_versioned(destination, bucket)
     pair.destination.adminctl("replicate", "allow", bucket, keys[0])
     until("it should be noticed", lambda: status(pair.source, bucket)["unknown_reason"] or listed(destination, bucket))
