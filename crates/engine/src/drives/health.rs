@@ -44,7 +44,7 @@ pub(crate) enum Wait {
     Spare(AnswerKind),
     /// Until its node is asked for a sign of life.
     Sign,
-    /// Until a drive that makes no progress counts as down for whoever comes later.
+    /// How long a drive may make no progress before later requests treat it as down.
     Stuck,
     /// Until a call has failed: the carrier keeps this deadline.
     Call,

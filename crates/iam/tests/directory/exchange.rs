@@ -153,7 +153,7 @@ fn an_archive_of_minio() {
     is(AccessKey, "limited", &["added", "failed"]);
     assert_eq!(report.len(), 31);
 
-    // Her group is disabled.
+    // This user's group is disabled.
     is(User, "anna", &["added", "withheld"]);
     assert_eq!(caller(&directory, "anna-key", NOW), None);
     directory.change(put_user("anna", None, Some(true)), NOW).expect("enabled");

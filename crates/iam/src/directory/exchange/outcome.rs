@@ -28,7 +28,7 @@ pub enum ImportedKind {
     UserPolicies,
     /// Policies of a group.
     GroupPolicies,
-    /// Policies of a user whom an identity provider knows.
+    /// The policies of an LDAP or OpenID user.
     FederatedPolicies,
 }
 
