@@ -143,12 +143,22 @@ def test_a_restored_standby_is_complete_before_its_recovery_point_advances(sites
     a, b = sites.a, sites.b
     a.s3().create_bucket(Bucket="deleted")
     sites.add()
+    # The worst case: the snapshot has a position that the primary has not seen yet, and the standby fails
+    # after a single round of the primary.
+    sites.relays[1].blocked = b"/site/link"
+    wait_for(a, "the primary's messages should fail", lambda it: "cannot reach" in it["problem"])
+    time.sleep(1.5)
+    sites.relays[0].blocked = b"/site/link"
     take_snapshot(b)
     put(a, "newer")
     a.s3().delete_object(Bucket="data", Key="key")
+    until("the objects should arrive", lambda: keys_in(b, "data") == {"newer"})
     a.s3().delete_bucket(Bucket="deleted")
-    wait_caught_up(b)
+    written_micros = time.time() * 1e6
+    sites.relays[1].blocked = None
+    until("the recovery point should pass", lambda: (status(b)["recovery_point_micros"] or 0) > written_micros)
     restore_snapshot(b)
+    sites.relays[0].blocked = None
     wait_caught_up(b)
     assert (bucket_names(b), keys_in(b, "data")) == ({"data"}, {"newer"})
 

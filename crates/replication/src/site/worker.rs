@@ -98,7 +98,7 @@ impl SiteWorker {
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
         let site = &*self.site.clone();
         // The point accounts only for the resyncs that had started before it was taken.
-        let report = losses::report(site, before).await?;
+        let resynced = losses::current(site, before).await?.resynced;
         // Taken first, because it counts only once the settings of that time are sent too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
@@ -116,13 +116,18 @@ impl SiteWorker {
             return Box::pin(self.explain_demotion(&state)).await;
         }
         let peer = self.connect(&state).await?;
-        let other = peer.hello(site).await?;
+        let mut other = peer.hello(site).await?;
+        if matches!(point, Ok(Some(_))) {
+            // The first reply had a position that covers the point, and this request moves the
+            // standby past it. So every copy of the standby that lacks an object is recognized.
+            other = peer.hello(site).await?;
+        }
         if site.state().recent().await?.revision != state.revision {
             return Box::pin(apply_role(site)).await.map(drop);
         }
         if state.role.sends() {
             expect_standby(other)?;
-            Box::pin(self.send(&peer, point, report)).await?;
+            Box::pin(self.send(&peer, point, resynced)).await?;
         } else if state.role == ClusterRole::Rejoining {
             Box::pin(rescue::rescue_all(site, &peer)).await?;
             advance(site, &state, ClusterRole::Standby, state.term).await?;
@@ -168,7 +173,7 @@ impl SiteWorker {
         &mut self,
         peer: &SitePeer,
         point: Result<Option<u64>, StoreError>,
-        report: SiteReport,
+        resynced: u64,
     ) -> Result<(), StoreError> {
         let site = &*self.site.clone();
         let state = &peer.state;
@@ -179,11 +184,13 @@ impl SiteWorker {
             return sending::send_all(site, peer).await.and(point.map(drop));
         };
         let lost_at = history.peer.loss.as_ref().map_or(0, |loss| loss.position);
-        let point = point.filter(|_| lost_at <= report.resynced);
+        let point = point.filter(|_| lost_at <= resynced);
         let is_drained =
             state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
         sending::send_all(site, peer).await?;
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
+        // With the newest positions, a standby that was restored meanwhile notices it first.
+        let report = SiteReport { resynced, ..history.report(site.bucket_destinations()) };
         let reply = Box::pin(peer.exchange(site, request, Some(report))).await?;
         if lost_at > 0 {
             // The reply may say that the loss has ended.
