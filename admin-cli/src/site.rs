@@ -44,6 +44,7 @@ pub(crate) enum SiteCommand {
     ///
     /// If the standby refuses a primary that has lost data, run this at the site whose data and
     /// users you want to keep. After `site remove` at a standby, it lets /_health/primary pass.
+    /// It is refused while the other site passes that check and is no longer linked with this one.
     Promote {
         /// Accept that changes after the recovery point may be missing.
         #[arg(long)]

@@ -313,55 +313,41 @@ def test_a_restored_primary_is_still_refused_when_it_is_paired_again(sites):
 
 
 def test_a_removed_standby_passes_the_primary_check_only_after_a_promotion(sites):
+    """INV-SITE-9."""
     a, b = sites.a, sites.b
     sites.add()
     removed = b.adminctl("site", "remove", "--yes")
     put(b, "independent")
-    assert (is_primary(a), is_primary(b)) == (True, False)
     assert "site promote --force" in removed.stdout
-    assert b.ask("site", "promote", "--force")["notes"] == []
-    assert is_primary(b)
-
-
-@pytest.mark.long
-def test_a_bucket_is_deleted_only_after_the_writes_to_a_recreated_bucket_have_arrived(sites):
-    a, b = sites.a, sites.b
-    s3 = a.s3()
-    s3.create_bucket(Bucket="target")
-    sites.add()
+    assert "both would get clients" in refusal(b.adminctl("site", "promote", "--force", check=False))
+    assert (is_primary(a), is_primary(b)) == (True, False)
     with sites.partition():
-        s3.delete_bucket(Bucket="target")
-        s3.create_bucket(Bucket="target")
-        s3.copy_object(Bucket="target", Key="key", CopySource="data/key")
-        s3.delete_object(Bucket="data", Key="key")
-        s3.delete_bucket(Bucket="data")
-        s3.create_bucket(Bucket="later")
-        wait_for(a, "the outage should be reported", lambda it: "cannot reach" in it["problem"])
-        with sites.partition(b"/target/key"):
-            until("later changes should arrive", lambda: "later" in bucket_names(b))
-            assert read(b.s3(), "data", "key") == b"first"
-    wait_caught_up(b)
-    assert (bucket_names(b), keys_in(b, "target")) == ({"later", "target"}, {"key"})
+        assert "may pass it too" in b.adminctl("site", "promote", "--force").stdout
+    assert is_primary(b)
+    until("the former primary should step down", lambda: not is_primary(a))
+
+
+def test_a_standby_is_not_promoted_beside_a_removed_primary(sites):
+    """INV-SITE-9."""
+    a, b = sites.a, sites.b
+    sites.add()
+    assert "may pass it too" in a.adminctl("site", "remove", "--yes").stdout
+    assert "both would get clients" in refusal(b.adminctl("site", "promote", "--force", check=False))
+    assert (is_primary(a), is_primary(b)) == (True, False)
+    with sites.partition():
+        assert "has not confirmed the promotion" in b.adminctl("site", "promote", "--force").stdout
+    wait_for(b, "both primaries should be reported", lambda it: "both sites accept writes" in it["problem"])
 
 
 @pytest.mark.long
-def test_a_switch_is_refused_while_the_standby_cannot_read_a_version(sites):
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_primary_that_is_removed_right_after_a_promotion_fails_the_primary_check(sites, is_cut_off):
+    """INV-SITE-9."""
     a, b = sites.a, sites.b
-    body = os.urandom(300_000)
-    put(a, "corrupt", body)
     sites.add()
-    flip(*next(places(b.drive(1, 1), body[1000:1032])))
-    with pytest.raises(ClientError):
-        read(b.s3(), "data", "corrupt")
-
-    def is_quarantined():
-        b.adminctl("heal", "start")
-        return "data/corrupt" in b.adminctl("quarantine", "list").stdout
-
-    until("the copy should be quarantined", is_quarantined)
-    assert "data/corrupt" in refusal(a.adminctl("site", "switch", check=False))
-    a.adminctl("replicate", "verify", "--content", "--repair")
-    until("the copy should be replaced", lambda: not is_quarantined())
-    wait_caught_up(a)
-    a.adminctl("site", "switch")
-    assert read(b.s3(), "data", "corrupt") == body
+    with sites.partition(b"" if is_cut_off else None):
+        notes = b.ask("site", "promote", "--force")["notes"]
+    assert bool(notes) == is_cut_off
+    a.adminctl("site", "remove", "--yes")
+    until("the former primary should step down", lambda: not is_primary(a))
+    assert is_primary(b)

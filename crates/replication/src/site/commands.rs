@@ -9,7 +9,8 @@ use holdfast_types::{
 };
 
 use super::{
-    link::SitePeer, local::LocalSite, losses, pairing, refused, switch_check, worker, wrong_role,
+    link::SitePeer, local::LocalSite, losses, pairing, refused, rival, switch_check, worker,
+    wrong_role,
 };
 
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
@@ -72,16 +73,17 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
     worker::apply_role(site).await.map(drop)
 }
 
-/// Makes a standby the primary, without asking the other site. At a primary that has lost data, it
-/// accepts that loss, and the new term makes the standby rejoin. At a site that left its pair
-/// unpromoted, it lets the health check pass.
+/// Makes a standby the primary, even if the other site is unreachable. At a primary that has lost
+/// data, it accepts that loss, and the new term makes the standby rejoin. At a site that left its
+/// pair unpromoted, it lets the health check pass.
 ///
 /// # Errors
-/// When the role does not allow it.
+/// When the role does not allow it, or the other site would stay a primary too.
 #[dyn_async]
 pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
     let before = site.status().await?;
     let found = site.state().read().await?;
+    Box::pin(rival::check_promotion(site, &found)).await?;
     let history = losses::current(site, &found).await?;
     let mut accepts_loss = history.loss.is_some();
     if accepts_loss && found.role == ClusterRole::Demoted {
@@ -94,7 +96,7 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
             ClusterRole::Primary | ClusterRole::Demoted if accepts_loss => 2,
             ClusterRole::Primary => return Ok(()),
             ClusterRole::None | ClusterRole::Leaving if state.term > 0 => {
-                state.left_unpromoted = false;
+                state.promote_after_leaving();
                 return Ok(());
             }
             ClusterRole::Standby | ClusterRole::HandingOver => 1,
@@ -106,6 +108,7 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         let point = before.recovery_point_micros.filter(|_| before.term == state.term);
         state.enter(ClusterRole::Primary, state.term + step);
         state.needs_resync = true;
+        state.is_unconfirmed = step == 1;
         state.promoted_from_micros = point;
         Ok(())
     };
@@ -113,7 +116,8 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
     if let Some(loss) = history.loss.as_ref().filter(|_| state.term > found.term) {
         losses::update(site, &state, &|history| history.clear_loss(loss.position)).await?;
     }
-    worker::apply_role(site).await.map(drop)
+    worker::apply_role(site).await?;
+    Box::pin(rival::exchange_roles(site)).await
 }
 
 /// Starts to make a former primary the standby.
@@ -146,20 +150,21 @@ pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
     site.progress.update(term, &|progress| progress.problem.clear()).await
 }
 
-/// Makes this cluster independent and writable, without asking the other site.
+/// Makes this cluster independent and writable, even if the other site is unreachable.
 ///
 /// # Errors
 /// When the store does not respond.
 #[dyn_async]
 pub async fn remove(site: &LocalSite) -> Result<(), StoreError> {
+    // This is a primary's last chance to learn that it was replaced.
+    Box::pin(rival::exchange_roles(site)).await?;
     let before = site.state().read().await?;
     // A site whose link key cannot be decrypted must be able to leave, too.
-    let peer = SitePeer::new(site, before.clone()).await.ok().filter(|_| before.role.sends());
-    let last = peer.map(|peer| (before.peer_cluster.clone(), peer.last_message(site)));
+    let peer = SitePeer::new(site, before.clone()).await.ok();
+    let last = peer.map(|peer| peer.last_message(site));
     let leave = |state: &mut SiteState| {
         if state.is_paired() {
-            state.leave();
-            state.last_messages.extend(last.clone());
+            state.leave(last.clone());
         }
         Ok(())
     };

@@ -30,6 +30,9 @@ const OTHER_URLS_DELAY: Duration = Duration::from_millis(300);
 pub(super) const REQUEST_CONTEXT: &str = "site request";
 const LEAVING_CONTEXT: &str = "site leaving";
 
+/// The error code of a cluster that does not have the link key.
+const NOT_PAIRED: &str = "InvalidAccessKeyId";
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LinkRequest {
@@ -157,9 +160,13 @@ impl SitePeer {
         Box::pin(self.exchange(site, LinkRequest::Hello, Some(report))).await
     }
 
-    /// An entry of [`SiteState::last_messages`].
+    /// An entry of [`SiteState::last_messages`]. That of a read-only site announces its promotion.
     pub(super) fn last_message(&self, site: &LocalSite) -> String {
-        hex::encode(encrypt(site, &self.keys, LEAVING_CONTEXT, &self.state, Value::Null, None))
+        let mut last = SiteState::clone(&self.state);
+        if !last.role.sends() {
+            last.enter(ClusterRole::Primary, last.term + 1);
+        }
+        hex::encode(encrypt(site, &self.keys, LEAVING_CONTEXT, &last, Value::Null, None))
     }
 
     pub(super) async fn call<T: DeserializeOwned>(
@@ -199,14 +206,12 @@ impl SitePeer {
     ) -> Result<(Arc<PooledClient>, LinkMessage), StoreError> {
         let mut attempts = Vec::new();
         for (index, url) in self.destination.endpoints.iter().enumerate() {
-            let one =
-                RemoteDestination { endpoints: vec![url.clone()], ..self.destination.clone() };
             let report = report.clone();
             attempts.push(Box::pin(async move {
                 if index > 0 {
                     tokio::time::sleep(OTHER_URLS_DELAY).await;
                 }
-                let client = Arc::new(connect(site, &one)?);
+                let client = Arc::new(self.connect_to(site, url)?);
                 let reply = self.send(site, &client, LinkRequest::Hello, report).await?;
                 Ok::<_, StoreError>((client, reply))
             }));
@@ -214,6 +219,20 @@ impl SitePeer {
         let ((client, reply), _) = select_ok(attempts).await?;
         *self.chosen.lock() = Some(client.clone());
         Ok((client, reply))
+    }
+
+    fn connect_to(&self, site: &LocalSite, url: &str) -> Result<PooledClient, StoreError> {
+        let endpoints = vec![url.to_owned()];
+        connect(site, &RemoteDestination { endpoints, ..self.destination.clone() })
+    }
+
+    /// Whether the cluster at one of the other site's URLs says that it lacks the link key.
+    pub(super) async fn is_unknown_at(&self, site: &LocalSite, url: &str) -> bool {
+        let Ok(client) = self.connect_to(site, url) else { return false };
+        let hello = to_json(&LinkRequest::Hello);
+        let body = encrypt(site, &self.keys, REQUEST_CONTEXT, &self.state, hello, None);
+        let reply = post(&client, "link", body).await;
+        matches!(reply, Err(CallError::Refused { code, .. }) if code == NOT_PAIRED)
     }
 
     async fn send(
@@ -228,11 +247,8 @@ impl SitePeer {
         let context = reply_context(&body);
         match post(client, "link", body).await {
             Ok(reply) => decrypt(&self.keys, &context, &reply),
-            Err(CallError::Refused { code, message, .. }) if code == "InvalidAccessKeyId" => {
-                let why = "the cluster at the other site's URL is not paired with this one; the \
-                           URL is wrong, or that site was removed or reinstalled";
-                let is_hello = matches!(request, LinkRequest::Hello);
-                self.find_promotion(&message).filter(|_| is_hello).ok_or_else(|| refused(why))
+            Err(CallError::Refused { code, message, .. }) if code == NOT_PAIRED => {
+                self.read_last_message(&message, matches!(request, LinkRequest::Hello))
             }
             Err(error) => Err(failure(error)),
         }
@@ -246,10 +262,24 @@ impl SitePeer {
     }
 
     /// The last message in the error of a site that replaced this primary and then left the pair.
-    fn find_promotion(&self, error: &str) -> Option<LinkMessage> {
-        let body = hex::decode(error.rsplit(' ').next()?).ok()?;
-        let last = decrypt(&self.keys, LEAVING_CONTEXT, &body).ok()?;
-        (self.state.role.sends() && last.term > self.state.term).then_some(last)
+    /// For any other site that is not paired, the error says what is known of it.
+    fn read_last_message(&self, error: &str, is_hello: bool) -> Result<LinkMessage, StoreError> {
+        let body = error.rsplit(' ').next().and_then(|word| hex::decode(word).ok());
+        let last = body.and_then(|body| decrypt(&self.keys, LEAVING_CONTEXT, &body).ok());
+        let why = match last {
+            None => "the URL is wrong, or that site was removed or reinstalled",
+            Some(_) if !self.state.role.sends() => {
+                "`adminctl site remove` was run there, and it still passes /_health/primary"
+            }
+            Some(last) if is_hello && last.term > self.state.term => return Ok(last),
+            Some(_) => {
+                "`adminctl site remove` was run there, so both sites accept writes and pass \
+                 /_health/primary; take one of them out of the load balancer"
+            }
+        };
+        Err(refused(format!(
+            "the cluster at the other site's URL is not paired with this one; {why}"
+        )))
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `commands`, `pairing` | what operators ask for |
 //! | `worker` | the work of each role |
 //! | `watch` | each node's check of the role, from its start on |
+//! | `rival` | the check that a promotion leaves only one primary |
 //! | `switch_check` | the comparison before a switch |
 //! | `history` | the counters by which two sites notice a loss of data |
 //! | `progress` | the stored recovery point, problem and notes |
@@ -39,6 +40,7 @@ pub mod receiving;
 mod removals;
 mod rescue;
 mod rescue_bucket;
+mod rival;
 mod sending;
 mod standby_buckets;
 mod startup;

@@ -57,12 +57,7 @@ impl ProgressDocument {
             ClusterRole::None => SiteProgress::default(),
             _ => self.read(state.term).await?,
         };
-        if state.left_unpromoted {
-            let note = "this cluster was not the primary when it left its pair, so it fails \
-                        /_health/primary; to send clients here, stop the other site and run \
-                        `adminctl site promote --force`";
-            progress.notes.insert(note.to_owned());
-        }
+        progress.notes.extend(health_check_note(state));
         let has_gaps = state.needs_resync
             || history.loss.is_some()
             || (state.role.sends() && history.peer.loss.is_some());
@@ -136,4 +131,23 @@ impl ProgressDocument {
         };
         self.update(term, &add).await
     }
+}
+
+/// Says so if the health check may not send clients to exactly one site (INV-SITE-9).
+fn health_check_note(state: &SiteState) -> Option<String> {
+    let note = if state.left_unpromoted {
+        "this cluster was not the primary when it left its pair, so it fails /_health/primary; to \
+         send clients here, stop the other site and run `adminctl site promote --force`"
+    } else if state.is_unconfirmed {
+        "the other site has not confirmed the promotion; if it is running, it may still accept \
+         writes and pass /_health/primary, so keep clients away from it"
+    } else {
+        return state.former.endpoints.first().map(|url| {
+            format!(
+                "this cluster passes /_health/primary, and is no longer linked with the site at \
+                 {url}, which may pass it too; keep only one of them in a load balancer"
+            )
+        });
+    };
+    Some(note.to_owned())
 }

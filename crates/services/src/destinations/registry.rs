@@ -34,7 +34,8 @@ pub struct DestinationRegistry {
     store: Arc<dyn ObjectStore>,
     users: Arc<Users>,
     random: Arc<dyn Random>,
-    connector: Connector,
+    /// Opens the connections to destinations and to the other site.
+    pub connector: Connector,
     opened: RwLock<BTreeMap<String, Arc<RemoteDestination>>>,
     document: EncryptedEntries<RemoteDestination>,
 }

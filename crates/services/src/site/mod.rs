@@ -29,7 +29,7 @@ use holdfast_types::{
 };
 
 pub(super) use self::state::parse_link_key;
-pub use self::state::{SiteLink, SiteState, link_access_key};
+pub use self::state::{FormerSite, SiteLink, SiteState, link_access_key};
 
 const DOCUMENT: &str = "site";
 

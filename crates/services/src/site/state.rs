@@ -55,9 +55,23 @@ pub struct SiteState {
     pub awaits_users: bool,
     /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
     pub left_unpromoted: bool,
+    /// Whether this cluster was promoted, and has not seen the other site step down since.
+    pub is_unconfirmed: bool,
+    /// The other site of the pair that this cluster has left, until it is paired again.
+    pub former: FormerSite,
     /// For each cluster that this one left as its primary, the last role and term as a link message
     /// in hexadecimal. A former primary that returns learns from it that it was replaced.
     pub last_messages: BTreeMap<String, String>,
+}
+
+/// What a cluster keeps of the other site after `site remove`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FormerSite {
+    /// Its URLs.
+    pub endpoints: Vec<String>,
+    /// Its cluster ID and entry of [`SiteState::last_messages`], held back until a promotion.
+    promotion: Option<(String, String)>,
 }
 
 /// How one site sends to the other.
@@ -110,21 +124,38 @@ impl SiteState {
         self.role = role;
         self.term = term;
         self.revision += 1;
-        self.left_unpromoted &= !self.is_paired();
+        self.is_unconfirmed &= role.sends();
+        if self.is_paired() {
+            self.left_unpromoted = false;
+            self.former = FormerSite::default();
+        }
     }
 
-    /// Forgets the other site.
-    pub fn leave(&mut self) {
-        let last_messages = std::mem::take(&mut self.last_messages);
-        let left_unpromoted = !self.role.sends();
-        let Self { term, revision, .. } = *self;
-        *self = Self { term, revision, left_unpromoted, last_messages, ..Self::default() };
-        self.enter(ClusterRole::Leaving, self.term);
+    /// Forgets the link key. `last_message` is for the other site, if this one is or becomes a
+    /// primary.
+    pub fn leave(&mut self, last_message: Option<String>) {
+        let Self { role, term, revision, peer_cluster, link, last_messages, .. } =
+            std::mem::take(self);
+        let promotion = last_message.map(|message| (peer_cluster, message));
+        let former = FormerSite { endpoints: link.endpoints, promotion };
+        let left_unpromoted = true;
+        *self = Self { term, revision, left_unpromoted, former, last_messages, ..Self::default() };
+        self.enter(ClusterRole::Leaving, term);
+        if role.sends() {
+            self.promote_after_leaving();
+        }
+    }
+
+    /// Lets the health check pass, and a former primary that returns learn that it was replaced.
+    pub fn promote_after_leaving(&mut self) {
+        self.left_unpromoted = false;
+        self.last_messages.extend(self.former.promotion.take());
     }
 
     /// Follows a role and term that the other site has, or once had.
     pub fn observe(&mut self, peer: ClusterRole, term: u64) {
         use ClusterRole::{Demoted, Draining, HandingOver, Primary, Rejoining, Standby};
+        self.is_unconfirmed &= peer.sends() || term < self.term;
         let role = match (self.role, peer) {
             (Primary | Draining, Primary | Draining) if term > self.term => Demoted,
             (Standby, Primary | Draining) if term > self.term => Rejoining,
