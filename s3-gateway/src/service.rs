@@ -113,7 +113,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });
-    let operations = Operations::new(store.clone(), &services.notifier, &config);
+    let operations = Operations::new(store.clone(), &services, &config);
     let mut builder = S3ServiceBuilder::new(operations.clone());
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);

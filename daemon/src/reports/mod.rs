@@ -12,6 +12,7 @@
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
 //! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
+//! | `SendRepairs` | [`parts`], for the node that runs a repair |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
@@ -63,6 +64,7 @@ impl ReportSource for LocalReports {
             }
             NodeQuestion::EventTargets => return Ok(parts.event_targets()),
             NodeQuestion::Destinations => return Ok(parts.destinations()),
+            NodeQuestion::SendRepairs => return Ok(parts.send_repairs()),
             NodeQuestion::Workers => return Ok(parts.workers()),
             NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),

@@ -119,6 +119,12 @@ impl NodeParts {
         })
     }
 
+    /// Starts to send this node's share of a repair.
+    pub(super) fn send_repairs(&self) -> ReportStream {
+        self.sources.engine.feed.changes().send_repairs();
+        one(ready(Ok(true)))
+    }
+
     /// The background workers.
     pub(super) fn workers(&self) -> ReportStream {
         one(ready(Ok(self.sources.services.workers.views())))

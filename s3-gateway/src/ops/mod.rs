@@ -44,7 +44,7 @@ use holdfast_engine::{
     meta::ObjectMeta,
     settings::Versioning,
 };
-use holdfast_services::events::Notifier;
+use holdfast_services::{Services, destinations::DestinationRegistry, events::Notifier};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
@@ -79,12 +79,13 @@ pub(crate) struct Gateway {
 /// A copy of a bucket's settings, which operations change instead of the stored ones.
 type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 
-/// How the store is called, and its defaults.
+/// The store's names, defaults and replication destinations.
 pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) deployment_id: String,
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
+    pub(crate) destinations: Arc<DestinationRegistry>,
 }
 
 impl Gateway {
@@ -191,7 +192,7 @@ pub(crate) struct Operations {
 impl Operations {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
-        notifier: &Arc<Notifier>,
+        services: &Services,
         config: &GatewayConfig,
     ) -> Self {
         let names = StoreNames {
@@ -199,13 +200,14 @@ impl Operations {
             deployment_id: config.deployment_id.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
+            destinations: services.destinations.clone(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {
             store,
             names: Arc::new(names),
             expiries: Arc::new(expiries),
-            notifier: notifier.clone(),
+            notifier: services.notifier.clone(),
             draft: None,
         }
     }

@@ -33,6 +33,7 @@ pub(crate) async fn put(
     gateway.store.require_level(ClusterLevel::RECOVERY, REPLICATION).await.map_err(s3_error)?;
     let body = request.extensions.get::<RawXml>().map(|raw| &raw.0[..]);
     replace_rules(gateway, bucket, &xml::replication::read(body.unwrap_or_default())?).await?;
+    gateway.names.destinations.rules_changed.notify_one();
     Ok(S3Response::new(PutBucketReplicationOutput::default()))
 }
 

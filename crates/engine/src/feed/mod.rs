@@ -37,6 +37,7 @@ use std::{
 use futures::future::try_join_all;
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel};
+use tokio::sync::Notify;
 
 use crate::{
     error::StoreError,
@@ -71,7 +72,9 @@ impl Feed {
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
         let courier = Arc::new(Courier::new(&sets));
         let expiry = Arc::new(ExpiryGuard::new(sets.seams.clock.clone()));
-        let changes = Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default(), expiry });
+        let queued = Notify::new();
+        let changes =
+            Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default(), queued, expiry });
         let outbox = Outbox::new(&sets, courier.clone(), changes.lanes.clone());
         assert!(sets.recorder.set(Arc::new(outbox)).is_ok(), "sets have one feed");
         Self { sets, courier, changes }

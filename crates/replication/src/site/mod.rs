@@ -10,6 +10,7 @@
 //! | `worker` | the work of each role |
 //! | `watch` | each node's check of the role, from its start on |
 //! | `rival` | the check that a promotion leaves only one primary |
+//! | `wakeup` | the immediate start of a first copy, for any destination |
 //! | `switch_check` | the comparison before a switch |
 //! | `history` | the counters by which two sites notice a loss of data |
 //! | `progress` | the stored recovery point, problem and notes |
@@ -45,6 +46,7 @@ mod sending;
 mod standby_buckets;
 mod startup;
 mod switch_check;
+mod wakeup;
 mod watch;
 mod worker;
 

@@ -12,7 +12,7 @@ use super::{
     history,
     local::{LocalSite, SiteConfig},
     progress::ProgressDocument,
-    watch, worker,
+    wakeup, watch, worker,
 };
 use crate::{send::Replicator, verify::Verifier};
 
@@ -47,6 +47,7 @@ pub fn start(
         history: JsonDocument::new(history::DOCUMENT, store.clone(), clock.clone()),
     });
     site.verifier.keep_repairing();
+    wakeup::start(&site);
     watch::start(&site);
     worker::start(&site);
     site

@@ -87,11 +87,21 @@ async fn writes_and_deletes_of_a_node_that_is_cut_off_reach_a_standby_within_30_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repair_starts_to_send_at_once_and_leaves_the_other_nodes_their_share() {
+async fn all_nodes_start_to_send_a_whole_repair_at_once_and_send_nothing_twice() {
     let source = SourceCluster::new(ONE_RULE).await;
-    source.repair((0..256).map(|number| format!("key{number}"))).await;
-    assert_eq!(source.sent(1).await.len(), 64);
-    assert_eq!(source.sent(30).await.len(), 192);
+    let change = |number: u64| VersionChange {
+        key: format!("key{number}").into(),
+        kind: ChangeKind::Repair,
+        size: if number < 4 { 1 << 30 } else { 0 },
+        ..VersionChange::default()
+    };
+    source.feed().enqueue("rule", (0..2052).map(change).collect()).await.unwrap();
+    source.feed().wait_for_queued().await;
+    source.engines.iter().for_each(|engine| engine.feed.changes().send_repairs());
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert!(source.sinks.iter().all(|sink| !sink.calls.lock().is_empty()));
+    assert_eq!(source.sent(1).await.len(), 2052);
+    assert_eq!(source.sent(60).await, []);
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
 use holdfast_types::{ClusterLevel, seam::Random};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
 use super::RemoteDestination;
 use crate::{
@@ -31,6 +32,8 @@ type SealedDestinations = SealedEntries<RemoteDestination>;
 
 /// The destinations as this node knows them.
 pub struct DestinationRegistry {
+    /// Notified when an S3 request to this node has changed a bucket's replication rules.
+    pub rules_changed: Notify,
     store: Arc<dyn ObjectStore>,
     users: Arc<Users>,
     random: Arc<dyn Random>,
@@ -47,6 +50,7 @@ impl DestinationRegistry {
         config: &ServicesConfig,
     ) -> Arc<Self> {
         Arc::new(Self {
+            rules_changed: Notify::new(),
             users,
             random: config.random.clone(),
             connector: config.connector.clone().with_guard(config.outbound.clone()),

@@ -46,6 +46,8 @@ pub enum NodeQuestion {
     /// Its list of [`DestinationView`](super::DestinationView)s, after it has read the replication
     /// destinations again.
     Destinations,
+    /// `true`, after it has started to send its share of the changes that a repair has queued.
+    SendRepairs,
     /// Its list of [`NodeWorkerView`](super::NodeWorkerView)s. Nodes ask this of each other.
     Workers,
     /// The object events of one bucket from now on, or of all buckets if the name is empty.

@@ -43,11 +43,8 @@ use super::{
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
-/// A younger record may still be being written, and is not read.
+/// A younger record may still be being written, so it is read only after a repair's message.
 const WRITTEN_MICROS: u64 = 1_000_000;
-
-/// A repair has claimed the small records that it sends itself by this age.
-const REPAIR_DUE_MICROS: u64 = 2_000_000;
 
 /// A node that is cut off keeps its claim for this long, which outlasts the next sweep and probe.
 const CUT_OFF_CLAIM: Duration = Duration::from_secs(10);
@@ -69,18 +66,42 @@ impl ChangeSweeper {
     }
 
     /// Starts a task for each target that has records or claims, and no task yet.
-    async fn sweep(&self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
+    pub(super) async fn sweep(&self, sets: &Arc<Sets>, has_new_repair: bool) {
+        let set = &sets.every()[self.set.get()];
+        if sets.level() >= ClusterLevel::RECOVERY
+            && set.drives.is_active()
+            && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
+            && let Err(error) = self.start_passes(sets, set, has_new_repair).await
+        {
+            tracing::debug!(set = %self.set, %error, "the sweep of changes is deferred");
+        }
+    }
+
+    async fn start_passes(
+        &self,
+        sets: &Arc<Sets>,
+        set: &Set,
+        has_new_repair: bool,
+    ) -> Result<(), StoreError> {
         for oldest in oldest_of_each_target(set).await? {
             let Some(lane) = self.lanes.of(&oldest.target, sets.now_micros()) else { continue };
             if oldest.stored_micros < sets.now_micros().saturating_sub(WRITTEN_MICROS) {
                 task::detach(report_if_cut_off(sets.clone(), lane.clone(), self.set));
             }
-            let Ok(mut position) = lane.share(self.set).position.try_lock_owned() else { continue };
+            let share = lane.share(self.set);
+            share.has_new_repair.fetch_or(has_new_repair && !lane.has_outage(), Relaxed);
+            let Ok(mut position) = share.position.try_lock_owned() else { continue };
             let is_urgent = self.is_urgent.clone();
             let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane, is_urgent };
             task::detach(async move {
-                if let Err(error) = pass.run(&mut position).await {
-                    tracing::debug!(%error, "the sending of a backlog is deferred");
+                loop {
+                    let reads_young = share.has_new_repair.swap(false, Relaxed);
+                    if let Err(error) = pass.run(&mut position, reads_young).await {
+                        tracing::debug!(%error, "the sending of a backlog is deferred");
+                    }
+                    if !share.has_new_repair.load(Relaxed) {
+                        break;
+                    }
                 }
             });
         }
@@ -92,16 +113,11 @@ impl ChangeSweeper {
 impl RepairJob for ChangeSweeper {
     async fn pass(&mut self, is_sweep: bool) -> NextPass {
         let Some(sets) = self.lanes.sets.upgrade() else { return NextPass::Never };
-        let set = &sets.every()[self.set.get()];
         self.sweeps += u64::from(is_sweep);
         if (self.is_urgent.swap(false, Relaxed) || is_sweep)
             && (self.lanes.sink.has_destinations() || self.sweeps.is_multiple_of(IDLE_SWEEPS))
-            && sets.level() >= ClusterLevel::RECOVERY
-            && set.drives.is_active()
-            && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
-            && let Err(error) = self.sweep(&sets, set).await
         {
-            tracing::debug!(set = %self.set, %error, "the sweep of changes is deferred");
+            self.sweep(&sets, false).await;
         }
         NextPass::Usual
     }
@@ -127,7 +143,7 @@ struct BacklogPass {
 impl BacklogPass {
     /// During an outage, a pass sends one record as a probe. The next pass continues behind it,
     /// because the fault may be in that record.
-    async fn run(&self, position: &mut Bytes) -> Result<(), StoreError> {
+    async fn run(&self, position: &mut Bytes, reads_young: bool) -> Result<(), StoreError> {
         let Self { sets, set, lane, .. } = self;
         // One node is enough, and more would store duplicates.
         if live_nodes_of(set).first() == set.drives.local.as_ref() {
@@ -135,11 +151,14 @@ impl BacklogPass {
         }
         let now = sets.now_micros();
         lane.retries.lock().retain(|_, at| (now..now + LONG_TURN_MICROS).contains(at));
-        let all = RecordRange::of(&lane.target(), now.saturating_sub(WRITTEN_MICROS));
+        // The clock of the repair's node may be a little ahead.
+        let end =
+            if reads_young { now + WRITTEN_MICROS } else { now.saturating_sub(WRITTEN_MICROS) };
+        let all = RecordRange::of(&lane.target(), end);
         let (front, back) = all.split_at(std::mem::take(position));
         let mut ranges = vec![front, back];
         while let Some(range) = ranges.pop() {
-            let (records, rest) = self.hold_page(range).await?;
+            let (records, rest) = self.hold_page(range, reads_young).await?;
             ranges.extend(rest);
             for (record, hold) in records {
                 if let Some(micros) = record.deleted_micros()
@@ -168,6 +187,7 @@ impl BacklogPass {
     async fn hold_page(
         &self,
         range: RecordRange,
+        reads_young: bool,
     ) -> Result<(Vec<(ChangeRecord, RecordHold)>, Option<RecordRange>), StoreError> {
         let Self { sets, set, lane, is_urgent } = self;
         // Holds and claims end after their records, so they are read before them.
@@ -182,21 +202,24 @@ impl BacklogPass {
             }
         }
         let is_short = lane.queue == ChangeQueue::Large || lane.has_outage();
-        let (records, rest) = range.records(set, if is_short { 16 } else { 256 }).await?;
+        let limit = if is_short { 16 } else { 256 };
+        let (records, rest) = match reads_young {
+            // Resolving a record that is being written would disturb its writer.
+            true => range.peek(set, limit).await?,
+            false => range.records(set, limit).await?,
+        };
         is_urgent.fetch_or(!cut_off.is_empty() && !records.is_empty(), Relaxed);
         let nodes = with_substitutes(&live_nodes_of(set), &cut_off);
-        // A turn ends early enough for a claim to be stored before the next owner looks.
-        let turn = [start, sets.now_micros() + CLAIMED_MICROS];
+        let claimed = sets.now_micros() + CLAIMED_MICROS;
         let length =
             if sets.level() >= ClusterLevel::INTEGRITY { TURN_MICROS } else { LONG_TURN_MICROS };
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
-            let due = match lane.queue {
-                _ if !record.is_repair() => DUE_MICROS,
-                ChangeQueue::Small => REPAIR_DUE_MICROS,
-                ChangeQueue::Large => 0,
-            };
-            if record.stored.name.stored_micros + due <= start
+            let stored = record.stored.name.stored_micros;
+            // A turn ends early enough for a claim to be stored before the next owner looks. A
+            // record that was stored after that end belongs to the next owner at once.
+            let turn = [start.max(stored + CLAIMED_MICROS), claimed];
+            if (record.is_repair() || stored + DUE_MICROS <= start)
                 && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)
                 && !busy.contains(&record.id)
                 && !lane.retries.lock().contains_key(&record.id)

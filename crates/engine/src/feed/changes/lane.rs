@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicBool},
 };
 
 use bytes::Bytes;
@@ -82,6 +82,8 @@ pub(super) struct LaneShare {
     pub(super) held: Arc<HeldRecords>,
     /// Where the next pass over the backlog starts. It is locked during a pass.
     pub(super) position: Arc<tokio::sync::Mutex<Bytes>>,
+    /// Whether a repair has stored records since the start of the last pass.
+    pub(super) has_new_repair: Arc<AtomicBool>,
 }
 
 /// A record with its changes.
@@ -130,18 +132,6 @@ impl ChangeLanes {
                 Box::pin(lane.deliver(sets, record, hold, permits)).await;
             }
         });
-        Some(())
-    }
-
-    /// As [`Self::hand_over`], for a record of a repair, which must not delay new writes.
-    pub(super) fn start_repair(&self, stored: FeedRecord) -> Option<()> {
-        let sets = self.sets.upgrade()?;
-        let lane = self.of(&stored.name.target, sets.now_micros()).filter(|it| !it.has_outage())?;
-        let window = lane.backlog_window.clone();
-        let permits = window.try_acquire_many_owned(stored.name.events.into()).ok()?;
-        let record = lane.read(stored).filter(ChangeRecord::is_repair)?;
-        let hold = lane.share(record.stored.set).held.hold(&sets, record.id)?;
-        task::detach(lane.deliver(sets, record, hold, permits));
         Some(())
     }
 }
@@ -194,6 +184,7 @@ impl ChangeLane {
         let new = || LaneShare {
             held: Arc::new(HeldRecords::new(set, self.target(), self.reach.clone())),
             position: Arc::default(),
+            has_new_repair: Arc::default(),
         };
         self.shares.lock().entry(set).or_insert_with(new).clone()
     }
@@ -316,8 +307,7 @@ pub(super) async fn store_changes(
     (queue, destination): (ChangeQueue, &str),
     stored_micros: u64,
     changes: &[VersionChange],
-) -> Result<Vec<FeedRecord>, StoreError> {
-    let stored = &Mutex::new(Vec::new());
+) -> Result<(), StoreError> {
     let mut writes = Vec::new();
     for chunk in changes.chunks(queue.record_changes_max()) {
         let events = chunk.len() as u16;
@@ -327,8 +317,7 @@ pub(super) async fn store_changes(
         let set = layout.set_for_name(layout.goal(), chunk[0].bucket_id, &chunk[0].key);
         let set = set.expect("a layout has its newest map");
         let record = FeedRecord { set, name, metadata: encode_changes(chunk).into() };
-        writes.push(async move { store(sets, record).await.map(|it| stored.lock().push(it)) });
+        writes.push(async move { store(sets, record).await.map(drop) });
     }
-    all_of(writes).await?;
-    Ok(std::mem::take(&mut *stored.lock()))
+    all_of(writes).await
 }

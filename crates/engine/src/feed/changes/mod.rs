@@ -29,6 +29,7 @@ use std::{
 use futures::future::try_join_all;
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
+use tokio::sync::Notify;
 
 use crate::{
     error::{StoreError, damaged},
@@ -37,6 +38,7 @@ use crate::{
         VersionChange,
     },
     set::{Set, sets::Sets},
+    task,
 };
 
 use self::{
@@ -61,6 +63,7 @@ pub(super) type LanesSlot = Arc<OnceLock<Arc<ChangeLanes>>>;
 pub struct ChangeFeed {
     pub(super) sets: Arc<Sets>,
     pub(super) lanes: LanesSlot,
+    pub(super) queued: Notify,
     pub(crate) expiry: Arc<ExpiryGuard>,
 }
 
@@ -96,7 +99,7 @@ impl ChangeFeed {
         self.sets.losses()
     }
 
-    /// Stores changes that no write has caused, and starts to send this node's share of a repair.
+    /// Stores changes that no write has caused.
     ///
     /// # Errors
     /// When no set accepts them. Some may be stored then.
@@ -112,16 +115,27 @@ impl ChangeFeed {
             let own: Vec<VersionChange> =
                 changes.extract_if(.., |it| it.queue() == queue).collect();
             let storing = store_changes(sets, (queue, destination), sets.now_micros(), &own);
-            let records = Box::pin(storing).await?;
-            // Another node may be sending the same large body, which only a pass would notice.
-            if let Some(lanes) = self.lanes.get().filter(|_| queue == ChangeQueue::Small) {
-                let share = records.len().div_ceil(self.live_nodes());
-                for record in records.into_iter().take(share) {
-                    lanes.start_repair(record);
-                }
-            }
+            Box::pin(storing).await?;
         }
+        self.queued.notify_one();
         Ok(())
+    }
+
+    /// Returns once [`Self::enqueue`] has stored changes since the last return. The one caller then
+    /// asks all nodes to [`Self::send_repairs`].
+    pub async fn wait_for_queued(&self) {
+        self.queued.notified().await;
+    }
+
+    /// Starts to send this node's share of the repairs' changes, without waiting for the next pass.
+    /// Must be called within a tokio runtime.
+    pub fn send_repairs(&self) {
+        let Some(lanes) = self.lanes.get() else { return };
+        for set in self.sets.all() {
+            let sweeper = ChangeSweeper::new(lanes.clone(), set.index());
+            let sets = self.sets.clone();
+            task::detach(async move { sweeper.sweep(&sets, true).await });
+        }
     }
 
     /// A time before which every stored change has been sent: that of the oldest waiting record,

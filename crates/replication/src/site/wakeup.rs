@@ -1,0 +1,67 @@
+//! Starts a first copy at once, on all nodes. Polling does the same a few seconds later, so a lost
+//! message does no harm.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
+use holdfast_types::view::NodeQuestion;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::local::LocalSite;
+
+/// The time between two messages of a repair that keeps queuing changes. Each costs every node a
+/// scan of its sets. It is also the wait for a node that does not respond.
+const MESSAGE_EVERY: Duration = Duration::from_millis(500);
+
+/// Without a trigger, a round only shows that the worker runs.
+const IDLE_PAUSE: Duration = Duration::from_secs(5);
+
+/// Starts this work. Needs a tokio runtime.
+pub(super) fn start(site: &Arc<LocalSite>) {
+    site.services.workers.start(RepairWakeup { site: site.clone(), trigger: None });
+}
+
+enum WakeupTrigger {
+    RulesChanged,
+    RepairQueued,
+}
+
+struct RepairWakeup {
+    site: Arc<LocalSite>,
+    trigger: Option<WakeupTrigger>,
+}
+
+#[dyn_async]
+impl Worker for RepairWakeup {
+    fn name(&self) -> &'static str {
+        "replication-wakeup"
+    }
+
+    fn pause(&self) -> Duration {
+        IDLE_PAUSE
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        let rules = &self.site.services.destinations.rules_changed;
+        self.trigger = Some(tokio::select! {
+            biased;
+            () = rules.notified() => WakeupTrigger::RulesChanged,
+            () = self.site.changes().wait_for_queued() => WakeupTrigger::RepairQueued,
+        });
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        match self.trigger.take() {
+            Some(WakeupTrigger::RulesChanged) => self.site.verifier.start_due_repairs().await?,
+            Some(WakeupTrigger::RepairQueued) => {
+                let end = Instant::now() + MESSAGE_EVERY;
+                let asking = (self.site.config.ask_nodes)(NodeQuestion::SendRepairs);
+                drop(timeout_at(end, asking).await);
+                sleep_until(end).await;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+}
