@@ -1,6 +1,6 @@
 //! Each destination's last repair, and when the next one is due. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::pair::CONTENT;
 
 pub(super) const DOCUMENT: &str = "replication-repairs";
+pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
 
 /// The arguments of a repair: the ID of the remote bucket, if it has one, and `true` if an earlier
 /// repair has made the first copy there.
@@ -28,6 +29,10 @@ const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
 const RETRY_MICROS_MIN: u64 = 10_000_000;
 const RETRY_MICROS_MAX: u64 = 300_000_000;
 
+/// The IDs of the destinations where a copy had bad bytes, which no listing shows, and no repair
+/// has read all since. It is apart from the ledger, which a node of an older release rewrites.
+pub(super) type CorruptDestinations = BTreeSet<String>;
+
 /// By destination ID.
 pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
 
@@ -42,8 +47,6 @@ pub(super) struct RepairRecord {
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
-    /// Whether a copy had bad bytes, which no listing shows, and no repair has read all since.
-    pub(super) has_corrupt_copy: bool,
 }
 
 /// The repair that a destination needs now.
@@ -94,7 +97,7 @@ impl RepairRecord {
     }
 
     /// This record as the successor of `old`.
-    pub(super) fn following(&self, old: Option<&Self>) -> Self {
+    pub(super) fn following(&self, old: Option<&Self>, has_corrupt_copy: bool) -> Self {
         let has_copied = old.is_some_and(|old| {
             let has_ended = old.job.has_ended() || old.complete_micros.is_some();
             let same_bucket = ["", self.job.argument(REMOTE_BUCKET_ID)];
@@ -102,9 +105,8 @@ impl RepairRecord {
                 && ((has_ended && !old.scope.is_empty()) || old.job.argument(REPEATED) == "true")
         });
         let mut new = self.clone();
-        new.has_corrupt_copy = old.is_some_and(|old| old.has_corrupt_copy);
         // A continued job has passed some bodies already.
-        if new.has_corrupt_copy && new.job.progress == JobProgress::default() {
+        if has_corrupt_copy && new.job.progress == JobProgress::default() {
             new.job.arguments.insert(CONTENT.to_owned(), "true".to_owned());
         }
         new.job.arguments.insert(REPEATED.to_owned(), has_copied.to_string());
@@ -122,6 +124,14 @@ mod tests {
 
     fn list(state: JobState) -> JobsView {
         JobsView { jobs: vec![JobView { state, ..JobView::default() }], ..JobsView::default() }
+    }
+
+    /// A node of the previous release rewrites the whole ledger with only the fields that it knows.
+    #[test]
+    fn a_record_has_no_field_that_the_previous_release_drops() {
+        let json = serde_json::to_value(RepairRecord::default()).unwrap();
+        let fields: BTreeSet<_> = json.as_object().unwrap().keys().map(String::as_str).collect();
+        assert_eq!(fields, ["scope", "losses", "job", "complete_micros"].into());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::{
     compare::{ComparedVersion, VersionVerdict},
     confirm::{STALLED, confirm, wait_for_feed},
     inspect::{ComparedKey, compare_again},
-    ledger::RepairLedger,
+    ledger::{CorruptDestinations, RepairLedger},
     pair::BucketPair,
 };
 
@@ -26,12 +26,19 @@ pub(super) async fn record_loss(
     let has_loss = run.job.count(STALLED) == 0
         && keys.iter().any(|key| key.versions.iter().any(|version| is_lost(pair, version)));
     let has_corrupt_copy = keys.iter().any(|key| is_corrupt(pair, key));
+    if has_corrupt_copy {
+        let known = Box::pin(ledger.read()).await?;
+        let mark = |ids: &mut CorruptDestinations| {
+            ids.retain(|id| known.contains_key(id));
+            ids.insert(pair.destination.id.clone());
+        };
+        Box::pin(pair.context.corrupt.change(&mark)).await?;
+    }
     let has_loss = has_loss || has_corrupt_copy;
     if has_loss {
         let withdraw = |ledger: &mut RepairLedger| {
             if let Some(record) = ledger.get_mut(&pair.destination.id) {
                 record.complete_micros = None;
-                record.has_corrupt_copy |= has_corrupt_copy;
             }
         };
         Box::pin(ledger.change(&withdraw)).await?;

@@ -104,7 +104,9 @@ impl Verifier {
         let store = jobs.store.clone();
         let clock = jobs.clock.clone();
         let ledger = Arc::new(JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone()));
-        let context = Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day });
+        let corrupt = JsonDocument::new(ledger::CORRUPT_DOCUMENT, store.clone(), clock.clone());
+        let context =
+            Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day, corrupt });
         let verify =
             Arc::new(VerifyWork { context: context.clone(), ledger: ledger.clone(), site_check });
         let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
@@ -165,7 +167,7 @@ impl Verifier {
         job.arguments.insert(UNMATCHED.into(), unmatched.name().into());
         job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
-        let record = RepairRecord { scope, losses, job, ..RepairRecord::default() };
+        let record = RepairRecord { scope, losses, job, complete_micros: None };
         loop {
             let ledger = self.ledger.read().await?;
             if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
@@ -242,10 +244,12 @@ impl Verifier {
         if record.losses < self.context.feed.losses() {
             return unknown("an abandoned set may have had unsent changes");
         }
-        match record.complete_micros {
+        let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
+        // A repair on a node of an older release counts as complete without reading any copy.
+        match record.complete_micros.filter(|_| !has_corrupt_copy) {
             Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
             Some(_) => unknown("the existing objects are being copied"),
-            None if record.has_corrupt_copy && record.job.has_ended() => unknown(
+            None if has_corrupt_copy && record.job.has_ended() => unknown(
                 "a verification found corrupt or unreadable copies; run `adminctl replicate \
                  verify --content --repair`",
             ),
@@ -297,7 +301,8 @@ impl Verifier {
         old: Option<&RepairRecord>,
         new: &RepairRecord,
     ) -> Result<Option<JobView>, StoreError> {
-        let new = &new.following(old);
+        let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
+        let new = &new.following(old, has_corrupt_copy);
         let replace = |ledger: &mut RepairLedger| {
             if ledger.get(id) == old {
                 ledger.insert(id.to_owned(), new.clone());
@@ -348,7 +353,7 @@ impl Verifier {
                 RepairStep::Weekly => {}
                 RepairStep::Continue(last) => job = self.jobs.continuation(job, last),
             }
-            let new = RepairRecord { scope, losses, job, complete_micros, has_corrupt_copy: false };
+            let new = RepairRecord { scope, losses, job, complete_micros };
             self.replace_repair(&destination.id, old, &new).await?;
         }
         Ok(())

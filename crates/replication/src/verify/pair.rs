@@ -4,14 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, ObjectStore, StoreError, settings::OBJECT_LOCK};
-use holdfast_jobs::JobError;
+use holdfast_jobs::{JobError, JsonDocument};
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::{VersionId, seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 
-use super::scope::DestinationScope;
+use super::{ledger::CorruptDestinations, scope::DestinationScope};
 use crate::{client::object_call, mirror_state::MirrorSource, send::Replicator};
 
 /// The arguments of a job: the destination's ID, and whether bodies are compared.
@@ -38,6 +38,7 @@ pub(super) struct ComparisonContext {
     pub(super) registry: Arc<DestinationRegistry>,
     pub(super) replicator: Arc<Replicator>,
     pub(super) day: Duration,
+    pub(super) corrupt: JsonDocument<CorruptDestinations>,
 }
 
 impl ComparisonContext {

@@ -14,7 +14,7 @@ use holdfast_types::{
 use super::{
     compare::{ComparedVersion, VersionVerdict},
     inspect::{ComparedKey, compare_batch},
-    ledger::{RepairLedger, UNDECIDED},
+    ledger::{CorruptDestinations, RepairLedger, UNDECIDED},
     listing::PairListing,
     losses::{CORRUPT, confirm_losses, recheck_corrupt, record_loss},
     pair::{BucketPair, CONTENT, ComparisonContext, DESTINATION},
@@ -47,14 +47,16 @@ impl JobWork for RepairWork {
     async fn finish(&self, run: &mut JobRun) -> Result<(), JobError> {
         let now = self.context.clock.wall_micros();
         let done = JobView { state: JobState::Done, updated_micros: now, ..run.job.clone() };
+        let id = done.argument(DESTINATION);
+        let is_current = self.ledger.read().await?.get(id).is_some_and(|it| it.job.id == done.id);
+        let is_intact = is_current && done.argument(CONTENT) == "true" && done.count(CORRUPT) == 0;
+        let clear = |ids: &mut CorruptDestinations| ids.retain(|it| !is_intact || it != id);
+        let has_corrupt_copy = self.context.corrupt.change(&clear).await?.contains(id);
         let complete = |ledger: &mut RepairLedger| {
-            let record = ledger.get_mut(done.argument(DESTINATION));
+            let record = ledger.get_mut(id);
             if let Some(record) = record.filter(|record| record.job.id == done.id) {
                 record.job.clone_from(&done);
-                if done.argument(CONTENT) == "true" {
-                    record.has_corrupt_copy = done.count(CORRUPT) > 0;
-                }
-                if done.count(UNDECIDED) == 0 && !record.has_corrupt_copy {
+                if done.count(UNDECIDED) == 0 && !has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
                 }
             }
