@@ -58,7 +58,7 @@ use crate::{
     config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets},
     drives::{
         folders::{Folders, wait_free},
-        incarnations::{self, Incarnations},
+        incarnations::{DriveLocator, Incarnations},
         layout_document::LayoutDocument,
         path_checks::FolderRules,
         progress::ProgressWatch,
@@ -129,8 +129,6 @@ struct Running {
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
-    /// The reconciler, or what takes its place on a gateway.
-    background: JoinHandle<()>,
     /// Folders of drives that may ask for buckets.
     asking: Vec<String>,
 }
@@ -295,6 +293,8 @@ impl Process {
         let drives = Some(drives);
         let seats = drives.clone();
         startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager));
+        startup.progress.start(&self.workers, members.others.clone());
+        self.workers.start(reconciler);
         Ok(Running {
             router,
             listener,
@@ -303,7 +303,6 @@ impl Process {
             members,
             engine,
             level,
-            background: tokio::spawn(reconciler.run()),
             asking: startup.folders.asking(),
             progress: Some(startup.progress.clone()),
         })
@@ -348,6 +347,7 @@ impl Process {
             volumes: pools.volumes.clone(),
             is_ready: Box::new(takes_writes(pools.nodes.clone(), pools.engine.clone())),
             end_orders: self.end_orders.clone(),
+            layout_changes: pools.engine.membership.changes(),
             history: History::default(),
         }
     }
@@ -454,7 +454,7 @@ impl Process {
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);
         self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
-        let background = tokio::spawn(incarnations::follow(engine.clone(), others));
+        self.workers.start(DriveLocator::new(engine.clone(), others));
         let (drives, asking) = (None, Vec::new());
         Ok(Running {
             router,
@@ -464,7 +464,6 @@ impl Process {
             members,
             engine,
             level,
-            background,
             asking,
             progress: None,
         })
@@ -597,12 +596,11 @@ impl Process {
         if let Err(error) = running.listener.await {
             tracing::warn!("the listener failed while stopping: {error}");
         }
-        running.background.abort();
+        self.audit.finish().await;
         self.workers.stop();
         if let Some(progress) = &running.progress {
             progress.publish(&running.members.others.now()).await;
         }
-        self.audit.finish().await;
         if let Some(drives) = running.drives
             && !drives.shutdown(CLOSE_TIMEOUT).await
         {

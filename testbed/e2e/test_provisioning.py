@@ -292,6 +292,7 @@ def test_a_mistake_stops_only_a_cluster_that_is_not_in_use(node):
     assert node.buckets() == ["used"]
     causes = ["line 2: group staff: user `nobody` does not exist", 'invalid bucket name "Third"']
     until("both should be logged again", lambda: all(node.daemon.output().count(cause) == 2 for cause in causes))
+    assert causes[0] in node.adminctl("status", "workers").stdout
 
 
 def test_default_buckets_get_their_policy_only_when_they_are_created(node):

@@ -13,6 +13,7 @@ from test_standby import Relay, add_user, can_sign_in, read, status, wait_caught
 
 ON_ONE_NODE = {"site", "replication-repair", "replication-status", "event-backlog"}
 ON_EVERY_NODE = {"users", "event-targets", "destinations", "jobs", "lifecycle", "certificates", "layout"}
+ON_EVERY_NODE |= {"replication-wakeup", "drives", "drive-progress", "audit", "audit-file"}
 
 
 def workers(cluster, node):
@@ -52,7 +53,8 @@ class NodeFilter(Relay):
 
 @pytest.mark.provokes(r"panicked at .*\n.*injected fault")
 def test_workers_that_panic_are_reported_replaced_and_restarted():
-    with shared(2, 2, scale="1/1024", env={"RUST_BACKTRACE": "0"}) as cluster:
+    env = {"RUST_BACKTRACE": "0", "HOLDFAST_AUDIT_FILE": "audit.jsonl"}
+    with shared(2, 2, scale="1/1024", env=env) as cluster:
         first, second = nodes_by_name(cluster)
         names = set(workers(cluster, first))
         # Pools order the nodes as the layout does.
@@ -76,6 +78,9 @@ def test_workers_that_panic_are_reported_replaced_and_restarted():
         until("the workers should run again", only_the_first_node_leads, details=lambda: workers(cluster, first))
         assert "worker users was restarted after a panic" in cluster.adminctl("status", "problems").stdout
         assert cluster.log(first).count("worker users: internal error") == 1
+        cluster.s3(first).create_bucket(Bucket="after")
+        audit = Path(cluster.facts["nodes"][first - 1]["dir"]) / "audit.jsonl"
+        until("the audit log should continue", lambda: "CreateBucket" in audit.read_text())
 
 
 def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it():

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
 
-use super::{Receiver, Undelivered};
+use super::delivery::{Receiver, Undelivered};
 use crate::failure::FatalError;
 
 /// Names of keys and clients are for nobody else. Whoever makes the file before the node does may decide otherwise.
@@ -38,6 +38,10 @@ impl LogFile {
 
 #[dyn_async]
 impl Receiver for LogFile {
+    fn worker_name(&self) -> &'static str {
+        "audit-file"
+    }
+
     fn place(&self) -> String {
         self.path.display().to_string()
     }

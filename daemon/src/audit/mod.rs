@@ -14,9 +14,11 @@
 //! |---|---|
 //! | `strangers` | which refusals have a line of their own |
 //! | `queue` | documents that wait, and the count of those that were left out |
+//! | `delivery` | the worker that empties a queue |
 //! | `file` | a file that others may move away |
 //! | `webhook` | a web server |
 
+mod delivery;
 mod file;
 mod queue;
 mod strangers;
@@ -24,8 +26,9 @@ mod webhook;
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
+use futures::FutureExt as _;
 use holdfast_admin::reports::documents::document;
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
 use holdfast_s3_gateway::activity::Activity;
@@ -33,47 +36,29 @@ use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::{
-    sync::broadcast::{
-        self,
-        error::{RecvError, TryRecvError},
-    },
+    sync::broadcast::{self, error::RecvError},
     time::Instant,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
 
 use crate::{config::audit::AuditSettings, failure::FatalError};
 
 use self::{
+    delivery::{AuditDelivery, IDLE_PAUSE, Receiver},
     file::LogFile,
     queue::AuditQueue,
     strangers::{Strangers, WINDOW},
     webhook::Webhook,
 };
 
-/// The pause before a delivery is tried again: the first, and the longest, for each is twice the one before.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A round collects at most this many requests, so that it ends under any load.
+const ROUND_REQUESTS_MAX: usize = 1024;
 
 /// When the process ends, receivers have this long for what they have not yet.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Why documents were not delivered.
-#[derive(Debug)]
-struct Undelivered {
-    why: String,
-    /// They never will be: the receiver does not want them.
-    is_final: bool,
-}
-
-/// What takes the audit log.
-#[dyn_async]
-trait Receiver: Send {
-    /// Its name in this process's log.
-    fn place(&self) -> String;
-
-    /// Delivers all documents or, with an error, none.
-    async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered>;
-}
 
 /// The audit log of this process.
 pub(crate) struct Audit {
@@ -101,7 +86,7 @@ impl Audit {
     }
 
     /// Tells every request that begins from now on. `node` is this one's URL.
-    pub fn follow(&self, activity: &Activity, node: &str) {
+    pub fn follow(&self, activity: &Activity, node: &str, workers: &Arc<WorkerRunner>) {
         let receivers = std::mem::take(&mut *self.receivers.lock());
         if receivers.is_empty() {
             return;
@@ -110,13 +95,29 @@ impl Audit {
         for receiver in receivers {
             let queue = Arc::new(AuditQueue::new(node, &receiver.place()));
             queues.push(queue.clone());
-            self.tasks.spawn(deliver(queue, receiver));
+            workers.start(AuditDelivery::new(queue, receiver, self.tasks.token()));
         }
-        let strangers = Strangers::new(node);
-        self.tasks.spawn(hear(activity.listen(), strangers, queues, self.ending.clone()));
+        workers.start(self.collector(activity.listen(), node, queues));
     }
 
-    /// Delivers what there is still to tell. No request begins any more.
+    fn collector(
+        &self,
+        requests: broadcast::Receiver<Arc<RequestView>>,
+        node: &str,
+        queues: Vec<Arc<AuditQueue>>,
+    ) -> AuditCollector {
+        AuditCollector {
+            requests,
+            strangers: Strangers::new(node),
+            queues,
+            ending: self.ending.clone(),
+            window_ends: None,
+            is_closed: false,
+            _running: self.tasks.token(),
+        }
+    }
+
+    /// Delivers what there is still to tell. No request begins any more, and the workers still run.
     pub async fn finish(&self) {
         self.ending.cancel();
         self.tasks.close();
@@ -130,42 +131,69 @@ impl Audit {
 }
 
 /// Queues every request for each receiver. Ends when the process does and all are queued.
-async fn hear(
-    mut requests: broadcast::Receiver<Arc<RequestView>>,
-    mut strangers: Strangers,
+struct AuditCollector {
+    requests: broadcast::Receiver<Arc<RequestView>>,
+    strangers: Strangers,
     queues: Vec<Arc<AuditQueue>>,
     ending: CancellationToken,
-) {
-    let mut window_ends = None;
-    loop {
-        let heard = tokio::select! {
-            biased;
-            () = until(window_ends) => {
-                strangers.end().iter().for_each(|summary| offer(&queues, summary));
-                window_ends = None;
-                continue;
-            }
-            heard = next(&mut requests, &ending) => heard,
-        };
-        match heard {
-            Some(Ok(request)) if strangers.admit(&request) => offer(&queues, &*request),
-            Some(Ok(_)) => {}
-            Some(Err(missed)) => queues.iter().for_each(|queue| queue.miss(missed)),
-            None => break,
-        }
-        if window_ends.is_none() && !strangers.is_empty() {
-            window_ends = Some(Instant::now() + WINDOW);
-        }
-    }
-    strangers.end().iter().for_each(|summary| offer(&queues, summary));
-    queues.iter().for_each(|queue| queue.close());
+    /// When the summary of the refused requests is due.
+    window_ends: Option<Instant>,
+    is_closed: bool,
+    _running: TaskTrackerToken,
 }
 
-/// Comes when a window ends, and never when there is none.
-async fn until(end: Option<Instant>) {
-    match end {
-        Some(end) => tokio::time::sleep_until(end).await,
-        None => std::future::pending().await,
+impl AuditCollector {
+    fn collect(&mut self, received: Result<Arc<RequestView>, RecvError>) {
+        match received {
+            Ok(request) if self.strangers.admit(&request) => offer(&self.queues, &*request),
+            Ok(_) => {}
+            Err(RecvError::Lagged(missed)) => self.queues.iter().for_each(|it| it.miss(missed)),
+            Err(RecvError::Closed) => self.ending.cancel(),
+        }
+        if self.window_ends.is_none() && !self.strangers.is_empty() {
+            self.window_ends = Some(Instant::now() + WINDOW);
+        }
+    }
+}
+
+#[dyn_async]
+impl Worker for AuditCollector {
+    fn name(&self) -> &'static str {
+        "audit"
+    }
+
+    fn pause(&self) -> Duration {
+        let left = self.window_ends.map(|end| end.saturating_duration_since(Instant::now()));
+        left.unwrap_or(IDLE_PAUSE).min(IDLE_PAUSE)
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        tokio::select! {
+            biased;
+            received = self.requests.recv() => self.collect(received),
+            () = self.ending.cancelled() => {}
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let is_ending = self.ending.is_cancelled();
+        for _ in 0..ROUND_REQUESTS_MAX {
+            let Some(received) = self.requests.recv().now_or_never() else { break };
+            self.collect(received);
+        }
+        self.is_closed = is_ending && self.requests.is_empty();
+        if self.is_closed || self.window_ends.is_some_and(|end| end <= Instant::now()) {
+            self.strangers.end().iter().for_each(|summary| offer(&self.queues, summary));
+            self.window_ends = None;
+        }
+        if self.is_closed {
+            self.queues.iter().for_each(|queue| queue.close());
+        }
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.is_closed
     }
 }
 
@@ -174,80 +202,23 @@ fn offer(queues: &[Arc<AuditQueue>], event: &impl Serialize) {
     queues.iter().for_each(|queue| queue.offer(event.clone()));
 }
 
-/// The next request, or how many were missed; `None` when there are no more.
-async fn next(
-    requests: &mut broadcast::Receiver<Arc<RequestView>>,
-    ending: &CancellationToken,
-) -> Option<Result<Arc<RequestView>, u64>> {
-    tokio::select! {
-        heard = requests.recv() => match heard {
-            Ok(request) => Some(Ok(request)),
-            Err(RecvError::Lagged(missed)) => Some(Err(missed)),
-            Err(RecvError::Closed) => None,
-        },
-        () = ending.cancelled() => match requests.try_recv() {
-            Ok(request) => Some(Ok(request)),
-            Err(TryRecvError::Lagged(missed)) => Some(Err(missed)),
-            Err(_) => None,
-        },
-    }
-}
-
-/// Sends the queued records in order. A rejected batch is split, so that a size limit or one bad
-/// record costs no others. The log reports the rejected records once the receiver accepts any.
-async fn deliver(queue: Arc<AuditQueue>, mut receiver: Box<dyn Receiver>) {
-    let place = receiver.place();
-    let mut rejected = 0;
-    while let Some(documents) = queue.take().await {
-        let mut batches = vec![&documents[..]];
-        let mut has_accepted = false;
-        while let Some(batch) = batches.pop() {
-            match send_with_retries(&mut *receiver, batch).await {
-                Ok(()) => has_accepted = true,
-                Err(_) if batch.len() > 1 => {
-                    let (first, second) = batch.split_at(batch.len() / 2);
-                    batches.extend([second, first]);
-                }
-                Err(why) => {
-                    if rejected == 0 {
-                        tracing::warn!("cannot write the audit log to {place}: {why}");
-                    }
-                    rejected += 1;
-                }
-            }
-        }
-        if has_accepted && rejected > 0 {
-            tracing::warn!("{place} accepts the audit log again; it rejected {rejected} entries");
-            let notice = queue.gap_notice(std::mem::take(&mut rejected));
-            // If the notice is rejected too, only the warning above has the number.
-            drop(send_with_retries(&mut *receiver, &[notice]).await);
-        }
-    }
-}
-
-/// Retries until the receiver accepts a batch, or rejects it for good with the returned reason.
-async fn send_with_retries(receiver: &mut dyn Receiver, batch: &[Bytes]) -> Result<(), String> {
-    let mut pause = PAUSE_MIN;
-    let mut has_failed = false;
-    while let Err(Undelivered { why, is_final }) = receiver.deliver(batch).await {
-        if is_final {
-            return Err(why);
-        }
-        if !std::mem::replace(&mut has_failed, true) {
-            tracing::warn!("cannot write the audit log to {}: {why}", receiver.place());
-        }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
-    }
-    if has_failed {
-        tracing::info!("{} accepts the audit log again", receiver.place());
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use bytes::Bytes;
+
+    use super::{delivery::Undelivered, *};
+    use crate::system::clock_and_random::SystemClock;
+
+    fn start(
+        all: &broadcast::Sender<Arc<RequestView>>,
+        queue: &Arc<AuditQueue>,
+    ) -> (Audit, Arc<WorkerRunner>) {
+        let ending = CancellationToken::new();
+        let audit = Audit { receivers: Mutex::default(), ending, tasks: TaskTracker::new() };
+        let workers = WorkerRunner::new(Arc::new(SystemClock::default()), Box::new(|| ()));
+        workers.start(audit.collector(all.subscribe(), "n1", vec![queue.clone()]));
+        (audit, workers)
+    }
 
     /// Fails as often as it is told, then takes everything.
     struct Moody {
@@ -257,6 +228,10 @@ mod tests {
 
     #[dyn_async]
     impl Receiver for Moody {
+        fn worker_name(&self) -> &'static str {
+            "moody"
+        }
+
         fn place(&self) -> String {
             "a test".to_owned()
         }
@@ -281,20 +256,18 @@ mod tests {
             let taken = Arc::new(Mutex::new(Vec::new()));
             let moody = Moody { failures, taken: taken.clone() };
             let queue = Arc::new(AuditQueue::new("n1", "a test"));
-            let delivering = tokio::spawn(deliver(queue.clone(), Box::new(moody)));
             let all = broadcast::Sender::new(8);
-            let ending = CancellationToken::new();
-            let strangers = Strangers::new("n1");
-            let hearing =
-                tokio::spawn(hear(all.subscribe(), strangers, vec![queue], ending.clone()));
+            let (audit, workers) = start(&all, &queue);
+            workers.start(AuditDelivery::new(queue, Box::new(moody), audit.tasks.token()));
             for path in ["/1", "/2"] {
                 let request = RequestView { path: path.to_owned(), ..RequestView::default() };
                 all.send(Arc::new(request)).expect("heard");
                 tokio::time::sleep(Duration::from_millis(1)).await;
+                let error = workers.current_error("moody");
+                assert!(path != "/1" || error.is_some_and(|it| it.ends_with("of a mood")));
             }
-            ending.cancel();
-            hearing.await.expect("it ends");
-            delivering.await.expect("it ends");
+            audit.finish().await;
+            assert!(audit.tasks.is_empty());
             let taken = taken.lock().clone();
             assert_eq!(taken.len(), expected.len(), "{taken:?}");
             for (one, expected) in taken.iter().zip(expected) {
@@ -308,10 +281,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refused_strangers_are_told_as_a_number() {
         let queue = Arc::new(AuditQueue::new("n1", "a test"));
-        let (all, ending) = (broadcast::Sender::new(64), CancellationToken::new());
-        let strangers = Strangers::new("n1");
-        let heard = hear(all.subscribe(), strangers, vec![queue.clone()], ending.clone());
-        let hearing = tokio::spawn(heard);
+        let all = broadcast::Sender::new(64);
+        let (audit, _workers) = start(&all, &queue);
         let send = |access_key: &str| {
             let access_key = access_key.to_owned();
             let request = RequestView { access_key, status: 403, ..RequestView::default() };
@@ -325,8 +296,7 @@ mod tests {
             lines.extend(queue.take().await.expect("documents"));
         }
         (0..13).for_each(|_| send(""));
-        ending.cancel();
-        hearing.await.expect("it ends");
+        audit.finish().await;
         while let Some(more) = queue.take().await {
             lines.extend(more);
         }

@@ -7,7 +7,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient, within};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 
-use super::{Receiver, Undelivered};
+use super::delivery::{Receiver, Undelivered};
 use crate::{config::audit::WebhookSettings, failure::FatalError};
 
 /// A server that has not answered after this time may have taken the requests or not. They are sent again.
@@ -52,6 +52,10 @@ impl Webhook {
 
 #[dyn_async]
 impl Receiver for Webhook {
+    fn worker_name(&self) -> &'static str {
+        "audit-webhook"
+    }
+
     fn place(&self) -> String {
         self.place.clone()
     }

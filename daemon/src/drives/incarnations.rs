@@ -26,6 +26,8 @@ use holdfast_drive::device::{Disk, read_file};
 use holdfast_drive_api::DriveFacts;
 use holdfast_engine::{Engine, Places};
 use holdfast_fabric::RemoteNode;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, layout::DOCUMENT_BYTES_MAX};
 use holdfast_proto::{v1, value};
 use holdfast_types::{DriveId, NodeIndex};
@@ -373,14 +375,34 @@ pub async fn exchange(
     join_all(each).await;
 }
 
-/// Keeps a process without drives informed of where they are. Never returns.
-pub async fn follow(engine: Arc<Engine>, peers: PeerList) {
-    let incarnations = Incarnations::default();
-    loop {
-        exchange(&incarnations, &peers.now(), &[], TIMEOUT).await;
-        let places = incarnations.places(&engine.membership.current_layout());
-        engine.membership.locate_drives(places).await;
-        tokio::time::sleep(FOLLOW_EVERY).await;
+/// Keeps a process without drives informed of where they are.
+pub(crate) struct DriveLocator {
+    engine: Arc<Engine>,
+    peers: PeerList,
+    incarnations: Incarnations,
+}
+
+impl DriveLocator {
+    pub(crate) fn new(engine: Arc<Engine>, peers: PeerList) -> Self {
+        Self { engine, peers, incarnations: Incarnations::default() }
+    }
+}
+
+#[dyn_async]
+impl Worker for DriveLocator {
+    fn name(&self) -> &'static str {
+        "drive-locations"
+    }
+
+    fn pause(&self) -> Duration {
+        FOLLOW_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        exchange(&self.incarnations, &self.peers.now(), &[], TIMEOUT).await;
+        let places = self.incarnations.places(&self.engine.membership.current_layout());
+        self.engine.membership.locate_drives(places).await;
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use holdfast_drive::host::supervisor::Trouble;
+use holdfast_placement::Layout;
 use holdfast_types::DriveId;
 
 /// The pause after the first failure at a seat. It doubles with each failure.
@@ -44,6 +45,14 @@ impl Pauses {
 pub struct History {
     /// The number of rounds.
     pub(crate) looks: u32,
+    /// The layout that was last written to the drives.
+    pub(crate) written: Option<Layout>,
+    /// The quarantine's count of changes when it was last saved; `None` until it is loaded.
+    pub(crate) saved_quarantine: Option<u64>,
+    /// Why the open counts could not be saved the last time.
+    pub(crate) unsaved_counts: Option<String>,
+    /// Whether the sets were asked for their members since the cluster became ready.
+    pub(crate) has_learnt: bool,
     /// The drives that served, and their folders, when the peers were told last.
     pub(crate) announced: Vec<(DriveId, String)>,
     /// The directories whose drives have served since the process started.

@@ -21,8 +21,11 @@ use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport, Trouble};
 use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, Standing};
 use holdfast_engine::{Engine, Holdings};
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec};
 use holdfast_types::{DriveId, DriveState, NodeIndex, error::limit_message, seam::Random};
+use tokio::sync::watch;
 
 use crate::{
     cluster::{bootstrap::NodeSurvey, layout_discovery::StartupNode},
@@ -102,56 +105,70 @@ pub(crate) struct Reconciler {
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     /// Takes the order to begin anew.
     pub end_orders: EndOrders,
+    /// Ends a pause, because the next start reads the layout from the file.
+    pub layout_changes: watch::Receiver<u64>,
     /// What it remembers from earlier rounds.
     pub history: History,
 }
 
-impl Reconciler {
-    /// Runs until it is dropped.
-    pub async fn run(self) {
-        let progress = self.progress.clone().run(self.peers.clone());
-        futures::future::join(progress, self.reconcile()).await;
+#[dyn_async]
+impl Worker for Reconciler {
+    fn name(&self) -> &'static str {
+        "drives"
     }
 
-    async fn reconcile(mut self) {
+    fn pause(&self) -> Duration {
+        LOOK_EVERY
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        let _ = self.layout_changes.changed().await;
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        if self.history.saved_quarantine.is_none() {
+            self.load().await;
+        }
+        let layout = self.engine.membership.current_layout();
+        let is_retry_due = self.history.looks.is_multiple_of(REWRITE_EVERY);
+        if self.history.written.as_ref() != Some(&layout) || is_retry_due {
+            let document = LayoutDocument::of(layout.clone());
+            self.blocking(move |folders| folders.rewrite_layout(&document)).await;
+            self.history.written = Some(layout.clone());
+        }
+        let unsaved_quarantine = self.keep_quarantine().await.err();
+        self.history.looks += 1;
+        let is_due = self.history.looks.is_multiple_of(HEAR_EVERY);
+        if is_due {
+            self.engine.membership.hear().await;
+        }
+        if is_due || self.history.announced != self.serving() {
+            self.compare_opens(&layout).await;
+        }
+        // These include the incarnations that peers told meanwhile.
+        self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
+        self.remember_locations(&layout);
+        self.advise(&layout);
+        self.look(&layout).await;
+        if !self.history.has_learnt && (self.is_ready)() {
+            // Sets whose nodes are still starting would be counted as down, so they are asked now.
+            self.engine.membership.learn().await;
+            self.history.has_learnt = true;
+        }
+        let unsaved = unsaved_quarantine.or_else(|| self.history.unsaved_counts.clone());
+        unsaved.map_or(Ok(()), |why| Err(WorkerError::Failed(why)))
+    }
+}
+
+impl Reconciler {
+    /// Gives the engine what this node and its drives knew before the start.
+    async fn load(&mut self) {
         let places = self.incarnations.places(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
-        let mut learnt = false;
-        let mut kept = self.engine.quarantine.changes();
-        let mut changes = self.engine.membership.changes();
-        let mut written: Option<Layout> = None;
-        loop {
-            let layout = self.engine.membership.current_layout();
-            let is_retry_due = self.history.looks.is_multiple_of(REWRITE_EVERY);
-            if written.as_ref() != Some(&layout) || is_retry_due {
-                let document = LayoutDocument::of(layout.clone());
-                self.blocking(move |folders| folders.rewrite_layout(&document)).await;
-                written = Some(layout.clone());
-            }
-            kept = self.keep_quarantine(kept).await;
-            self.history.looks += 1;
-            let is_due = self.history.looks.is_multiple_of(HEAR_EVERY);
-            if is_due {
-                self.engine.membership.hear().await;
-            }
-            if is_due || self.history.announced != self.serving() {
-                self.compare_opens(&layout).await;
-            }
-            // These include the incarnations that peers told meanwhile.
-            self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
-            self.remember_locations(&layout);
-            self.advise(&layout);
-            self.look(&layout).await;
-            if !learnt && (self.is_ready)() {
-                // Sets whose nodes are still starting would be counted as down, so that they are asked only now.
-                self.engine.membership.learn().await;
-                learnt = true;
-            }
-            // A change ends the pause, because the next start reads the layout from the file.
-            let _ = tokio::time::timeout(LOOK_EVERY, changes.changed()).await;
-        }
+        self.history.saved_quarantine = Some(self.engine.quarantine.changes());
+        self.layout_changes.mark_unchanged();
     }
 
     /// The drives that serve, and their folders.
@@ -378,20 +395,15 @@ impl Reconciler {
         all
     }
 
-    /// Writes the quarantine to the drives if it changed since `kept`.
-    async fn keep_quarantine(&self, kept: u64) -> u64 {
-        let changes = self.engine.quarantine.changes();
-        if changes == kept {
-            return kept;
+    /// Writes the quarantine to the drives if it has changed.
+    async fn keep_quarantine(&mut self) -> Result<(), String> {
+        let changes = Some(self.engine.quarantine.changes());
+        if changes != self.history.saved_quarantine {
+            let rows = self.engine.quarantine.rows();
+            self.blocking(move |folders| quarantine_file::keep(folders, &rows)).await?;
+            self.history.saved_quarantine = changes;
         }
-        let rows = self.engine.quarantine.rows();
-        match self.blocking(move |folders| quarantine_file::keep(folders, &rows)).await {
-            Ok(()) => changes,
-            Err(why) => {
-                tracing::warn!("{why}");
-                kept
-            }
-        }
+        Ok(())
     }
 
     /// Exchanges incarnations with the peers, also with those that were away when drives were opened. A drive of this
@@ -407,9 +419,7 @@ impl Reconciler {
         self.incarnations.retain(layout);
         self.progress.retain(layout);
         let known = self.incarnations.clone();
-        if let Err(why) = self.blocking(move |folders| known.keep(folders)).await {
-            tracing::warn!("{why}");
-        }
+        self.history.unsaved_counts = self.blocking(move |folders| known.keep(folders)).await.err();
         for (drive, open) in own {
             let (count, last) = (open.count, self.incarnations.of(drive));
             if last.count <= count {

@@ -258,7 +258,7 @@ impl Process {
         let store: Arc<dyn ObjectStore> = engine.store.clone();
         let node = sizes.view().node;
         config.activity = Activity::new(self.clock.clone(), node.clone());
-        self.audit.follow(&config.activity, &node);
+        self.audit.follow(&config.activity, &node, &self.workers);
         self.join_cluster(&node, pools);
         let services = self.start_services(&config, engine, &node);
         let gateway = service(services.clone(), config.clone());

@@ -1,7 +1,7 @@
 //! Applies the provisioning file and creates the default buckets, before the node reports ready.
 //!
 //! A mistake stops the node only while the cluster has no buckets or users. A cluster that is in
-//! use logs the mistake and keeps serving.
+//! use keeps serving, and shows the mistake as the error of the worker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,10 @@ use holdfast_admin::{
     Admin,
     provision::{self, ProvisionError, ProvisionOutcome},
 };
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_provision::{BucketSpec, LineError, Manifest};
+use tokio::sync::watch;
 
 use super::{Process, Running};
 use crate::{
@@ -30,20 +33,23 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         return Ok(());
     }
     let admin = running.router.admin().expect("S3 is opened before the node becomes ready");
-    let is_in_use = loop {
-        match provision::is_in_use(&admin).await {
-            Ok(is_in_use) => break is_in_use,
-            Err(error) => tracing::warn!("cannot start provisioning yet: {error}"),
-        }
-        tokio::time::sleep(RETRY_EVERY).await;
-    };
     let cluster = running.engine.membership.current_layout().cluster.to_string();
-    let node = running.members.me().map(|index| format!("{cluster}/{index}"));
-    let job = ProvisionJob { admin, node, level: running.level.clone(), is_in_use };
-    let work = Box::pin(job.run(settings));
-    let task = tokio::spawn(process.ending.clone().run_until_cancelled_owned(work));
+    let (progress, mut watched) = watch::channel(ProvisionProgress::default());
+    process.workers.start(Provisioner {
+        admin,
+        node: running.members.me().map(|index| format!("{cluster}/{index}")),
+        level: running.level.clone(),
+        remaining: settings,
+        progress,
+        mistakes: Vec::new(),
+        is_retry: false,
+    });
+    drop(watched.wait_for(|it| it.is_in_use.is_some()).await);
+    let is_in_use = watched.borrow().is_in_use == Some(true);
     tokio::select! {
-        done = task => done.expect("provisioning does not panic").unwrap_or(Ok(())),
+        done = watched.wait_for(|it| it.outcome.is_some()) => {
+            done.ok().and_then(|it| it.outcome.clone()).unwrap_or(Ok(()))
+        }
         () = tokio::time::sleep(WAIT_MAX), if is_in_use => {
             tracing::warn!("provisioning has not finished; it continues while the node serves");
             Ok(())
@@ -51,94 +57,166 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
     }
 }
 
-struct ProvisionJob {
+#[derive(Default)]
+struct ProvisionProgress {
+    /// Whether the cluster had buckets or users before this node changed anything.
+    is_in_use: Option<bool>,
+    outcome: Option<Result<(), FatalError>>,
+}
+
+struct Provisioner {
     admin: Arc<Admin>,
     /// Gateways have no lasting identity.
     node: Option<String>,
     level: Arc<LevelKeeper>,
-    is_in_use: bool,
+    /// The parts that were neither applied nor found to be invalid.
+    remaining: ProvisionSettings,
+    progress: watch::Sender<ProvisionProgress>,
+    /// The invalid parts, if the cluster is in use.
+    mistakes: Vec<String>,
+    is_retry: bool,
 }
 
-impl ProvisionJob {
-    async fn run(self, settings: ProvisionSettings) -> Result<(), FatalError> {
-        while let Err(error) = provision::reencrypt_ledger(&self.admin).await {
-            tracing::warn!("provisioning will be retried: {}", error.message());
-            tokio::time::sleep(RETRY_EVERY).await;
+/// Why a step did not succeed.
+enum StepError {
+    Invalid(FatalError),
+    Interrupted(String),
+}
+
+#[dyn_async]
+impl Worker for Provisioner {
+    fn name(&self) -> &'static str {
+        "provisioning"
+    }
+
+    fn pause(&self) -> Duration {
+        RETRY_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        if !self.has_ended() {
+            let outcome = match Box::pin(self.apply()).await {
+                Ok(()) => Ok(()),
+                Err(StepError::Invalid(failure)) => Err(failure),
+                Err(StepError::Interrupted(why)) => {
+                    return Err(WorkerError::Failed(format!("it will be retried: {why}")));
+                }
+            };
+            self.progress.send_modify(|it| it.outcome = Some(outcome));
         }
-        if matches!(self.retry(|| provision::is_read_only(&self.admin)).await, Ok(true)) {
+        match self.mistakes.is_empty() {
+            true => Ok(()),
+            false => Err(WorkerError::Blocked(self.mistakes.join("; "))),
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.has_ended() && self.mistakes.is_empty()
+    }
+}
+
+impl Provisioner {
+    fn has_ended(&self) -> bool {
+        self.progress.borrow().outcome.is_some()
+    }
+
+    async fn apply(&mut self) -> Result<(), StepError> {
+        if std::mem::replace(&mut self.is_retry, true) {
+            self.level.catch_up_at_startup().await;
+        }
+        if self.progress.borrow().is_in_use.is_none() {
+            let is_in_use = provision::is_in_use(&self.admin).await;
+            let is_in_use = is_in_use.map_err(|error| StepError::Interrupted(error.to_string()))?;
+            self.progress.send_modify(|it| it.is_in_use = Some(is_in_use));
+        }
+        let reencrypted = provision::reencrypt_ledger(&self.admin).await;
+        reencrypted.map_err(|error| StepError::Interrupted(error.message().to_owned()))?;
+        if matches!(self.attempt(provision::is_read_only(&self.admin)).await?, Ok(true)) {
             tracing::info!("provisioning is skipped, because this site is read-only");
             return Ok(());
         }
-        if let Some((path, manifest)) = settings.file
-            && let Err(why) = self.apply_file(&path, manifest).await
+        if let Some((path, manifest)) = &self.remaining.file
+            && let Err(why) = self.apply_file(path, manifest).await?
         {
-            self.fail(FatalError::new(
-                format!("cannot apply the provisioning file {path}: {why}"),
-                "nothing in it was applied; correct the file and restart the node",
-            ))?;
+            let cause = format!("cannot apply the provisioning file {path}: {why}");
+            self.fail(cause, "nothing in it was applied; correct the file and restart the node")?;
         }
-        if let Some(buckets) = settings.buckets
-            && let Err(why) = self.create_buckets(buckets).await
+        self.remaining.file = None;
+        if let Some(buckets) = &self.remaining.buckets
+            && let Err(why) = self.create_buckets(buckets).await?
         {
-            self.fail(FatalError::new(
+            self.fail(
                 format!("invalid HOLDFAST_DEFAULT_BUCKETS: {why}"),
                 "none of its buckets was created; correct the variable and restart the node",
-            ))?;
+            )?;
         }
         Ok(())
     }
 
-    async fn apply_file(&self, path: &str, read: Result<Manifest, String>) -> Result<(), String> {
-        let manifest = read?;
-        let apply = || provision::apply_at_startup(&self.admin, &manifest, self.node.clone());
-        match self.retry(apply).await.map_err(|error| error.to_string())? {
-            ProvisionOutcome::Applied => tracing::info!("applied the provisioning file {path}"),
-            ProvisionOutcome::Unchanged => {
+    /// The inner error is the mistake in the file.
+    async fn apply_file(
+        &self,
+        path: &str,
+        read: &Result<Manifest, String>,
+    ) -> Result<Result<(), String>, StepError> {
+        let manifest = match read {
+            Ok(manifest) => manifest,
+            Err(why) => return Ok(Err(why.clone())),
+        };
+        let apply = provision::apply_at_startup(&self.admin, manifest, self.node.clone());
+        match self.attempt(apply).await? {
+            Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),
+            Ok(ProvisionOutcome::Unchanged) => {
                 tracing::info!(
                     "{path} was applied before; to apply it again, run `adminctl apply`"
                 );
             }
-            ProvisionOutcome::Stale => {
+            Ok(ProvisionOutcome::Stale) => {
                 tracing::warn!(
                     "{path} was applied before, and the cluster has a newer version; update the \
                      file, or go back to it with `adminctl apply`"
                 );
             }
+            Err(error) => return Ok(Err(error.to_string())),
         }
-        Ok(())
+        Ok(Ok(()))
     }
 
-    async fn create_buckets(&self, read: Result<Vec<BucketSpec>, String>) -> Result<(), String> {
-        let buckets = read?;
-        let created = self.retry(|| provision::create_missing(&self.admin, &buckets)).await;
-        created.map_err(|error| error.cause)
+    /// The inner error is the mistake in the list.
+    async fn create_buckets(
+        &self,
+        read: &Result<Vec<BucketSpec>, String>,
+    ) -> Result<Result<(), String>, StepError> {
+        let buckets = match read {
+            Ok(buckets) => buckets,
+            Err(why) => return Ok(Err(why.clone())),
+        };
+        let created = self.attempt(provision::create_missing(&self.admin, buckets)).await?;
+        Ok(created.map_err(|error| error.cause))
     }
 
-    /// Repeats a step until it succeeds or turns out to be invalid.
-    async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, LineError>
-    where
-        F: Future<Output = Result<T, ProvisionError>>,
-    {
-        loop {
-            // A new cluster refuses most settings until it has stored its level.
-            let has_level = self.level.engine.level() >= self.level.mark.get();
-            let why = match step().await {
-                Ok(outcome) => return Ok(outcome),
-                Err(ProvisionError::Invalid(error)) if has_level => return Err(error),
-                Err(ProvisionError::Invalid(error)) => error.to_string(),
-                Err(ProvisionError::Interrupted(error)) => error.message().to_owned(),
-            };
-            tracing::warn!("provisioning will be retried: {why}");
-            tokio::time::sleep(RETRY_EVERY).await;
-            self.level.catch_up_at_startup().await;
-        }
+    /// Separates a mistake, which is the inner error, from a failure that a retry may overcome.
+    async fn attempt<T>(
+        &self,
+        step: impl Future<Output = Result<T, ProvisionError>>,
+    ) -> Result<Result<T, LineError>, StepError> {
+        // A new cluster refuses most settings until it has stored its level.
+        let has_level = self.level.engine.level() >= self.level.mark.get();
+        let why = match step.await {
+            Ok(outcome) => return Ok(Ok(outcome)),
+            Err(ProvisionError::Invalid(error)) if has_level => return Ok(Err(error)),
+            Err(ProvisionError::Invalid(error)) => error.to_string(),
+            Err(ProvisionError::Interrupted(error)) => error.message().to_owned(),
+        };
+        Err(StepError::Interrupted(why))
     }
 
-    fn fail(&self, failure: FatalError) -> Result<(), FatalError> {
-        if !self.is_in_use {
-            return Err(failure);
+    fn fail(&mut self, cause: String, fix: &str) -> Result<(), StepError> {
+        let failure = FatalError::new(cause, fix);
+        if self.progress.borrow().is_in_use != Some(true) {
+            return Err(StepError::Invalid(failure));
         }
-        tracing::error!("{}", failure.line());
+        self.mistakes.push(failure.line());
         Ok(())
     }
 }

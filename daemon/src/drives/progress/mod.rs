@@ -20,6 +20,8 @@ use futures::future::join_all;
 use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::{DriveProgress, device::Disk, host::supervisor::NodeHandle};
 use holdfast_fabric::{ProgressWitness, RemoteNode};
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
+use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_proto::{v1, value};
 use holdfast_types::{DriveId, seam::Clock};
@@ -103,26 +105,19 @@ impl ProgressWatch {
         self.ledger.lock().retain(|drive| layout.slot_of(drive).is_some());
     }
 
-    /// Runs until it is dropped.
-    pub async fn run(self: Arc<Self>, peers: PeerList) {
-        let rounds = async {
-            loop {
-                for _ in 0..RESEND_ROUNDS {
-                    tokio::time::sleep(ROUND_PAUSE).await;
-                    self.publish(&peers.now()).await;
-                }
-                self.is_unsent.store(true, Ordering::Relaxed);
-            }
-        };
-        // A mark may arrive while its drive is being opened.
-        let openings = async {
-            while let Some(drives) = self.drives.get() {
-                let changed = drives.changed();
-                self.update(|_| ());
-                changed.await;
-            }
-        };
-        futures::future::join(rounds, openings).await;
+    /// Starts to publish the marks.
+    pub fn start(self: &Arc<Self>, workers: &Arc<WorkerRunner>, peers: PeerList) {
+        workers.start_after_pause(ProgressPublisher { watch: self.clone(), peers, rounds: 0 });
+    }
+
+    /// Checks each drive that is opened, because a mark may have arrived meanwhile. Never returns.
+    async fn check_openings(&self) {
+        while let Some(drives) = self.drives.get() {
+            let changed = drives.changed();
+            self.update(|_| ());
+            changed.await;
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Sends new marks to the peers, and saves all records on this node's drives.
@@ -186,6 +181,40 @@ impl ProgressWatch {
             drives.fail_now(drive, WENT_BACK);
         }
         result
+    }
+}
+
+struct ProgressPublisher {
+    watch: Arc<ProgressWatch>,
+    peers: PeerList,
+    rounds: u32,
+}
+
+#[dyn_async]
+impl Worker for ProgressPublisher {
+    fn name(&self) -> &'static str {
+        "drive-progress"
+    }
+
+    fn pause(&self) -> Duration {
+        ROUND_PAUSE
+    }
+
+    /// Never ends the pause.
+    async fn wait_for_trigger(&mut self) {
+        self.watch.check_openings().await;
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let peers = self.peers.now();
+        tokio::select! {
+            biased;
+            () = self.watch.check_openings() => {}
+            () = self.watch.publish(&peers) => {}
+        }
+        self.rounds = (self.rounds + 1) % RESEND_ROUNDS;
+        self.watch.is_unsent.fetch_or(self.rounds == 0, Ordering::Relaxed);
+        Ok(())
     }
 }
 

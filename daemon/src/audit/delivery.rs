@@ -1,0 +1,154 @@
+//! The worker that sends the queued records to one receiver.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::queue::AuditQueue;
+
+/// The first and the longest pause after a failure. Each is twice the one before.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Without requests, a round only shows that the worker runs.
+pub(super) const IDLE_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why documents were not delivered.
+#[derive(Debug)]
+pub(super) struct Undelivered {
+    pub(super) why: String,
+    /// They never will be: the receiver does not want them.
+    pub(super) is_final: bool,
+}
+
+/// A target of the audit log.
+#[dyn_async]
+pub(super) trait Receiver: Send {
+    /// The name of its worker.
+    fn worker_name(&self) -> &'static str;
+
+    /// Its name in this process's log.
+    fn place(&self) -> String;
+
+    /// Delivers all documents or, with an error, none.
+    async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered>;
+}
+
+/// Sends the queued records in order. A rejected batch is split, so that a size limit or one bad
+/// record costs no others. The log reports the rejected records once the receiver accepts any.
+pub(super) struct AuditDelivery {
+    queue: Arc<AuditQueue>,
+    receiver: Box<dyn Receiver>,
+    /// Taken from the queue and not delivered yet, the next one last.
+    batches: Vec<Vec<Bytes>>,
+    /// Whether the receiver has accepted a part of the last batch from the queue.
+    has_accepted: bool,
+    /// The number of rejected records that the log does not report yet, and the last reason.
+    rejected: Option<(u64, String)>,
+    /// Set while the receiver fails.
+    retry_after: Option<Duration>,
+    is_closed: bool,
+    _running: TaskTrackerToken,
+}
+
+impl AuditDelivery {
+    pub(super) fn new(
+        queue: Arc<AuditQueue>,
+        receiver: Box<dyn Receiver>,
+        running: TaskTrackerToken,
+    ) -> Self {
+        Self {
+            queue,
+            receiver,
+            batches: Vec::new(),
+            has_accepted: false,
+            rejected: None,
+            retry_after: None,
+            is_closed: false,
+            _running: running,
+        }
+    }
+
+    /// Returns the reason if the receiver fails, or has rejected all records since an earlier one.
+    async fn send_batches(&mut self) -> Result<(), String> {
+        while let Some(batch) = self.batches.last() {
+            let rejection = send(&mut *self.receiver, batch, &mut self.retry_after).await?;
+            let mut batch = self.batches.pop().expect("it was just sent");
+            match rejection {
+                None => self.has_accepted = true,
+                Some(_) if batch.len() > 1 => {
+                    let second = batch.split_off(batch.len() / 2);
+                    self.batches.extend([second, batch]);
+                }
+                Some(why) => {
+                    let earlier = self.rejected.take().map_or(0, |(count, _)| count);
+                    self.rejected = Some((earlier + 1, why));
+                }
+            }
+        }
+        let Some((count, why)) = &self.rejected else { return Ok(()) };
+        if !self.has_accepted {
+            return Err(why.clone());
+        }
+        // If the notice is rejected too, only the warning has the number.
+        send(&mut *self.receiver, &[self.queue.gap_notice(*count)], &mut self.retry_after).await?;
+        let place = self.receiver.place();
+        tracing::warn!("{place} accepts the audit log again; it rejected {count} entries: {why}");
+        self.rejected = None;
+        Ok(())
+    }
+}
+
+#[dyn_async]
+impl Worker for AuditDelivery {
+    fn name(&self) -> &'static str {
+        self.receiver.worker_name()
+    }
+
+    fn pause(&self) -> Duration {
+        self.retry_after.unwrap_or(IDLE_PAUSE)
+    }
+
+    async fn wait_for_trigger(&mut self) {
+        if self.retry_after.is_some() {
+            return std::future::pending().await;
+        }
+        if self.batches.is_empty() {
+            self.batches.extend(self.queue.take().await);
+            self.is_closed = self.batches.is_empty();
+            self.has_accepted = false;
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let outcome = self.send_batches().await;
+        outcome.map_err(|why| {
+            let place = self.receiver.place();
+            WorkerError::Failed(format!("cannot write the audit log to {place}: {why}"))
+        })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.is_closed
+    }
+}
+
+/// Returns the reason if the receiver rejects the batch for good, and fails if a retry may help.
+async fn send(
+    receiver: &mut dyn Receiver,
+    batch: &[Bytes],
+    retry_after: &mut Option<Duration>,
+) -> Result<Option<String>, String> {
+    let last_pause = retry_after.take();
+    match receiver.deliver(batch).await {
+        Ok(()) => Ok(None),
+        Err(Undelivered { why, is_final: true }) => Ok(Some(why)),
+        Err(Undelivered { why, .. }) => {
+            *retry_after = Some(last_pause.map_or(PAUSE_MIN, |pause| (2 * pause).min(PAUSE_MAX)));
+            Err(why)
+        }
+    }
+}
