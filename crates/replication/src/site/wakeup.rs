@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_types::view::NodeQuestion;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::local::LocalSite;
 
@@ -55,10 +55,10 @@ impl Worker for RepairWakeup {
         match self.trigger.take() {
             Some(WakeupTrigger::RulesChanged) => self.site.verifier.start_due_repairs().await?,
             Some(WakeupTrigger::RepairQueued) => {
-                let end = Instant::now() + MESSAGE_EVERY;
+                let pause = sleep(MESSAGE_EVERY);
                 let asking = (self.site.config.ask_nodes)(NodeQuestion::SendRepairs);
-                drop(timeout_at(end, asking).await);
-                sleep_until(end).await;
+                drop(timeout(MESSAGE_EVERY, asking).await);
+                pause.await;
             }
             None => {}
         }

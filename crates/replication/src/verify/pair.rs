@@ -1,6 +1,6 @@
 //! A bucket and its copy at one destination.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine::{ChangeFeed, ObjectStore, StoreError, settings::OBJECT_LOCK};
@@ -11,7 +11,7 @@ use holdfast_services::destinations::{DestinationKind, DestinationRegistry, Remo
 use holdfast_types::{VersionId, seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 
-use super::{ledger::CorruptDestinations, scope::DestinationScope};
+use super::scope::DestinationScope;
 use crate::{client::object_call, mirror_state::MirrorSource, send::Replicator};
 
 /// The arguments of a job: the destination's ID, and whether bodies are compared.
@@ -38,7 +38,8 @@ pub(super) struct ComparisonContext {
     pub(super) registry: Arc<DestinationRegistry>,
     pub(super) replicator: Arc<Replicator>,
     pub(super) day: Duration,
-    pub(super) corrupt: JsonDocument<CorruptDestinations>,
+    /// The ledger's `CorruptDestinations`.
+    pub(super) corrupt: JsonDocument<BTreeSet<String>>,
 }
 
 impl ComparisonContext {
