@@ -161,7 +161,11 @@ pub(crate) fn away(nodes: &[NodeSurvey]) -> Option<String> {
 fn unusable(node: &NodeSurvey) -> Option<FatalError> {
     let why = |surveyed: &SurveyedFolder| match &surveyed.found {
         FolderContents::Unusable(why) => Some(format!("cannot use drive {}: {why}", surveyed.path)),
-        FolderContents::Remains => Some(format!("cannot use drive {}: {REMAINS}", surveyed.path)),
+        FolderContents::Remains => Some(format!(
+            "cannot use drive {}: {REMAINS}; to keep its data, copy `manifest/identity` to \
+             `identity` there; a new cluster can only be formatted on empty drives",
+            surveyed.path
+        )),
         _ => None,
     };
     let all: Vec<_> = node.drives.iter().flatten().filter_map(why).collect();
