@@ -458,8 +458,8 @@ def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):
 
 
 @pytest.mark.long("CI restores a complete backup, and starts the newest copy first")
-@pytest.mark.parametrize("missing", [0, 1])
-def test_a_backup_restores_oldest_first_and_without_one_node(form, missing):
+@pytest.mark.parametrize(("missing", "other_hosts"), [(False, False), (True, False), (True, True)])
+def test_a_backup_restores_oldest_first_and_without_one_node(form, missing, other_hosts):
     nodes = form(4, 2)
     expected = nodes.put("small", 100) | nodes.put("large", 400_000)
     for node in nodes.all:
@@ -469,6 +469,8 @@ def test_a_backup_restores_oldest_first_and_without_one_node(form, missing):
     nodes.restore()
     if missing:
         shutil.rmtree(nodes.data(3))
+    if other_hosts:
+        nodes.ports = [free_port() for _ in nodes.all]
     for node in nodes.all:
         nodes.start(node)
     losses = nodes.accept("--restored")
@@ -476,3 +478,27 @@ def test_a_backup_restores_oldest_first_and_without_one_node(form, missing):
     if missing:
         del expected["after-2"]
     nodes.assert_contents({key: it for key, it in expected.items() if ("data", key) not in losses})
+
+
+@pytest.mark.long("it restarts each node")
+def test_copies_are_accepted_on_other_nodes_than_their_own(form):
+    nodes = form(4, 1)
+    expected = nodes.put("small", 100) | nodes.put("large", 400_000)
+    for node in nodes.all:
+        nodes.back_up(node)
+    nodes.stop()
+    for node in nodes.all:
+        shutil.rmtree(nodes.data(node))
+        (nodes.folder / f"backup{(node + 1) % 4}").rename(nodes.data(node))
+    nodes.start()
+
+    def planned():
+        plan = nodes.ask("drive", "accept", "--dry-run", "--restored")
+        return [drive for it in plan["sets"] for drive in it["drives"]]
+
+    until("the three older copies should be found", lambda: len(planned()) == 3, 60, planned)
+    assert nodes.accept("--restored") == {}
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+    nodes.assert_contents(expected)

@@ -1,9 +1,13 @@
 //! Lets a node change its address. Its drives show which of the layout's nodes it is.
 //!
-//! A node enters only its own address. The others learn it from the layout on its drives, which
-//! they read through the addresses in their volumes, or from the layout register.
+//! A node with drives enters its own address. The others learn it from the layout on its drives,
+//! which they read through the addresses in their volumes, or from the layout register. A node with
+//! empty disks has no layout, so the others enter its address.
 
-use holdfast_placement::{Layout, endpoint::authority_of};
+use std::collections::{BTreeMap, HashSet};
+
+use futures::future::join_all;
+use holdfast_placement::{Layout, PoolSpec, endpoint::authority_of};
 use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
 
 use crate::{
@@ -62,6 +66,59 @@ pub(crate) async fn enter_own(
     }
     tracing::info!("this node moved from {old} to {new}");
     Ok(LayoutDocument::of(layout.with_address(node, new)?))
+}
+
+/// The layout in which the volumes' unknown nodes replace those that the volumes no longer name.
+/// `None` unless all the new nodes have only empty disks, and none of the old ones responds.
+pub(crate) async fn enter_empty_nodes(
+    layout: &Layout,
+    volumes: &[PoolSpec],
+    peers: &Peers,
+) -> Option<Layout> {
+    let replacements = find_replacements(layout, volumes)?;
+    let inventory = |url: &str| {
+        let node = StartupNode::Peer(peers.reach(url));
+        async move { node.inventory().await.ok() }
+    };
+    let is_empty = |folder: &SurveyedFolder| folder.found == FolderContents::Blank;
+    let new = join_all(replacements.iter().map(|(_, url)| inventory(url))).await;
+    if !new.iter().all(|node| node.as_ref().is_some_and(|it| it.folders.iter().all(is_empty))) {
+        return None;
+    }
+    let old_url = |node: &NodeIndex| &layout.nodes[node.get()].url;
+    let old = join_all(replacements.iter().map(|(node, _)| inventory(old_url(node)))).await;
+    if old.iter().any(Option::is_some) {
+        return None;
+    }
+    replacements.iter().try_fold(layout.clone(), |layout, (node, url)| {
+        tracing::info!("{url} has empty disks, and replaces node {}", old_url(node));
+        layout.with_address(*node, url).ok()
+    })
+}
+
+/// Pairs the nodes that the volumes no longer name with the volumes' unknown hosts, in order.
+/// `None` unless the volumes differ from the layout only in these addresses.
+fn find_replacements<'a>(
+    layout: &Layout,
+    volumes: &'a [PoolSpec],
+) -> Option<Vec<(NodeIndex, &'a str)>> {
+    let endpoints = volumes.iter().flat_map(|pool| &pool.endpoints);
+    let hosts: Vec<&str> = endpoints.filter_map(|endpoint| endpoint.node.as_deref()).collect();
+    let mut seen = HashSet::new();
+    let distinct = hosts.iter().copied().filter(|url| seen.insert(*url));
+    let (known, unknown): (Vec<_>, Vec<_>) = distinct.partition(|url| layout.node(url).is_some());
+    let named: HashSet<_> = known.iter().filter_map(|url| layout.node(url)).collect();
+    let mut vacated = BTreeMap::<NodeIndex, usize>::new();
+    for set in layout.unretired_sets() {
+        // A new pool that is listed instead of an old one does not replace it.
+        set.drives.iter().find(|slot| named.contains(&slot.node))?;
+        for slot in set.drives.iter().filter(|slot| !named.contains(&slot.node)) {
+            *vacated.entry(slot.node).or_default() += 1;
+        }
+    }
+    let drive_counts = unknown.iter().map(|url| hosts.iter().filter(|it| *it == url).count());
+    let has_same_shape = !unknown.is_empty() && drive_counts.eq(vacated.values().copied());
+    has_same_shape.then(|| vacated.into_keys().zip(unknown).collect())
 }
 
 /// The node that this one was: the volumes no longer name it, and most of its drives are here.
@@ -124,5 +181,30 @@ mod tests {
         assert_eq!(moved(["m1", "m2"], 2), None, "half of its drives are not enough");
         assert_eq!(moved(["n1", "n2"], 4), None, "it has not moved");
         assert_eq!(moved(["n2", "m2"], 4), None, "its old address is still named");
+    }
+
+    #[test]
+    fn unknown_hosts_replace_only_unnamed_nodes_of_the_same_shape() {
+        let pools = |arguments: &str| {
+            let arguments: Vec<_> = arguments.split(' ').map(|it| format!("http://{it}")).collect();
+            parse_volumes(&arguments).expect("valid")
+        };
+        let planned = pools("n{1...4}/d{1...2} p{1...2}/d{1...2}");
+        let layout = Layout::plan(ClusterId(7), &planned, "", &SeededRandom::new(1)).expect("fits");
+        let replaced = |arguments: &str| {
+            let volumes = pools(arguments);
+            let found = find_replacements(&layout, &volumes).unwrap_or_default().into_iter();
+            Vec::from_iter(found.map(|(node, url)| format!("{node} {}", authority_of(url))))
+        };
+        assert_eq!(replaced("n{3...6}/d{1...2} p{1...2}/d{1...2}"), ["0 n5:9000", "1 n6:9000"]);
+        for unchanged in [
+            "n{1...4}/d{1...2} p{1...2}/d{1...2}",
+            "n{1...4}/d{1...2} p{1...2}/d{1...2} q{1...2}/d{1...2}",
+            "n{1...4}/d{1...2} q{1...2}/d{1...2}",
+            "n{2...5}/d{1...2} p{1...2}/d{1...2} q{1...2}/d{1...2}",
+            "n{2...5}/d{1...4} p{1...2}/d{1...2}",
+        ] {
+            assert!(replaced(unchanged).is_empty(), "{unchanged}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use super::{
     view::{has_moved, pools_to_retire},
 };
 use crate::{
-    cluster::{bootstrap::with_news, layout_discovery::StartupNode},
+    cluster::{addresses::enter_empty_nodes, bootstrap::with_news, layout_discovery::StartupNode},
     drives::layout_document::LayoutDocument,
 };
 
@@ -127,6 +127,10 @@ impl PoolUpkeep {
         let sets = self.manager.engine.membership.nodes_of_sets();
         if read.is_err() || self.manager.nodes.missing(&sets).is_some() {
             self.learn_from_peers().await;
+        }
+        let PoolManager { engine, nodes, volumes, .. } = &*self.manager;
+        if let Some(layout) = enter_empty_nodes(known, volumes, &nodes.peers).await {
+            engine.adopt_layout(&layout);
         }
         read?;
         // Nodes whose volumes do not have this node's new address find it in the register.

@@ -235,7 +235,8 @@ impl ObservedState<'_> {
             (false, _) if is_amnesic => SeatAction::Explain(format!(
                 "this is an outdated copy of drive {drive}, which was later opened at {before}; \
                  move that one here and run `adminctl drive online`, or run `adminctl drive \
-                 replace` to move these files aside and add a new drive"
+                 replace` to move these files aside and add a new drive; after a restore from a \
+                 backup, run `adminctl drive accept --restored`"
             )),
             (false, _)
                 if inventory.silent().any(|node| node == last) && !inventory.is_timed_out =>

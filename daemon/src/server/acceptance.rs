@@ -44,7 +44,7 @@ pub(crate) struct DriveAcceptance {
     turn: tokio::sync::Mutex<()>,
 }
 
-/// A member of the cluster that belongs on this node.
+/// A member of the cluster in one of this node's directories.
 struct OwnDrive {
     at: usize,
     seat: SeatReport,
@@ -109,8 +109,8 @@ impl DriveAcceptance {
         Ok(Vec::new())
     }
 
-    /// This node's drives, once none is being opened or closed. The copy of a drive that was last
-    /// opened on another node is not one of them (INV-MEMBER-4).
+    /// This node's drives, once none is being opened or closed. They include outdated copies of
+    /// other nodes' drives, which a plan names only if no other copy is found (INV-MEMBER-4).
     async fn own_drives(&self) -> Vec<OwnDrive> {
         let idle = async {
             while self.drives.seats().iter().any(|seat| seat.is_busy) {
@@ -122,8 +122,9 @@ impl DriveAcceptance {
         let layout = self.engine.membership.current_layout();
         let own = |(at, seat): (usize, SeatReport)| {
             let drive = seat.drive.filter(|_| !seat.is_busy)?;
-            self.incarnations.place_of(&layout, drive).filter(|(node, _)| *node == self.me)?;
-            Some(OwnDrive { at, seat, drive, set: layout.slot_of(drive)?.0.index.0 })
+            let (last_node, _) = self.incarnations.place_of(&layout, drive)?;
+            let own = OwnDrive { at, seat, drive, set: layout.slot_of(drive)?.0.index.0 };
+            (last_node == self.me || own.is_refused()).then_some(own)
         };
         self.drives.seats().into_iter().enumerate().filter_map(own).collect()
     }

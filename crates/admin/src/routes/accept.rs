@@ -117,7 +117,7 @@ async fn read_report(report: NodeReport) -> (String, Result<Vec<InspectedDrive>,
         while let Some(document) = documents.next().await {
             let drive: InspectedDrive =
                 serde_json::from_slice(&document?).map_err(|error| error.to_string())?;
-            match drives.last_mut().filter(|last| last.drive == drive.drive) {
+            match drives.last_mut().filter(|last| last.place == drive.place) {
                 Some(last) => last.changes.extend(drive.changes),
                 None => drives.push(drive),
             }

@@ -106,12 +106,14 @@ impl Planner<'_> {
             let node = set.drives.node_of(slot).name();
             survey.silent.extend(self.silent.get(node).map(|why| format!("{node} ({why})")));
             let member = set.drives.slot(slot).drive;
-            let found = self.found.iter().find(|it| it.drive == member);
-            survey.is_marked |= found.is_some_and(|it| it.is_marked);
-            match found {
+            let found = || self.found.iter().filter(|it| it.drive == member);
+            survey.is_marked |= found().any(|it| it.is_marked);
+            let copies: Vec<_> = found().filter(|it| !it.loss.is_empty()).collect();
+            match copies[..] {
                 _ if responding.contains_key(&slot) => {}
-                Some(drive) if drive.is_empty => survey.empty = survey.empty.with(slot as u8),
-                Some(drive) if !drive.loss.is_empty() => survey.refused.push(drive.clone()),
+                [only] => survey.refused.push(only.clone()),
+                [] if found().any(|it| it.is_empty) => survey.empty = survey.empty.with(slot as u8),
+                // Of several copies none is opened, because only one may ever serve (INV-MEMBER-4).
                 _ => survey.absent.push(set.drives.place(slot)),
             }
         }
