@@ -66,6 +66,30 @@ impl Scene {
         }
     }
 
+    /// Replaces a node's drive with a blank one, and returns its ID.
+    async fn replace(&self, node: usize) -> DriveId {
+        let lost = self.cluster.nodes[node].drives()[0];
+        let blank = DriveId(0xf5e5);
+        self.cluster.nodes[node].wipe(lost, blank);
+        self.engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
+        self.engine.membership.take_in(SetIndex(0), blank).await.unwrap();
+        blank
+    }
+
+    async fn rebuild(&self, drive: DriveId) {
+        self.engine.rebuilds.rebuild_drive(SetIndex(0), drive).await.unwrap();
+    }
+
+    /// Deletes and purges objects, and then puts the `stale` drives back to the time before.
+    async fn undo_deletes(&self, keys: &[&str], stale: &[usize]) {
+        let old = self.snapshot(stale).await;
+        for key in keys {
+            remove(&self.engine, "b", key).await.unwrap();
+        }
+        self.purge().await;
+        self.roll_back(old).await;
+    }
+
     fn holders(&self, key: &str) -> usize {
         let is_it = |it: &RegisterKey| it.space == Keyspace::Object && it.name == key;
         let holds = |node: &usize| self.drive(*node, |drive| drive.keys_held().iter().any(is_it));
@@ -404,21 +428,75 @@ async fn a_rebuild_does_not_copy_a_purged_delete() {
     for (key, size) in [("empty", 0), ("small", 1_000), ("kept", 1_000)] {
         scene.put(key, size).await;
     }
-    let old = scene.snapshot(&[0]).await;
-    for key in ["empty", "small"] {
-        remove(engine, "b", key).await.unwrap();
-    }
-    scene.purge().await;
-    scene.roll_back(old).await;
-    let lost = scene.cluster.nodes[3].drives()[0];
-    let blank = DriveId(0xf5e5);
-    scene.cluster.nodes[3].wipe(lost, blank);
-    engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
-    engine.membership.take_in(SetIndex(0), blank).await.unwrap();
-    engine.rebuilds.rebuild_drive(SetIndex(0), blank).await.unwrap();
+    scene.undo_deletes(&["empty", "small"], &[0]).await;
+    scene.rebuild(scene.replace(3).await).await;
     assert_eq!(["empty", "small", "kept"].map(|key| scene.holders(key)), [1, 1, 4]);
     scene.finished().await;
     for key in ["empty", "small"] {
         assert!(!exists(engine, "b", key).await, "{key}");
     }
+}
+
+/// INV-PURGE-3. The replaced drive was one of the R witnesses, or another witness is offline.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_copy_a_purged_delete_that_has_few_witnesses() {
+    for (nodes, stale, offline) in [(3, &[0][..], None), (4, &[0], Some(2)), (5, &[0, 1], None)] {
+        let scene = Scene::new(nodes).await;
+        for (key, size) in [("empty", 0), ("small", 1_000), ("kept", 1_000)] {
+            scene.put(key, size).await;
+        }
+        scene.undo_deletes(&["empty", "small"], stale).await;
+        let blank = scene.replace(nodes - 1).await;
+        let set_down =
+            |is_down| offline.map(|node: usize| down(&scene.cluster.nodes[node], is_down));
+        set_down(true);
+        scene.rebuild(blank).await;
+        set_down(false);
+        let holders = ["empty", "small", "kept"].map(|key| scene.holders(key));
+        assert_eq!(holders, [stale.len(), stale.len(), nodes]);
+        wait(30).await;
+        scene.compare().await;
+        scene.engine.workers.heal_now().await;
+        for key in ["empty", "small"] {
+            let is_quarantined = scene.engine.quarantine.rows().iter().any(|row| row.key == key);
+            assert_eq!(is_quarantined, offline.is_none(), "{nodes} {key}");
+            assert!(is_quarantined || !exists(&scene.engine, "b", key).await, "{nodes} {key}");
+            assert!(scene.holders(key) <= stale.len(), "{nodes} {key}");
+        }
+    }
+}
+
+/// INV-PURGE-3. The old drive has a repair record for the slot that is being rebuilt.
+#[tokio::test(start_paused = true)]
+async fn the_healer_does_not_copy_a_purged_delete_to_a_new_drive() {
+    let scene = Scene::new(3).await;
+    down(&scene.cluster.nodes[2], true);
+    scene.put("empty", 0).await;
+    let old = scene.snapshot(&[0]).await;
+    down(&scene.cluster.nodes[2], false);
+    wait(5).await;
+    remove(&scene.engine, "b", "empty").await.unwrap();
+    scene.purge().await;
+    scene.roll_back(old).await;
+    scene.replace(2).await;
+    scene.engine.workers.heal_now().await;
+    assert_eq!(scene.holders("empty"), 1);
+}
+
+/// INV-PURGE-3. The only witness has lost a live object, and has later purged another one. The new
+/// drive must not count as a second witness.
+#[tokio::test(start_paused = true)]
+async fn a_live_object_that_a_rebuild_left_out_is_not_erased() {
+    let scene = Scene::new(3).await;
+    let old = scene.snapshot(&[1]).await;
+    scene.put("k", 0).await;
+    scene.roll_back(old).await;
+    remove(&scene.engine, "b", "other").await.unwrap();
+    scene.purge().await;
+    scene.rebuild(scene.replace(2).await).await;
+    wait(30).await;
+    assert_eq!(scene.compare().await.removed, 0);
+    let rows = scene.engine.quarantine.rows();
+    scene.engine.quarantine.restore(&rows[0].register).await.unwrap();
+    assert!(scene.holders("k") == 3 && exists(&scene.engine, "b", "k").await);
 }

@@ -32,6 +32,9 @@ pub(super) struct ComparisonRecord {
     /// After a restore, the hybrid time of the set's highest purge floor. Later purges raise the
     /// floors, but do not explain why the older copies lack an entry. A complete pass clears it.
     pub(super) restored_floor: Option<u64>,
+    /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
+    /// its deletion. That such a drive lacks an entry up to that time proves nothing (INV-PURGE-3).
+    pub(super) left_out: BTreeMap<u8, u64>,
     /// By slot.
     pub(super) suspects: BTreeMap<u8, SuspectDrive>,
     pub(super) current: Option<PassRecord>,

@@ -48,8 +48,8 @@ pub(super) struct EntryCopies {
     pub(super) named: HolderMask,
     /// The drives that hold an older entry instead.
     pub(super) outdated: HolderMask,
-    /// The number of witnesses with known floors, if [`Self::evaluate`] had to count them.
-    pub(super) witnesses: u8,
+    /// The witnesses with known floors, if [`Self::evaluate`] had to find them.
+    pub(super) witnesses: HolderMask,
 }
 
 impl EntryCopies {
@@ -85,7 +85,7 @@ impl EntryCopies {
         let head = Candidate::new(version, entry.clone());
         let head = Candidate { flagged: true, verdict: Verdict::Settled, ..head };
         let none = HolderMask::default();
-        let mut copies = Self { head, seen: none, named: none, outdated: none, witnesses: 0 };
+        let mut copies = Self { head, seen: none, named: none, outdated: none, witnesses: none };
         for (shard, view) in views {
             copies.seen = copies.seen.with(*shard);
             let Some(register) = view.registers.get(&version) else { continue };
@@ -111,7 +111,7 @@ impl EntryCopies {
         if copies.fate(set.quorum(), |_| None) == EntryFate::Live {
             return Ok(Some((copies, EntryFate::Live)));
         }
-        let restored_floor = ComparisonRecord::read(set).await?.restored_floor;
+        let ComparisonRecord { restored_floor, left_out, .. } = ComparisonRecord::read(set).await?;
         let floors = purge_floors(set).await;
         // Read after the floors: a witness can then no longer be about to accept the entry.
         let Some(mut copies) = Self::read(register).await? else { return Ok(None) };
@@ -119,10 +119,24 @@ impl EntryCopies {
             return Ok(Some((copies, EntryFate::Live)));
         }
         let floor_of = |shard: u8| floors[register.route.slot_of(shard)];
-        let ballot = Some(copies.head.entry.ballot);
-        copies.witnesses = copies.blank().iter().filter(|it| floor_of(*it) >= ballot).count() as u8;
+        let ballot = copies.head.entry.ballot;
+        let witnesses = copies.blank().iter().filter(|shard| floor_of(*shard) >= Some(ballot));
+        copies.witnesses = witnesses.fold(HolderMask::default(), HolderMask::with);
+        let rebuilt = left_out.iter().filter(|(_, newest)| **newest >= ballot.time.0);
+        let rebuilt = rebuilt.map(|(slot, _)| register.route.shard_of(usize::from(*slot)));
+        copies.named = rebuilt.fold(copies.named, HolderMask::without);
         let fate = copies.fate(set.quorum(), floor_of);
         Ok(Some((copies, fate)))
+    }
+
+    /// Whether a drive that is being rebuilt must not get the entry. The drive that it replaces can
+    /// no longer be a witness, so fewer than R suffice if one of them is recorded as a holder and
+    /// few drives still have the entry. A drive that only missed the write is not such a witness.
+    pub(super) fn is_unfit_for_rebuild(&self, quorum: Quorum) -> bool {
+        let has_few_holders = self.head.holders.count() < quorum.read();
+        self.head.entry.kind != EntryKind::Tombstone
+            && (self.witnesses.count() >= quorum.read()
+                || (has_few_holders && !self.witnesses.intersection(self.named).is_empty()))
     }
 
     /// The drives that hold neither the entry nor an older one.
@@ -179,10 +193,10 @@ mod tests {
 
     use super::*;
 
-    /// The fate of an entry without a body. Each letter is a drive: `h` holds the entry, `w` is a
+    /// The copies of an entry without a body. Each letter is a drive: `h` holds the entry, `w` is a
     /// witness, `m` is a witness that never had it, `b` has a lower floor, `u` an unknown floor,
     /// `o` an older entry, and `-` is offline.
-    fn fate(drives: &str) -> EntryFate {
+    fn copies(drives: &str) -> EntryCopies {
         let mask = |letters: &str| {
             let found = (0..).zip(drives.chars()).filter(|(_, it)| letters.contains(*it));
             found.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard))
@@ -198,13 +212,18 @@ mod tests {
             parts: PartList::EMPTY,
         };
         let head = Candidate { holders: mask("h"), ..Candidate::new(VersionId::NULL, entry) };
-        let copies = EntryCopies {
+        EntryCopies {
             head,
             seen: mask("hwmbuo"),
             named: mask("hwbuo-"),
             outdated: mask("o"),
-            witnesses: 0,
-        };
+            witnesses: mask("wm"),
+        }
+    }
+
+    fn fate(drives: &str) -> EntryFate {
+        let copies = copies(drives);
+        let ballot = copies.head.entry.ballot;
         copies.fate(Quorum::of(drives.len() as u8), |shard| {
             match drives.as_bytes()[shard as usize] {
                 b'b' => Some(Ballot::ZERO),
@@ -212,6 +231,15 @@ mod tests {
                 _ => Some(ballot),
             }
         })
+    }
+
+    /// INV-PURGE-3. The last drive is being rebuilt. No drive went back in time in the first list.
+    #[test]
+    fn a_rebuild_copies_entries_that_the_other_drives_only_missed() {
+        let is_unfit = |it: &&str| copies(it).is_unfit_for_rebuild(Quorum::of(it.len() as u8));
+        assert!(!["h-", "hm-", "hb-", "hm--", "hhm-", "hhmm-", "hmm--"].iter().any(is_unfit));
+        assert!(!["hhw-", "hhhhhhhhhhhwwww-"].iter().any(is_unfit));
+        assert!(["hw-", "hw--", "hmm-", "hhwm-"].iter().all(is_unfit));
     }
 
     /// INV-PURGE-3.

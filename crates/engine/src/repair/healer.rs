@@ -197,7 +197,8 @@ impl EntryRepair<'_> {
             && let Some((copies, fate)) =
                 Box::pin(EntryCopies::evaluate(self.set, self.register)).await?
             && fate != EntryFate::Live
-            && refused.iter().any(|shard| copies.seen.has(*shard))
+            && (refused.iter().any(|shard| copies.seen.has(*shard))
+                || copies.is_unfit_for_rebuild(self.set.quorum()))
         {
             let message = "a version that only some drives have may have been deleted; run \
                            `adminctl heal start` to compare the drives";

@@ -14,11 +14,8 @@ use crate::{
     error::{StoreError, damaged},
     multipart::{UploadAt, UploadParts, record::UploadPhase},
     repair::{
-        census::Census,
-        compare::Compared,
-        copies::{EntryCopies, EntryFate},
-        healer::EntryRepair,
-        part_repair::PartRepair,
+        census::Census, compare::Compared, comparison_record::ComparisonRecord,
+        copies::EntryCopies, healer::EntryRepair, part_repair::PartRepair,
     },
 };
 
@@ -159,8 +156,8 @@ impl Rebuild {
         Ok(Repaired::Whole(bytes.max(1)))
     }
 
-    /// Whether a read quorum may have deleted and purged the entry, which then comes from a drive
-    /// that went back in time. The comparison removes or quarantines it (INV-PURGE-3).
+    /// Whether the entry may come from a drive that went back in time, while the others have
+    /// deleted and purged it. The comparison then removes or quarantines it (INV-PURGE-3).
     async fn may_be_purged(
         &self,
         register: &RegisterAt,
@@ -170,15 +167,27 @@ impl Rebuild {
         let quorum = self.set.quorum();
         let holders =
             compared.held.iter().filter(|(slot, held)| *slot != self.slot && !held.is_empty());
-        if holders.count() as u8 + quorum.read() >= quorum.n() {
+        let holders = holders.count() as u8;
+        if holders >= quorum.read() && holders + quorum.read() >= quorum.n() {
             return Ok(false);
         }
         let evaluated = Box::pin(EntryCopies::evaluate(&self.set, register)).await?;
-        Ok(evaluated.is_some_and(|(copies, fate)| {
-            fate != EntryFate::Live
-                && copies.witnesses >= quorum.read()
-                && copies.head.entry.operation == candidate.entry.operation
-        }))
+        let Some((copies, _)) = evaluated.filter(|(copies, _)| {
+            copies.head.entry.operation == candidate.entry.operation
+                && copies.is_unfit_for_rebuild(quorum)
+        }) else {
+            return Ok(false);
+        };
+        if copies.witnesses.intersection(copies.named).count() < quorum.read() {
+            // Otherwise this drive could become the witness that gets a live entry erased.
+            let time = candidate.entry.ballot.time.0;
+            let note = |record: &mut ComparisonRecord| {
+                let newest = record.left_out.entry(self.slot as u8).or_default();
+                *newest = time.max(*newest);
+            };
+            Box::pin(ComparisonRecord::update(&self.set, &note)).await?;
+        }
+        Ok(true)
     }
 
     /// Why the drive may not have taken an entry.
