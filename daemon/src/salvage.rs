@@ -4,6 +4,7 @@ use std::{
     cell::Cell,
     path::{Path, PathBuf},
     process::ExitCode,
+    rc::Rc,
     time::{Duration, Instant},
 };
 
@@ -60,9 +61,9 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
             customer_keys: args.sse_c_keys.as_deref().map_or(Ok(Vec::new()), read_customer_keys)?,
         },
     };
-    let progress = PrintedProgress { printed_at: Cell::new(Instant::now()) };
+    let progress = Rc::new(PrintedProgress { printed_at: Cell::new(Instant::now()) });
     let (totals, reports) =
-        salvage(&options, &progress).map_err(|error| FatalError::new(error.cause, error.fix))?;
+        salvage(&options, progress).map_err(|error| FatalError::new(error.cause, error.fix))?;
     let print = |text: String| OutputStream::Stdout.print(&text);
     print(format!("Salvaged {}", describe(&totals)));
     if totals.renamed > 0 {
@@ -84,16 +85,26 @@ struct PrintedProgress {
     printed_at: Cell<Instant>,
 }
 
+impl PrintedProgress {
+    fn note_if_due(&self, text: impl FnOnce() -> String) {
+        if self.printed_at.get().elapsed() >= PROGRESS_INTERVAL {
+            self.printed_at.set(Instant::now());
+            self.note(&text());
+        }
+    }
+}
+
 impl SalvageProgress for PrintedProgress {
     fn note(&self, text: &str) {
         OutputStream::Stderr.print(text);
     }
 
     fn advance(&self, totals: &SalvageTotals) {
-        if self.printed_at.get().elapsed() >= PROGRESS_INTERVAL {
-            self.printed_at.set(Instant::now());
-            self.note(&format!("so far: {}", describe(totals)));
-        }
+        self.note_if_due(|| format!("so far: {}", describe(totals)));
+    }
+
+    fn searching(&self, text: &str) {
+        self.note_if_due(|| text.to_owned());
     }
 }
 

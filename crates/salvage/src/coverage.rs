@@ -1,6 +1,6 @@
 //! Finds the key ranges in which objects may be missing without a trace (INV-SALVAGE-2).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io};
 
 use holdfast_types::{Keyspace, RegisterKey, SetIndex, codec::Reader};
 use serde_json::{Value, json};
@@ -11,16 +11,16 @@ use crate::{
     merge::{MergedRegisters, PrefixRange, RegisterCopies},
 };
 
-/// A line of the report for each part of `range` that fewer drives than a read quorum know.
+/// Passes `add` a line for each part of `range` that fewer drives than a read quorum know.
 pub(crate) fn unknown_ranges(
     drives: &SourceDrives,
     buckets: &BucketCatalog<'_>,
     range: &PrefixRange,
-) -> Vec<Value> {
-    let mut lines = Vec::new();
+    add: &mut dyn FnMut(Value) -> io::Result<()>,
+) -> io::Result<()> {
     if !drives.has_all_sets {
         let reason = "no drive has a readable layout, so whole erasure sets may be missing";
-        lines.push(json!({ "reason": reason }));
+        add(json!({ "reason": reason }))?;
     }
     let describe = |bound: &[u8]| {
         let key = RegisterKey::decode(&mut Reader::new(bound)).ok();
@@ -43,10 +43,10 @@ pub(crate) fn unknown_ranges(
                     quorum.n(),
                 ),
             };
-            lines.push(json!({ "reason": reason, "from": describe(start), "to": describe(end) }));
+            add(json!({ "reason": reason, "from": describe(start), "to": describe(end) }))?;
         }
     }
-    lines
+    Ok(())
 }
 
 /// The keys in unknown ranges for which a log confirms a write that no drive has any more.

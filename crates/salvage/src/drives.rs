@@ -4,9 +4,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    rc::Rc,
+    sync::Arc,
 };
 
-use holdfast_drive::{DriveProgress, device::Disk, offline::OfflineDrive};
+use holdfast_drive::{
+    DriveProgress,
+    device::Disk,
+    offline::{OfflineDrive, ScratchSpace},
+};
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_types::{ClusterId, DriveId, Keyspace, Lsn, Quorum, SetIndex, quorum::DRIVES_MAX};
 
@@ -19,6 +25,9 @@ const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8
 
 /// Reads how far the cluster's drives had written, according to the node's files on one drive.
 pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress)>;
+
+/// Shows how far the search of a damaged drive has come.
+pub(crate) type SearchNote = Rc<dyn Fn(&str)>;
 
 /// One drive directory.
 pub(crate) struct SourceDrive {
@@ -47,8 +56,17 @@ impl SourceDrive {
         self.outdated.is_none() && self.reader.knows(start, end, position)
     }
 
-    fn open(path: &Path) -> Result<Option<Self>, SalvageError> {
-        let reader = OfflineDrive::open(path).map_err(|error| {
+    fn open(
+        path: &Path,
+        scratch: &Arc<ScratchSpace>,
+        searching: &SearchNote,
+    ) -> Result<Option<Self>, SalvageError> {
+        let searching = searching.clone();
+        let name = path.display().to_string();
+        let on_search = Box::new(move |kind: &str, position: usize, count: usize| {
+            searching(&format!("searching {name}: {kind} {position} of {count}"));
+        });
+        let reader = OfflineDrive::open(path, scratch, on_search).map_err(|error| {
             let (cause, fix) = match error.kind() {
                 io::ErrorKind::ResourceBusy => ("a node is using it".into(), "stop the node first"),
                 io::ErrorKind::Unsupported => {
@@ -81,12 +99,14 @@ impl SourceDrives {
     pub fn open(
         paths: &[PathBuf],
         read_progress: ProgressReader,
+        scratch: &Arc<ScratchSpace>,
         note: &dyn Fn(&str),
+        searching: &SearchNote,
     ) -> Result<Self, SalvageError> {
         let mut all = Vec::new();
         for path in paths {
             note(&format!("reading the index of {}", path.display()));
-            match SourceDrive::open(path)? {
+            match SourceDrive::open(path, scratch, searching)? {
                 Some(drive) => all.push(drive),
                 None => note(&format!("{}: no files of a drive were found", path.display())),
             }
@@ -94,7 +114,7 @@ impl SourceDrives {
         let cluster = all.iter().find_map(SourceDrive::cluster);
         for path in paths.iter().flat_map(|path| aside_directories(path)) {
             // The operator cannot leave it out, and an outdated drive confirms nothing.
-            let opened = SourceDrive::open(&path)
+            let opened = SourceDrive::open(&path, scratch, searching)
                 .inspect_err(|error| note(&format!("{}; continuing without it", error.cause)));
             let Ok(Some(drive)) = opened else { continue };
             if drive.cluster().zip(cluster).is_some_and(|(own, given)| own != given) {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use holdfast_drive::offline::ScratchSpace;
 use holdfast_engine::{ObjectMeta, meta::Mode};
 use serde_json::{Value, json};
 
@@ -22,6 +23,8 @@ pub trait SalvageProgress {
     fn note(&self, text: &str);
     /// Called for each version and each block, so it should show only some of the calls.
     fn advance(&self, totals: &SalvageTotals);
+    /// Called for each file that is searched, so it should show only some of these lines.
+    fn searching(&self, text: &str);
 }
 
 /// What a salvage has found.
@@ -69,6 +72,7 @@ pub(crate) enum LineStatus {
 pub(crate) struct SalvageReport<'a> {
     objects: File,
     problems: File,
+    scratch: &'a ScratchSpace,
     pub totals: SalvageTotals,
     pub progress: &'a dyn SalvageProgress,
 }
@@ -78,6 +82,7 @@ impl<'a> SalvageReport<'a> {
     pub fn create(
         target: &TargetDirectory,
         buckets: &BucketCatalog<'_>,
+        scratch: &'a ScratchSpace,
         progress: &'a dyn SalvageProgress,
     ) -> io::Result<Self> {
         let mut file = target.create_report("buckets.jsonl")?;
@@ -92,6 +97,7 @@ impl<'a> SalvageReport<'a> {
         Ok(Self {
             objects: target.create_report("objects.jsonl")?,
             problems: target.create_report("problems.jsonl")?,
+            scratch,
             totals: SalvageTotals::default(),
             progress,
         })
@@ -100,6 +106,8 @@ impl<'a> SalvageReport<'a> {
     /// Adds a line, which is a JSON object. It is not buffered, so the files of an interrupted run
     /// are listed too.
     pub fn add(&mut self, status: LineStatus, mut line: Value) -> io::Result<()> {
+        // Without its temporary files, a salvage would call intact objects lost.
+        self.scratch.check()?;
         let totals = &mut self.totals;
         totals.files += u64::from(line["path"].is_string());
         let (name, counter) = match status {

@@ -1,15 +1,11 @@
 //! One pass over the selected keys, which writes each version and its line of the report.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::PathBuf,
-};
+use std::{collections::BTreeSet, io, iter::Peekable, path::PathBuf, rc::Rc};
 
 use holdfast_crypt::CryptError;
-use holdfast_drive::volume::extent::ExtentHeader;
+use holdfast_drive::{offline::ScratchSpace, volume::extent::ExtentHeader};
 use holdfast_engine::{ObjectMeta, offline::BodyDecryptor};
-use holdfast_types::{EntryKind, Keyspace, OperationId, RegisterKey, SetIndex};
+use holdfast_types::{EntryKind, Keyspace, RegisterKey, SetIndex};
 use serde_json::{Value, json};
 
 use crate::{
@@ -17,13 +13,13 @@ use crate::{
     buckets::BucketCatalog,
     choice::{Certainty, ChosenEntry},
     coverage::{keys_with_lost_writes, unknown_ranges},
-    drives::{ProgressReader, SourceDrives},
+    drives::{ProgressReader, SearchNote, SourceDrives},
     error::{ExtractError, SalvageError},
     keys::{KeyFinder, SalvageKeys},
     merge::{MergedRegisters, PrefixRange},
     names::{generated_path, plain_path},
     report::{LineStatus, SalvageProgress, SalvageReport, SalvageTotals, metadata_fields},
-    target::{OutputFile, TargetDirectory, check_outside},
+    target::{OutputFile, TargetDirectory, check_outside, scratch_space},
     versions::{SalvageVersion, SalvageVersions},
 };
 
@@ -49,32 +45,40 @@ pub struct SalvageOptions<'a> {
 /// When the arguments are wrong or the target cannot be written. Damage is not an error.
 pub fn salvage(
     options: &SalvageOptions<'_>,
-    progress: &dyn SalvageProgress,
+    progress: Rc<dyn SalvageProgress>,
 ) -> Result<(SalvageTotals, PathBuf), SalvageError> {
     check_outside(&options.to, &options.drives)?;
+    let scratch = &scratch_space(&options.to);
+    let note = |text: &str| progress.note(text);
+    let shared = progress.clone();
+    let searching: SearchNote = Rc::new(move |text| shared.searching(text));
     let drives =
-        &SourceDrives::open(&options.drives, options.read_progress, &|text| progress.note(text))?;
+        &SourceDrives::open(&options.drives, options.read_progress, scratch, &note, &searching)?;
     let buckets = &BucketCatalog::read(drives);
-    let range = selected_range(options, buckets)?;
     let keys = KeyFinder::new(drives, &options.keys)?;
+    scratch.check().map_err(|error| target_error(options, &error))?;
+    let range = selected_range(options, buckets)?;
     let write = || {
         let target = TargetDirectory::open(&options.to)?;
-        let report = SalvageReport::create(&target, buckets, progress)?;
-        let mut pass = SalvagePass { drives, buckets, keys, target, report };
+        let report = SalvageReport::create(&target, buckets, scratch, &*progress)?;
+        let mut pass = SalvagePass { drives, buckets, scratch, keys, target, report };
         pass.write_versions(&range)?;
         pass.examine_unknown_ranges(&range)?;
+        scratch.check()?;
         pass.target.sync()?;
         Ok((pass.report.totals, options.to.join(pass.target.run)))
     };
-    write().map_err(|error: io::Error| {
-        let fix = match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                "free some space and repeat the command, or select less with --bucket and --prefix"
-            }
-            _ => "correct that and repeat the command, or choose another directory",
-        };
-        SalvageError::new(format!("cannot write to {}: {error}", options.to.display()), fix)
-    })
+    write().map_err(|error| target_error(options, &error))
+}
+
+fn target_error(options: &SalvageOptions<'_>, error: &io::Error) -> SalvageError {
+    let fix = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "free some space and repeat the command, or select less with --bucket and --prefix"
+        }
+        _ => "correct that and repeat the command, or choose another directory",
+    };
+    SalvageError::new(format!("cannot write to {}: {error}", options.to.display()), fix)
 }
 
 fn selected_range(
@@ -94,6 +98,7 @@ fn selected_range(
 struct SalvagePass<'a> {
     drives: &'a SourceDrives,
     buckets: &'a BucketCatalog<'a>,
+    scratch: &'a ScratchSpace,
     keys: KeyFinder<'a>,
     target: TargetDirectory,
     report: SalvageReport<'a>,
@@ -109,13 +114,14 @@ impl SalvagePass<'_> {
             let bucket = self.buckets.name(key.bucket);
             let plain = plain_path(&bucket, &key.name);
             let next_key = versions.next_key();
+            let owns_path = version.is_current_object() && !self.is_directory(key, next_key);
+            self.scratch.check()?;
             if version.value.entry.kind != EntryKind::Tombstone {
                 if !self.buckets.named.contains_key(&key.bucket) && unnamed.insert(key.bucket) {
                     let reason = "the record with the bucket's name and settings is lost";
                     let line = json!({ "bucket": bucket, "reason": reason });
                     self.report.add(LineStatus::Unknown, line)?;
                 }
-                let owns_path = version.is_current_object() && !self.is_directory(key, next_key);
                 key_owns_path |= owns_path;
                 self.write_version(&version, plain.clone().filter(|_| owns_path))?;
             }
@@ -248,12 +254,13 @@ impl SalvagePass<'_> {
 
     /// Reports the ranges that too few drives know, and the traces of objects in them.
     fn examine_unknown_ranges(&mut self, range: &PrefixRange) -> io::Result<()> {
-        let lines = unknown_ranges(self.drives, self.buckets, range);
-        if lines.is_empty() {
+        let mut is_all_known = true;
+        unknown_ranges(self.drives, self.buckets, range, &mut |line| {
+            is_all_known = false;
+            self.report.add(LineStatus::Unknown, line)
+        })?;
+        if is_all_known {
             return Ok(());
-        }
-        for line in lines {
-            self.report.add(LineStatus::Unknown, line)?;
         }
         for key in keys_with_lost_writes(self.drives, range) {
             let line = json!({
@@ -269,16 +276,12 @@ impl SalvagePass<'_> {
     /// Writes the bodies in unknown ranges that only their extent headers still describe.
     fn write_orphans(&mut self, range: &PrefixRange) -> io::Result<()> {
         let drives = self.drives;
-        let mut orphans: BTreeMap<OperationId, (SetIndex, &ExtentHeader)> = BTreeMap::new();
+        let mut cursors = Vec::new();
         for drive in drives.all.iter().filter(|it| !drives.covers(it.set, &range.start, &range.end))
         {
-            if !drive.reader.damage().is_empty() {
-                self.report.progress.note(&format!("searching {}", drive.path.display()));
-            }
-            let headers = drive.reader.unindexed_extents();
-            orphans.extend(headers.map(|header| (header.operation, (drive.set, header))));
+            cursors.push((drive.set, drive.reader.unindexed_extents().peekable()));
         }
-        for (set, header) in orphans.into_values() {
+        while let Some((set, header)) = next_extent(&mut cursors) {
             let Ok(name) = header.key.placing_name() else { continue };
             let versions =
                 PrefixRange::new(RegisterKey::object(header.key.bucket, name.clone()).encode());
@@ -290,8 +293,9 @@ impl SalvagePass<'_> {
                     let mut named = register.entries().flat_map(|it| it.1.data_operations());
                     named.any(|operation| operation == header.operation)
                 });
+            self.scratch.check()?;
             if is_orphan {
-                self.write_orphan(set, header, &name)?;
+                self.write_orphan(set, &header, &name)?;
             }
         }
         Ok(())
@@ -342,4 +346,17 @@ impl SalvagePass<'_> {
         line["delete_marker"] = (version.value.entry.kind == EntryKind::DeleteMarker).into();
         line
     }
+}
+
+/// Takes the header of the lowest operation from all drives that have it, and returns one of them.
+fn next_extent(
+    cursors: &mut [(SetIndex, Peekable<impl Iterator<Item = ExtentHeader>>)],
+) -> Option<(SetIndex, ExtentHeader)> {
+    let heads = cursors.iter_mut().filter_map(|(_, headers)| Some(headers.peek()?.operation));
+    let lowest = heads.min_by_key(|operation| operation.to_bytes())?;
+    let mut taken = None;
+    for (set, headers) in cursors {
+        taken = headers.next_if(|it| it.operation == lowest).map(|it| (*set, it)).or(taken);
+    }
+    taken
 }

@@ -4,11 +4,13 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::MetadataExt,
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Component, Path, PathBuf},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use holdfast_drive::offline::ScratchSpace;
 use rustix::{
     fs::{AtFlags, FileType, FlockOperation, Mode, OFlags},
     io::Errno,
@@ -64,6 +66,21 @@ pub(crate) fn check_outside(target: &Path, drives: &[PathBuf]) -> Result<(), Sal
         Some(drive) => Err(refuse(format!("it contains drive {}", drive.display()))),
         None => Ok(()),
     }
+}
+
+/// Temporary files in the target. They lose their names at once, so no run leaves one behind.
+pub(crate) fn scratch_space(target: &Path) -> Arc<ScratchSpace> {
+    let target = target.to_owned();
+    ScratchSpace::new(move || {
+        fs::create_dir_all(&target)?;
+        let path = target.join(format!("{OWN_DIRECTORY}.{}", std::process::id()));
+        // A killed run with the same process ID may have left it.
+        _ = fs::remove_file(&path);
+        let file =
+            File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+        fs::remove_file(&path)?;
+        Ok(Box::new(file))
+    })
 }
 
 impl TargetDirectory {

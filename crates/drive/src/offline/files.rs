@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_types::{DriveId, codec::Reader};
+use holdfast_types::{
+    DriveId,
+    codec::{Reader, Writer},
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
@@ -28,10 +31,27 @@ pub(super) struct BatchLocation {
 }
 
 impl BatchLocation {
+    pub fn to_bytes(self) -> Vec<u8> {
+        let mut out = Writer::new();
+        out.raw(&self.header.encode().0);
+        out.varint(self.segment.into());
+        out.varint(self.offset);
+        out.into_bytes()
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut input = Reader::new(bytes);
+        let (header, chain) = BatchHeader::decode(input.raw(HEADER_BYTES).ok()?).ok()?;
+        Some(Self { header, chain, segment: input.narrow().ok()?, offset: input.varint().ok()? })
+    }
+
     /// Its records, each with the offset at which it ends. `None` if they are corrupt.
     pub fn records(&self, disk: &dyn Disk) -> Option<Vec<(Record, u64)>> {
         let start = self.offset + HEADER_BYTES as u64;
         let file = disk.open(&segment_path(self.segment), Access::Cached).ok()?;
+        if start + u64::from(self.header.length) > file.len().ok()? {
+            return None;
+        }
         let body = file.read_new(start, self.header.length as usize).ok()?;
         if xxh3_128(&body) != self.header.body {
             return None;

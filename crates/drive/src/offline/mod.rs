@@ -9,18 +9,26 @@
 //! | `registers` | the runs and the log as one ordered sequence |
 //! | `sorted_runs` | the runs and their corrupt ranges, with or without a manifest |
 //! | `tail` | the log after the runs, and its gaps |
+//! | `changes` | log records by key |
 //! | `shards` | reading a shard, and finding one by its extent headers |
 //! | `files` | searching segments and volumes for headers |
+//! | `lost` | the key ranges that damage hides |
+//! | `table`, `scratch` | sorted tables in temporary files, which keep the memory bounded |
 
+mod changes;
 mod files;
+mod lost;
 mod reader;
 mod registers;
+mod scratch;
 mod shards;
 mod sorted_runs;
+mod table;
 mod tail;
 
 pub use self::{
-    reader::OfflineDrive,
+    reader::{OfflineDrive, SearchListener},
     registers::{OfflineRegister, OfflineRegisters},
+    scratch::{ScratchSpace, UnnamedFile},
     shards::OfflineShard,
 };

@@ -2,7 +2,6 @@
 
 use std::{
     cell::{OnceCell, RefCell},
-    collections::BTreeMap,
     io,
     path::Path,
     sync::Arc,
@@ -13,11 +12,14 @@ use holdfast_drive_api::{RotRange, member::Standing};
 use holdfast_types::{BucketStamp, DriveId, Lsn, OperationId, ShardIndex};
 
 use super::{
+    changes::{ChangeCollector, LoggedChanges},
     files,
-    registers::{OfflineRegisters, add_lost},
-    shards::{FoundExtents, OfflineShard, search_volumes},
+    lost::add_lost,
+    registers::OfflineRegisters,
+    scratch::ScratchSpace,
+    shards::{FoundExtents, OfflineShard},
     sorted_runs::CheckedRuns,
-    tail::{LoggedChanges, OfflineTail},
+    tail::OfflineTail,
 };
 use crate::{
     device::{BLOCK, Disk, identity::Identity, real::read_only::ReadOnlyDisk},
@@ -35,6 +37,9 @@ use crate::{
     volume::{extent::ExtentHeader, volume_path},
 };
 
+/// Called before a search reads a file, with the kind of file, its position and their number.
+pub type SearchListener = Box<dyn Fn(&str, usize, usize)>;
+
 /// A stopped drive that is open for reading.
 pub struct OfflineDrive {
     /// Its ID, from any file that has it.
@@ -42,14 +47,17 @@ pub struct OfflineDrive {
     /// `None` if the identity file and its copy are lost.
     pub identity: Option<Identity>,
     disk: Arc<dyn Disk>,
+    scratch: Arc<ScratchSpace>,
+    on_search: SearchListener,
     has_manifest: bool,
     runs: Vec<Arc<Run>>,
     /// The first batch that the runs do not cover.
     tail_start: u64,
     tail: OfflineTail,
+    tail_changes: LoggedChanges,
     lost: RefCell<Vec<RotRange>>,
     old_log: OnceCell<LoggedChanges>,
-    extents: OnceCell<BTreeMap<OperationId, FoundExtents>>,
+    extents: OnceCell<FoundExtents>,
 }
 
 impl OfflineDrive {
@@ -58,7 +66,11 @@ impl OfflineDrive {
     /// # Errors
     /// [`io::ErrorKind::ResourceBusy`] if a node uses the drive, [`io::ErrorKind::Unsupported`] if
     /// a newer release wrote it, and any other kind if its files cannot be opened.
-    pub fn open(path: &Path) -> io::Result<Option<Self>> {
+    pub fn open(
+        path: &Path,
+        scratch: &Arc<ScratchSpace>,
+        on_search: SearchListener,
+    ) -> io::Result<Option<Self>> {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(path)?);
         let identity = Identity::load_either(&*disk)?;
         let id = identity.map(|identity| identity.drive);
@@ -66,11 +78,13 @@ impl OfflineDrive {
         let id = id.or(manifest.as_ref().map(|manifest| manifest.drive));
         let Some(id) = id.or_else(|| id_in_headers(&*disk)) else { return Ok(None) };
         let listed = manifest.as_ref().map(|manifest| manifest.runs.clone());
-        let checked = CheckedRuns::open(&disk, id, listed).map_err(io::Error::other)?;
-        let after_runs = LogPosition { batch: checked.newest.0 + 1, ..LogPosition::default() };
+        let checked = CheckedRuns::open(&disk, id, listed, scratch).map_err(io::Error::other)?;
+        let after_runs =
+            LogPosition { batch: checked.newest.0.saturating_add(1), ..LogPosition::default() };
         let start = manifest.as_ref().map_or(after_runs, |manifest| manifest.log);
         let has_manifest = manifest.is_some();
-        let tail = OfflineTail::read(&*disk, id, manifest, start);
+        let mut changes = ChangeCollector::new(scratch);
+        let tail = OfflineTail::read(&*disk, id, manifest, start, scratch, &mut changes);
         let mut lost: Vec<_> =
             tail.rot.all().iter().filter(|it| it.is_unfilled()).cloned().collect();
         for range in checked.corrupt {
@@ -80,10 +94,13 @@ impl OfflineDrive {
             id,
             identity,
             disk,
+            scratch: scratch.clone(),
+            on_search,
             has_manifest,
             runs: checked.runs,
             tail_start: start.batch,
             tail,
+            tail_changes: changes.finish(),
             lost: RefCell::new(lost),
             old_log: OnceCell::new(),
             extents: OnceCell::new(),
@@ -154,7 +171,7 @@ impl OfflineDrive {
     /// from the older log, which is then read once in full.
     #[must_use]
     pub fn registers(&self, start: &[u8], end: &[u8], search: bool) -> OfflineRegisters<'_> {
-        let logs = search.then(|| self.old_log()).into_iter().chain([&self.tail.changes]);
+        let logs = search.then(|| self.old_log()).into_iter().chain([&self.tail_changes]);
         OfflineRegisters::new((start, end), &self.runs, logs, &self.tail.rot, &self.lost)
     }
 
@@ -167,23 +184,22 @@ impl OfflineDrive {
             let value = run.get(&key, probe, ReadMode::Waits).ok()??.into_value()?;
             PlaceRecord::decode(&value).ok().map(|record| (record.shard, record.place))
         });
-        let logged = self.tail.changes.places.get(&operation).into_iter().flatten().rev();
-        self.shards_at(logged.cloned().chain(in_runs))
+        let logged = self.tail_changes.places(operation).rev();
+        self.shards_at(logged.chain(in_runs))
     }
 
     /// The places that damage hides from [`Self::shards`]. On a damaged drive, the first call
     /// reads the whole log and all volumes.
     #[must_use]
     pub fn search_shards(&self, operation: OperationId) -> Vec<OfflineShard> {
-        let logged = self.old_log().places.get(&operation).into_iter().flatten().cloned();
-        let by_header = self.extents().get(&operation).into_iter().flat_map(FoundExtents::places);
-        self.shards_at(logged.chain(by_header))
+        let logged = self.old_log().places(operation);
+        self.shards_at(logged.chain(self.extents().places(operation)))
     }
 
-    /// One header for each shard in the volumes whose records may be lost. Deleted shards are
-    /// among them.
-    pub fn unindexed_extents(&self) -> impl Iterator<Item = &ExtentHeader> {
-        self.extents().values().map(|found| &found.header)
+    /// One header for each shard in the volumes whose records may be lost, in the order of their
+    /// operations' bytes. Deleted shards are among them.
+    pub fn unindexed_extents(&self) -> impl Iterator<Item = ExtentHeader> {
+        self.extents().headers()
     }
 
     fn shards_at(&self, places: impl Iterator<Item = (ShardIndex, Place)>) -> Vec<OfflineShard> {
@@ -209,30 +225,39 @@ impl OfflineDrive {
         recounted.any(&is_wanted) || self.lost.borrow().iter().any(is_wanted)
     }
 
+    fn announced(&self, kind: &'static str, files: Vec<u32>) -> impl Iterator<Item = u32> {
+        let count = files.len();
+        (1..).zip(files).map(move |(position, file)| {
+            (self.on_search)(kind, position, count);
+            file
+        })
+    }
+
     fn old_log(&self) -> &LoggedChanges {
         self.old_log.get_or_init(|| {
-            let mut changes = LoggedChanges::default();
+            let mut changes = ChangeCollector::new(&self.scratch);
             if !self.has_lost(|_| true) {
-                return changes;
+                return changes.finish();
             }
-            let segments = files::segments(&*self.disk).into_iter();
+            let segments = self.announced("log segment", files::segments(&*self.disk));
             let batches = segments.flat_map(|it| files::batches(&*self.disk, self.id, it));
             for batch in batches.filter(|batch| batch.header.number < self.tail_start) {
                 for record in batch.records(&*self.disk).unwrap_or_default() {
                     changes.add(&batch, record, &|key| self.is_lost(key));
                 }
             }
-            changes
+            changes.finish()
         })
     }
 
-    fn extents(&self) -> &BTreeMap<OperationId, FoundExtents> {
+    fn extents(&self) -> &FoundExtents {
         self.extents.get_or_init(|| {
             let has_gap = self.last_unknown_batch().is_some();
             if !has_gap && !self.has_lost(|_| true) {
-                return BTreeMap::new();
+                return FoundExtents::none(&self.scratch);
             }
-            search_volumes(&*self.disk, &|header| {
+            let volumes = self.announced("volume", files::volumes(&*self.disk));
+            FoundExtents::search(&*self.disk, volumes, &self.scratch, &|header| {
                 header.drive == self.id
                     && (self.is_lost(&PlaceRecord::key(header.operation))
                         || self.is_lost(&header.key.encode())

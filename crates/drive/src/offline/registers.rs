@@ -1,18 +1,15 @@
 //! Merges a drive's runs and log records into one sequence of registers.
 
-use std::{
-    cell::RefCell,
-    collections::btree_map,
-    iter::Peekable,
-    ops::Bound::{Excluded, Included},
-    sync::Arc,
-};
+use std::{cell::RefCell, iter::Peekable, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
 use holdfast_types::{Lsn, OperationId};
 
-use super::tail::LoggedChanges;
+use super::{
+    changes::{LoggedChanges, RegisterChange},
+    lost::add_lost,
+};
 use crate::{
     log::record::Record,
     lsm::{
@@ -37,7 +34,7 @@ pub struct OfflineRegister {
 /// The registers of a range in key order.
 pub struct OfflineRegisters<'a> {
     runs: Vec<(RunCursor, Option<RunItem>)>,
-    logs: Vec<Peekable<btree_map::Range<'a, Bytes, Vec<(u64, Record)>>>>,
+    logs: Vec<Peekable<Box<dyn Iterator<Item = RegisterChange> + 'a>>>,
     recorded: &'a RotRanges,
     lost: &'a RefCell<Vec<RotRange>>,
 }
@@ -51,8 +48,10 @@ impl<'a> OfflineRegisters<'a> {
         recorded: &'a RotRanges,
         lost: &'a RefCell<Vec<RotRange>>,
     ) -> Self {
-        let bounds = (Included(start), Excluded(end));
-        let logs = logs.map(|log| log.registers.range::<[u8], _>(bounds).peekable()).collect();
+        let changes = |log: &'a LoggedChanges| -> Box<dyn Iterator<Item = _> + 'a> {
+            Box::new(log.registers(start, end))
+        };
+        let logs = logs.map(|log| changes(log).peekable()).collect();
         let open = |run: &Arc<Run>| {
             (RunCursor::new(run.clone(), start, Some(end), true, ReadMode::Waits), None)
         };
@@ -108,44 +107,35 @@ impl Iterator for OfflineRegisters<'_> {
 
     fn next(&mut self) -> Option<OfflineRegister> {
         let in_runs = self.runs.iter().filter_map(|(_, item)| Some(&item.as_ref()?.key));
-        let in_logs = self.logs.iter_mut().filter_map(|log| Some(log.peek()?.0));
+        let in_logs = self.logs.iter_mut().filter_map(|log| Some(&log.peek()?.register));
         let key = in_runs.chain(in_logs).min()?.clone();
         let (mut record, stored_at) = self.take_from_runs(&key);
         let mut position = stored_at;
-        let logs = self.logs.iter_mut().filter_map(|log| log.next_if(|next| *next.0 == key));
-        let changes: Vec<&(u64, Record)> = logs.flat_map(|(_, changes)| changes).collect();
-        let last_settled = match changes.last() {
-            Some((batch, Record::Settle { operation, .. })) if Lsn(*batch) > stored_at => {
-                Some(*operation)
-            }
-            _ => None,
-        };
-        for (batch, change) in changes {
-            if Lsn(*batch) <= stored_at || self.is_void(&key, Lsn(*batch)) {
+        let mut last_settled = None;
+        while let Some(RegisterChange { batch, record: change, .. }) =
+            self.logs.iter_mut().find_map(|log| log.next_if(|next| next.register == key))
+        {
+            last_settled = match change {
+                Record::Settle { operation, .. } if batch > stored_at => Some(operation),
+                _ => None,
+            };
+            if batch <= stored_at || self.is_void(&key, batch) {
                 continue;
             }
             match change {
                 Record::Accept { held, note, .. } => {
-                    position = Lsn(*batch);
-                    record.accept(held.clone(), *note)
+                    position = batch;
+                    record.accept(held, note)
                 }
                 Record::Settle { operation, holders, set_size, drop_below, .. } => {
-                    record.settle(*operation, *holders, *set_size, *drop_below)
+                    record.settle(operation, holders, set_size, drop_below)
                 }
-                Record::Purge { ballot, .. } => record.purge(*ballot),
+                Record::Purge { ballot, .. } => record.purge(ballot),
                 Record::Erase { .. } => record.purge(record.highest()),
                 _ => continue,
             };
         }
         Some(OfflineRegister { key, record, position, last_settled })
-    }
-}
-
-/// Adds a corrupt range, unless it is known or the drive has refilled it.
-pub(super) fn add_lost(lost: &mut Vec<RotRange>, recorded: &RotRanges, range: RotRange) {
-    let is_known = lost.iter().any(|known| range.is_within(known) && range.upto <= known.upto);
-    if !is_known && !recorded.voids_all(&range.start, range.behind().as_deref(), range.upto) {
-        lost.push(range);
     }
 }
 

@@ -2,11 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_types::{DriveId, OperationId, ShardIndex};
+use holdfast_types::{
+    DriveId, OperationId, ShardIndex,
+    codec::{Reader, Writer},
+};
+use itertools::Itertools;
 
-use super::files;
+use super::{
+    files,
+    scratch::ScratchSpace,
+    table::{SortedTable, TableSorter},
+};
 use crate::{
-    device::{Access, BLOCK_U64, Disk},
+    device::{Access, BLOCK, BLOCK_U64, Disk},
     log::segment::segment_path,
     value::{Extent, Place},
     volume::{extent::ExtentHeader, upload::EXTENT_BLOCKS_MAX, volume_path},
@@ -52,50 +60,86 @@ impl OfflineShard {
     }
 }
 
-/// The extents whose headers name one operation.
-pub(super) struct FoundExtents {
-    pub header: ExtentHeader,
-    /// By position in the shard. A shard that was moved has left several.
-    copies: BTreeMap<u32, Vec<Extent>>,
-}
+/// The extents that were found by their headers, by operation.
+pub(super) struct FoundExtents(SortedTable);
 
 impl FoundExtents {
-    /// The places at which the shard may be.
-    pub fn places(&self) -> impl Iterator<Item = (ShardIndex, Place)> {
-        (0..self.copies.values().map(Vec::len).max().unwrap_or(0)).map(|copy| {
-            let extents = self.copies.values().map(|all| all[copy.min(all.len() - 1)]).collect();
-            (self.header.shard, Place::Extents { len: self.header.geometry.shard_len(), extents })
-        })
+    pub fn none(scratch: &Arc<ScratchSpace>) -> Self {
+        Self(SortedTable::new(scratch))
+    }
+
+    /// Reads the volumes. A header has no length, so an extent is taken to end at the next one.
+    pub fn search(
+        disk: &dyn Disk,
+        volumes: impl Iterator<Item = u32>,
+        scratch: &Arc<ScratchSpace>,
+        wanted: &dyn Fn(&ExtentHeader) -> bool,
+    ) -> Self {
+        let mut found = TableSorter::new(scratch);
+        for volume in volumes {
+            let mut add = |previous: Option<(u32, ExtentHeader)>, end: u32| {
+                if let Some((block, header)) = previous.filter(|(_, header)| wanted(header)) {
+                    let blocks = (end - block).min(EXTENT_BLOCKS_MAX);
+                    let value = encode_extent(Extent { volume, block, blocks }, &header);
+                    found.add(header.operation.to_bytes().to_vec(), value);
+                }
+            };
+            let mut previous = None;
+            let mut end = 0;
+            files::visit_blocks(disk, &volume_path(volume), |offset, bytes| {
+                let block = (offset / BLOCK_U64) as u32;
+                end = block + 1;
+                if let Ok(header) = ExtentHeader::decode(bytes) {
+                    add(previous.replace((block, header)), block);
+                }
+            });
+            add(previous, end);
+        }
+        Self(found.finish())
+    }
+
+    /// One header of each operation, in the order of the operations' bytes.
+    pub fn headers(&self) -> impl Iterator<Item = ExtentHeader> {
+        let rows = self.0.rows_from(&[]).dedup_by(|one, other| one.0 == other.0);
+        rows.filter_map(|row| Some(decode_extent(&row.1)?.1))
+    }
+
+    /// The places at which an operation's shard may be. A shard that was moved has left several.
+    pub fn places(&self, operation: OperationId) -> Vec<(ShardIndex, Place)> {
+        let values = self.0.values(&operation.to_bytes());
+        let found: Vec<_> = values.iter().filter_map(|value| decode_extent(value)).collect();
+        let mut copies: BTreeMap<u32, Vec<Extent>> = BTreeMap::new();
+        for (extent, header) in &found {
+            copies.entry(header.ordinal).or_default().push(*extent);
+        }
+        let place = |copy: usize| {
+            let header = &found[0].1;
+            let extents = copies.values().map(|all| all[copy.min(all.len() - 1)]).collect();
+            (header.shard, Place::Extents { len: header.geometry.shard_len(), extents })
+        };
+        (0..copies.values().map(Vec::len).max().unwrap_or(0)).map(place).collect()
     }
 }
 
-/// Reads all volumes. A header has no length, so an extent is taken to end at the next one.
-pub(super) fn search_volumes(
-    disk: &dyn Disk,
-    wanted: &dyn Fn(&ExtentHeader) -> bool,
-) -> BTreeMap<OperationId, FoundExtents> {
-    let mut found = BTreeMap::new();
-    for volume in files::volumes(disk) {
-        let mut add = |previous: Option<(u32, ExtentHeader)>, end: u32| {
-            let Some((block, header)) = previous.filter(|(_, header)| wanted(header)) else {
-                return;
-            };
-            let extent = Extent { volume, block, blocks: (end - block).min(EXTENT_BLOCKS_MAX) };
-            let ordinal = header.ordinal;
-            let entry = found.entry(header.operation);
-            let extents = entry.or_insert(FoundExtents { header, copies: BTreeMap::new() });
-            extents.copies.entry(ordinal).or_default().push(extent);
-        };
-        let mut previous = None;
-        let mut end = 0;
-        files::visit_blocks(disk, &volume_path(volume), |offset, bytes| {
-            let block = (offset / BLOCK_U64) as u32;
-            end = block + 1;
-            if let Ok(header) = ExtentHeader::decode(bytes) {
-                add(previous.replace((block, header)), block);
-            }
-        });
-        add(previous, end);
+/// The extent's numbers, and its header without the trailing zeros.
+fn encode_extent(extent: Extent, header: &ExtentHeader) -> Vec<u8> {
+    let mut block = [0; BLOCK];
+    header.write_to(&mut block);
+    let mut out = Writer::new();
+    for number in [extent.volume, extent.block, extent.blocks] {
+        out.varint(number.into());
     }
-    found
+    let used_pieces = block.chunks(64).rposition(|piece| piece != [0; 64]).map_or(0, |at| at + 1);
+    out.blob(&block[..used_pieces * 64]);
+    out.into_bytes()
+}
+
+fn decode_extent(bytes: &[u8]) -> Option<(Extent, ExtentHeader)> {
+    let mut input = Reader::new(bytes);
+    let mut number = || input.narrow().ok();
+    let extent = Extent { volume: number()?, block: number()?, blocks: number()? };
+    let used = input.blob().ok()?;
+    let mut block = [0; BLOCK];
+    block.get_mut(..used.len())?.copy_from_slice(used);
+    Some((extent, ExtentHeader::decode(&block).ok()?))
 }

@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
-use holdfast_types::{Ballot, DriveId, Lsn};
+use holdfast_types::{
+    Ballot, DriveId, Lsn,
+    codec::{Reader, Writer},
+};
 
+use super::{lost::push_bounded, scratch::ScratchSpace, table::SortedTable};
 use crate::{
     device::{Access, Disk},
     lsm::runs::{
         BlockCache, RUNS_FOLDER, ReadMode, Run, RunCursor, RunEnv, RunError, RunId, RunMeta,
         RunSizes,
+        fences::{BlockAt, FenceIndex, FenceStore},
         format::{FOOTER_BYTES, Footer, RunSalt},
     },
 };
@@ -33,17 +38,21 @@ impl CheckedRuns {
         disk: &Arc<dyn Disk>,
         drive: DriveId,
         listed: Option<Vec<RunMeta>>,
+        scratch: &Arc<ScratchSpace>,
     ) -> Result<Self, RunError> {
         let cache = BlockCache::new(CACHE_BYTES);
         let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes: RunSizes::default() });
         let mut checked = Self::default();
         for meta in listed.unwrap_or_else(|| unlisted_runs(&**disk, drive)) {
-            let run = Arc::new(Run::open_paged(env.clone(), meta)?);
+            let spilled = Box::new(SpilledFences { table: SortedTable::new(scratch), end: 0 });
+            let run = Arc::new(Run::open_paged(env.clone(), meta, spilled)?);
             let mut cursor = RunCursor::new(run.clone(), &[], None, false, ReadMode::Waits);
             while let Some(next) = cursor.next_item().transpose() {
                 match next {
                     Ok(item) => checked.newest = checked.newest.max(item.lsn),
-                    Err(RunError::Rotten(range)) => checked.add_corrupt((&range).into()),
+                    Err(RunError::Rotten(range)) => {
+                        push_bounded(&mut checked.corrupt, (&range).into());
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -51,14 +60,56 @@ impl CheckedRuns {
         }
         Ok(checked)
     }
+}
 
-    fn add_corrupt(&mut self, range: RotRange) {
-        match self.corrupt.last_mut() {
-            Some(last) if last.end == range.start && last.upto == range.upto => {
-                last.end = range.end;
-            }
-            _ => self.corrupt.push(range),
-        }
+/// Fences that were rebuilt from a run's blocks: each key with its block's offset and length.
+struct SpilledFences {
+    table: SortedTable,
+    end: u64,
+}
+
+impl FenceStore for SpilledFences {
+    fn push(&mut self, len: u32, key: &[u8]) {
+        let mut out = Writer::new();
+        out.varint(self.end);
+        out.varint(len.into());
+        self.table.push(key, &out.into_bytes());
+        self.end += u64::from(len);
+    }
+
+    fn finish(self: Box<Self>) -> Box<dyn FenceIndex> {
+        Box::new(Self { table: self.table.finish(), end: self.end })
+    }
+}
+
+/// If the table fails, its blocks fail their checksums.
+impl FenceIndex for SpilledFences {
+    fn blocks(&self) -> usize {
+        self.table.len()
+    }
+
+    fn end(&self) -> u64 {
+        self.end
+    }
+
+    fn place(&self, block: usize) -> Option<BlockAt> {
+        let stored = self.table.row(block).and_then(|(_, value)| {
+            let mut input = Reader::new(&value);
+            Some(BlockAt { offset: input.varint().ok()?, len: input.narrow().ok()? })
+        });
+        (block < self.blocks()).then(|| stored.unwrap_or(BlockAt { offset: self.end, len: 1 }))
+    }
+
+    fn key(&self, block: usize) -> Option<Bytes> {
+        (block < self.blocks()).then(|| self.table.row(block).unwrap_or_default().0.into())
+    }
+
+    fn upto(&self, key: &[u8]) -> usize {
+        self.table.partition_point(|fence| fence <= key)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        0
     }
 }
 

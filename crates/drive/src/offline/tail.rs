@@ -1,80 +1,30 @@
 //! Reads the log after the runs. Unlike a replay, it continues after a gap.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
-use holdfast_types::{BucketStamp, DriveId, Lsn, OperationId, ShardIndex};
+use holdfast_types::{BucketStamp, DriveId, Lsn};
+use itertools::Itertools;
 
-use super::files::{self, BatchLocation};
+use super::{
+    changes::ChangeCollector,
+    files::{self, BatchLocation},
+    scratch::ScratchSpace,
+    table::{SortedTable, TableSorter},
+};
 use crate::{
     device::{Disk, salvage::tried},
-    log::{
-        batch::BatchHeader,
-        record::{NewShard, Record},
-    },
+    log::{batch::BatchHeader, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts, LogPosition},
         rot::RotRanges,
     },
-    value::{Place, PlaceRecord},
 };
-
-/// Log records by what they concern.
-#[derive(Default)]
-pub(super) struct LoggedChanges {
-    /// The records of each register with their batch numbers, in order and without shards.
-    pub registers: BTreeMap<Bytes, Vec<(u64, Record)>>,
-    /// Every place at which an operation's shard was stored.
-    pub places: BTreeMap<OperationId, Vec<(ShardIndex, Place)>>,
-}
-
-impl LoggedChanges {
-    /// Adds a record that ends at offset `end`, as far as it concerns a key that is `wanted`.
-    pub fn add(
-        &mut self,
-        batch: &BatchLocation,
-        (mut record, end): (Record, u64),
-        wanted: &dyn Fn(&[u8]) -> bool,
-    ) {
-        let stored = match &mut record {
-            Record::Accept { held, note, shard, .. } => {
-                Some((held.entry.operation, note.shard, shard))
-            }
-            Record::Move { operation, new, .. } => Some((*operation, ShardIndex(0), new)),
-            _ => None,
-        };
-        if let Some((operation, index, shard)) = stored {
-            let place = match std::mem::replace(shard, NewShard::None) {
-                NewShard::None => Place::None,
-                NewShard::At(place) => place,
-                NewShard::Inline(bytes) => {
-                    let len = bytes.len() as u32;
-                    Place::Inline { segment: batch.segment, offset: end - u64::from(len), len }
-                }
-            };
-            if !place.is_none() && wanted(&PlaceRecord::key(operation)) {
-                self.places.entry(operation).or_default().push((index, place));
-            }
-        }
-        if let Record::Accept { register, .. }
-        | Record::Settle { register, .. }
-        | Record::Purge { register, .. }
-        | Record::Erase { register } = &record
-            && wanted(register)
-        {
-            let records = self.registers.entry(register.clone()).or_default();
-            let at = records.partition_point(|(number, _)| *number <= batch.header.number);
-            records.reserve_exact(1);
-            records.insert(at, (batch.header.number, record));
-        }
-    }
-}
 
 /// The manifest's facts, brought up to date with the log.
 #[derive(Default)]
 pub(super) struct OfflineTail {
-    pub changes: LoggedChanges,
     pub facts: DurableFacts,
     pub membership: Bytes,
     pub buckets: Vec<BucketStamp>,
@@ -86,12 +36,14 @@ pub(super) struct OfflineTail {
 }
 
 impl OfflineTail {
-    /// Reads the log from `start` on.
+    /// Reads the log from `start` on, and adds its records to `changes`.
     pub fn read(
         disk: &dyn Disk,
         drive: DriveId,
         manifest: Option<Checkpoint>,
         start: LogPosition,
+        scratch: &Arc<ScratchSpace>,
+        changes: &mut ChangeCollector,
     ) -> Self {
         let mut tail = Self { end: start, ..Self::default() };
         if let Some(Checkpoint { facts, membership, buckets, rot, .. }) = manifest {
@@ -99,7 +51,10 @@ impl OfflineTail {
         }
         let segments = files::segments(disk);
         let mut is_last_corrupt = false;
-        for batch in batches_from(disk, drive, &segments, start).into_values() {
+        let batches = batches_from(disk, drive, &segments, start, scratch);
+        let batches = batches.rows_from(&[]).filter_map(|row| BatchLocation::from_bytes(&row.1));
+        // The next opening reuses the number of a torn batch.
+        for batch in batches.dedup_by(|one, other| one.header.number == other.header.number) {
             let BatchHeader { number, generation, .. } = batch.header;
             // A later opening went on without this batch.
             if generation < tail.facts.open_count {
@@ -109,11 +64,11 @@ impl OfflineTail {
             is_last_corrupt = records.is_none();
             let Some(records) = records else { continue };
             if number != tail.end.batch {
-                tail.last_missing = Some(number - 1);
+                tail.last_missing = Some(number.saturating_sub(1));
             }
             for record in records {
                 tail.apply_fact(number, &record.0);
-                tail.changes.add(&batch, record, &|_| true);
+                changes.add(&batch, record, &|_| true);
             }
             tail.facts.open_count = generation;
             tail.end = LogPosition {
@@ -155,13 +110,14 @@ impl OfflineTail {
     }
 }
 
-/// The batches from `start` on, by number.
+/// The batches from `start` on, by number and then from the newest opening down.
 fn batches_from(
     disk: &dyn Disk,
     drive: DriveId,
     segments: &[u32],
     start: LogPosition,
-) -> BTreeMap<u64, BatchLocation> {
+    scratch: &Arc<ScratchSpace>,
+) -> SortedTable {
     let first_number = |segment| {
         let (header, _) = BatchHeader::decode(&files::segment_block(disk, segment, 0)?).ok()?;
         (header.drive == drive).then_some(header.number)
@@ -169,22 +125,19 @@ fn batches_from(
     let candidates = segments.iter().filter(|segment| **segment >= start.first_segment());
     let firsts: Vec<_> = candidates.map(|segment| (*segment, first_number(*segment))).collect();
     let oldest = firsts.iter().filter_map(|it| it.1).filter(|first| *first < start.batch).max();
-    let mut found = BTreeMap::new();
+    let mut found = TableSorter::new(scratch);
     for (segment, first) in firsts {
         if first.is_some() && first < oldest && segment != start.segment {
             continue;
         }
         for batch in files::batches(disk, drive, segment) {
-            if batch.header.number >= start.batch {
-                // The next opening reuses the number of a torn batch.
-                let known = found.entry(batch.header.number).or_insert(batch);
-                if batch.header.generation > known.header.generation {
-                    *known = batch;
-                }
+            let BatchHeader { number, generation, .. } = batch.header;
+            if number >= start.batch {
+                found.add([number, !generation].map(u64::to_be_bytes).concat(), batch.to_bytes());
             }
         }
     }
-    found
+    found.finish()
 }
 
 /// Whether both places at which another batch could begin look as if none was written there.

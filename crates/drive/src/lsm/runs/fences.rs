@@ -82,6 +82,15 @@ pub(crate) trait FenceIndex: Send + Sync {
     fn memory_bytes(&self) -> usize;
 }
 
+/// Collects fences that are rebuilt from a run's blocks.
+pub(crate) trait FenceStore {
+    /// Adds the next block, which adjoins the last.
+    fn push(&mut self, len: u32, key: &[u8]);
+
+    /// The index of the added blocks.
+    fn finish(self: Box<Self>) -> Box<dyn FenceIndex>;
+}
+
 /// The fences of a run, in memory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FenceKeys {
@@ -284,6 +293,16 @@ impl FencesWriter {
         let mut end = Writer::with_capacity(last.len() + 4);
         end.blob(last);
         out(&end.into_bytes())
+    }
+}
+
+impl FenceStore for FencesWriter {
+    fn push(&mut self, len: u32, key: &[u8]) {
+        Self::push(self, len, key, Ballot::ZERO);
+    }
+
+    fn finish(self: Box<Self>) -> Box<dyn FenceIndex> {
+        Box::new(self.into_keys())
     }
 }
 

@@ -155,7 +155,7 @@ mod tests {
         device::{Access, Disk, sim::SimDisk},
         lsm::runs::{
             BlockCache, ReadMode, Run, RunContent, RunCursor, RunEnv, RunError, RunId, RunItem,
-            RunSizes, RunWriter, filter::Probe,
+            RunSizes, RunWriter, fences::FencesWriter, filter::Probe,
         },
     };
 
@@ -175,8 +175,11 @@ mod tests {
             writer.add(&RunItem { key, lsn: Lsn(1), content: RunContent::Removed }).unwrap();
         }
         let meta = writer.finish().unwrap().unwrap();
-        [Run::open(env.clone(), meta.clone()), Run::open_paged(env, meta)]
-            .map(|run| Arc::new(run.unwrap()))
+        [
+            Run::open(env.clone(), meta.clone()),
+            Run::open_paged(env, meta, Box::new(FencesWriter::default())),
+        ]
+        .map(|run| Arc::new(run.unwrap()))
     }
 
     #[test]

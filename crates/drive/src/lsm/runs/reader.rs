@@ -15,7 +15,7 @@ use crate::{
 
 use super::{
     ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
-    fences::{FenceIndex, FencesReader},
+    fences::{FenceIndex, FenceStore, FencesReader},
     filter::{Filter, Probe},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt},
     paged::PagedFences,
@@ -33,6 +33,8 @@ pub struct Run {
     pub(crate) env: Arc<RunEnv>,
     /// Rot that was met, each range once.
     rotten: Mutex<Vec<RottenRange>>,
+    /// Whether it keeps nothing in memory that grows with its length, not even `rotten`.
+    is_paged: bool,
 }
 
 pub(crate) struct RunFile {
@@ -56,21 +58,31 @@ impl Run {
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
     pub fn open(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
-        Self::open_with(env, meta, false)
+        Self::open_with(env, meta, None)
     }
 
-    /// As [`Self::open`], but intact fences and the filter stay in the file. Every lookup blocks.
-    pub(crate) fn open_paged(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
-        Self::open_with(env, meta, true)
+    /// As [`Self::open`], but intact fences and the filter stay in the file, and rebuilt fences go
+    /// to `store`. Every lookup blocks, and the caller keeps track of corrupt ranges.
+    pub(crate) fn open_paged(
+        env: Arc<RunEnv>,
+        meta: RunMeta,
+        store: Box<dyn FenceStore>,
+    ) -> Result<Self, RunError> {
+        Self::open_with(env, meta, Some(store))
     }
 
-    fn open_with(env: Arc<RunEnv>, meta: RunMeta, is_paged: bool) -> Result<Self, RunError> {
+    fn open_with(
+        env: Arc<RunEnv>,
+        meta: RunMeta,
+        store: Option<Box<dyn FenceStore>>,
+    ) -> Result<Self, RunError> {
+        let is_paged = store.is_some();
         let seal = RunSalt { drive: env.drive, run: meta.id };
-        let body = match open_body(&env, seal, &meta, is_paged) {
+        let body = match open_body(&env, seal, &meta, store) {
             Err(error) if error.means_rot() => None,
             other => other?,
         };
-        let run = Self { meta, seal, body, env, rotten: Mutex::default() };
+        let run = Self { meta, seal, body, env, rotten: Mutex::default(), is_paged };
         if !run.is_readable() {
             run.note(run.whole_range());
         }
@@ -126,7 +138,7 @@ impl Run {
 
     fn note(&self, met: RottenRange) -> RottenRange {
         let mut rotten = self.rotten.lock();
-        if !rotten.contains(&met) {
+        if !self.is_paged && !rotten.contains(&met) {
             rotten.push(met.clone());
         }
         met
@@ -270,10 +282,10 @@ fn open_body(
     env: &RunEnv,
     seal: RunSalt,
     meta: &RunMeta,
-    is_paged: bool,
+    store: Option<Box<dyn FenceStore>>,
 ) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
-    match read_frame(env, &file, seal, meta, is_paged) {
+    match read_frame(env, &file, seal, meta, store.is_some()) {
         Err(error) if error.means_rot() => {}
         Ok(None) => {}
         other => return other,
@@ -283,11 +295,11 @@ fn open_body(
         run = meta.id.0,
         "the footer or the fences of a sorted run are corrupt; rebuilding them from its blocks"
     );
-    let frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes)?;
+    let frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes, store)?;
     let has_corrupt_frame = AtomicBool::new(true);
     Ok(frame.map(|(fences, filter)| RunFile {
         file,
-        fences: Box::new(fences),
+        fences,
         filter: filter.map(RunFilter::Resident),
         spare: None,
         has_corrupt_frame,

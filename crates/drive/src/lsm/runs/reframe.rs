@@ -4,13 +4,13 @@
 //! block therefore ends after the first item that is followed by the checksum of the bytes so far.
 
 use bytes::Bytes;
-use holdfast_types::{Ballot, codec::CodecError};
+use holdfast_types::codec::CodecError;
 
 use crate::device::{DiskError, DiskFile};
 
 use super::{
     RunMeta,
-    fences::{FenceKeys, FencesWriter, fence_key},
+    fences::{FenceIndex, FenceStore, FencesWriter, fence_key},
     filter::{Filter, FilterBuilder},
     format::{BLOCK_BYTES_MAX, BlockItems, CHECKSUM_BYTES, RunPart, RunSalt},
 };
@@ -19,35 +19,43 @@ use super::{
 /// all become one last block that fails its checksum. There is no filter in that case, because it
 /// would call the keys of that block absent (INV-RUN-1).
 ///
+/// With a `store`, the fences go there instead of into memory, and no filter is built.
+///
 /// Returns `None` if not even the first block is intact.
 pub(super) fn rebuild_frame(
     file: &dyn DiskFile,
     salt: RunSalt,
     meta: &RunMeta,
     io_bytes: usize,
-) -> Result<Option<(FenceKeys, Option<Filter>)>, DiskError> {
+    store: Option<Box<dyn FenceStore>>,
+) -> Result<Option<(Box<dyn FenceIndex>, Option<Filter>)>, DiskError> {
     let end = file.len()?.min(meta.bytes);
     let mut blocks = BlockScanner { file, salt, io_bytes, offset: 0, end, window: Bytes::new() };
-    let mut fences = FencesWriter::default();
-    let mut filter = FilterBuilder::for_keys(meta.items.min(end));
+    let mut filter = store.is_none().then(|| FilterBuilder::for_keys(meta.items.min(end)));
+    let mut fences = store.unwrap_or_else(|| Box::new(FencesWriter::default()));
+    let mut number = 0;
     let mut previous: Option<Bytes> = None;
-    while let Some(FoundBlock { len, keys }) = blocks.read_block(fences.blocks())? {
+    while let Some(FoundBlock { len, keys }) = blocks.read_block(number)? {
         let fence = match &previous {
             None => keys[0].to_vec(),
             Some(previous) if *previous < keys[0] => fence_key(previous, &keys[0]),
             Some(_) => return Ok(None),
         };
-        fences.push(len as u32, &fence, Ballot::ZERO);
-        keys.iter().for_each(|key| filter.add(key));
+        fences.push(len as u32, &fence);
+        number += 1;
+        if let Some(filter) = &mut filter {
+            keys.iter().for_each(|key| filter.add(key));
+        }
         previous = keys.last().cloned();
         if previous.as_ref() >= Some(&meta.last) {
-            return Ok(Some((fences.into_keys(), Filter::from_bytes(filter.into_bytes()))));
+            let filter = filter.and_then(|filter| Filter::from_bytes(filter.into_bytes()));
+            return Ok(Some((fences.finish(), filter)));
         }
     }
     let Some(previous) = previous else { return Ok(None) };
     // A block without room for a checksum never passes verification.
-    fences.push(1, &[&previous[..], &[0]].concat(), Ballot::ZERO);
-    Ok(Some((fences.into_keys(), None)))
+    fences.push(1, &[&previous[..], &[0]].concat());
+    Ok(Some((fences.finish(), None)))
 }
 
 /// A block that passed its checksum. It has at least one key.

@@ -1,0 +1,115 @@
+//! Log records by the key that they concern.
+//!
+//! ```text
+//! register key | batch number u64  ->  the record, without its shard
+//! key of a shard's location        ->  a place at which the shard was stored
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_types::{
+    Lsn, OperationId, ShardIndex,
+    codec::{Reader, Writer},
+};
+
+use super::{
+    files::BatchLocation,
+    scratch::ScratchSpace,
+    table::{SortedTable, TableSorter},
+};
+use crate::{
+    log::record::{NewShard, Record},
+    value::{Place, PlaceRecord},
+};
+
+/// Takes the records of a log, in any order of batches.
+pub(super) struct ChangeCollector(TableSorter);
+
+/// The collected records.
+pub(super) struct LoggedChanges(SortedTable);
+
+/// One record of a register.
+pub(super) struct RegisterChange {
+    pub register: Bytes,
+    pub batch: Lsn,
+    pub record: Record,
+}
+
+impl ChangeCollector {
+    pub fn new(scratch: &Arc<ScratchSpace>) -> Self {
+        Self(TableSorter::new(scratch))
+    }
+
+    /// Adds a record that ends at offset `end`, as far as it concerns a key that is `wanted`.
+    pub fn add(
+        &mut self,
+        batch: &BatchLocation,
+        (mut record, end): (Record, u64),
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) {
+        let stored = match &mut record {
+            Record::Accept { held, note, shard, .. } => {
+                Some((held.entry.operation, note.shard, shard))
+            }
+            Record::Move { operation, new, .. } => Some((*operation, ShardIndex(0), new)),
+            _ => None,
+        };
+        if let Some((operation, index, shard)) = stored {
+            let place = match std::mem::replace(shard, NewShard::None) {
+                NewShard::None => Place::None,
+                NewShard::At(place) => place,
+                NewShard::Inline(bytes) => {
+                    let len = bytes.len() as u32;
+                    Place::Inline { segment: batch.segment, offset: end - u64::from(len), len }
+                }
+            };
+            let key = PlaceRecord::key(operation);
+            if !place.is_none() && wanted(&key) {
+                let location = PlaceRecord { shard: index, place, ..PlaceRecord::default() };
+                self.0.add(key.to_vec(), location.encode());
+            }
+        }
+        if let Record::Accept { register, .. }
+        | Record::Settle { register, .. }
+        | Record::Purge { register, .. }
+        | Record::Erase { register } = &record
+            && wanted(register)
+        {
+            let mut out = Writer::new();
+            record.encode_head(&mut out);
+            let key = [&register[..], &batch.header.number.to_be_bytes()].concat();
+            self.0.add(key, out.into_bytes());
+        }
+    }
+
+    pub fn finish(self) -> LoggedChanges {
+        LoggedChanges(self.0.finish())
+    }
+}
+
+impl LoggedChanges {
+    /// The records of the registers from `start` to `end`, by register and then oldest first.
+    pub fn registers<'a>(
+        &'a self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = RegisterChange> + use<'a> {
+        let end = end.to_vec();
+        self.0.rows_from(start).take_while(move |row| row.0 < end).filter_map(|(key, value)| {
+            let (register, batch) = key.split_last_chunk()?;
+            let (record, _) = Record::decode(&mut Reader::new(&value), value.len() as u64).ok()?;
+            let batch = Lsn(u64::from_be_bytes(*batch));
+            Some(RegisterChange { register: Bytes::copy_from_slice(register), batch, record })
+        })
+    }
+
+    /// Every place at which an operation's shard was stored, in the order of collection.
+    pub fn places(
+        &self,
+        operation: OperationId,
+    ) -> impl DoubleEndedIterator<Item = (ShardIndex, Place)> {
+        let values = self.0.values(&PlaceRecord::key(operation)).into_iter();
+        values.filter_map(|value| PlaceRecord::decode(&value).ok()).map(|it| (it.shard, it.place))
+    }
+}
