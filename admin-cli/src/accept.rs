@@ -34,9 +34,13 @@ This cannot be undone. If these drives are your only copy, first copy them or ru
 `holdfastd salvage`, which can still read some of what is given up here.";
 
 const RANGE_CONSEQUENCES: &str = "\
-The only drive of a set keeps the keys of a corrupt range that are provably current. It gives up
-those that the corrupt blocks may have held, with their older values, and all older keys of the
-range if a whole file is lost. A drive of a larger set gives up all its keys in the range.";
+A drive keeps the keys of a corrupt range that are provably current. It gives up those that the
+corrupt blocks may have held, with their older values, and all older keys of the range if a whole
+file is lost. Below cluster level 5, a drive of a larger set gives up all its keys in the range.";
+
+const UNNAMED: &str = "\
+More keys of the corrupt ranges may be lost than are listed. A key cannot be named if the drives
+have no readable trace of it.";
 
 const FINISHED: &str = "\
 The drives are accepted. Their shards are now verified and healed: follow that with
@@ -115,7 +119,13 @@ pub(crate) async fn run(
     print(json, &report, || match report.losses.len() {
         _ if confirmed.is_empty() => describe_plan(&plan),
         count => {
-            format!("Records compared: {}. Listed above: {count}.\n{FINISHED}", report.compared)
+            let summary = format!("Records compared: {}. Listed above: {count}.", report.compared);
+            let unnamed = report.plans.iter().any(has_ranges).then_some(UNNAMED);
+            [Some(&summary[..]), unnamed, Some(FINISHED)]
+                .into_iter()
+                .flatten()
+                .collect::<Vec<_>>()
+                .join("\n")
         }
     })
 }
@@ -152,10 +162,21 @@ impl AcceptRun {
         }
         let epochs = finish_all(plan.sets.iter().map(|set| self.reconcile_records(set))).await?;
         finish_all(plan.sets.iter().map(|set| self.reconcile(set, "objects"))).await?;
+        if has_ranges(plan) {
+            self.record_lost_keys(plan).await?;
+        }
         for (set, epoch) in plan.sets.iter().zip(epochs).filter(|(set, _)| !set.ranges.is_empty()) {
             self.step(set, "close-ranges", &[("epoch", &epoch.to_string())]).await?;
         }
         self.post(&[("step", "buckets")]).await
+    }
+
+    /// Prints the keys that were given up with the ranges, while the drives can still name them.
+    /// The confirmed plan lacks those of a range that was found just before it.
+    async fn record_lost_keys(&self, confirmed: &AcceptPlan) -> Result<(), ClientError> {
+        let mut sets = self.plan(false).await?.sets;
+        sets.retain(|set| confirmed.sets.iter().any(|it| it.set == set.set));
+        sets.into_iter().flat_map(|set| set.changes).try_for_each(|loss| self.record(loss))
     }
 
     /// Raises the set's epoch first, and returns the new one.
@@ -226,6 +247,10 @@ async fn finish_all<T>(
     stream::iter(sets).buffered(SETS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 
+fn has_ranges(plan: &AcceptPlan) -> bool {
+    plan.sets.iter().any(|set| !set.ranges.is_empty())
+}
+
 /// The sets, drives, ranges and records that the operator confirms with a plan.
 fn subjects(plan: &AcceptPlan) -> BTreeSet<(u16, String)> {
     let mut subjects = BTreeSet::new();
@@ -255,8 +280,8 @@ fn describe_plan(plan: &AcceptPlan) -> String {
     let rebuilt = |place| format!("Drive {place} is left alone, because its set can rebuild it.");
     lines.extend(plan.rebuilt.iter().map(rebuilt));
     lines.extend(plan.obstacles.iter().cloned());
-    if plan.sets.iter().any(|set| !set.ranges.is_empty()) {
-        lines.push(RANGE_CONSEQUENCES.to_owned());
+    if has_ranges(plan) {
+        lines.extend([RANGE_CONSEQUENCES, UNNAMED].map(str::to_owned));
     }
     if !plan.sets.is_empty() {
         lines.push(CONSEQUENCES.to_owned());

@@ -383,9 +383,10 @@ def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives,
     assert_command_is_named(nodes)
     assert "may be lost with a key range" in nodes.admin("drive", "accept", "--dry-run").stdout
 
-    nodes.accept()
+    losses = nodes.accept()
 
     left = keys_of(nodes.s3())
+    assert {key for _, key in losses} == set(keys) - set(left)
     assert set(keys[:10] + keys[30:]) <= set(left)
     assert drives > 1 or keys[20] not in left
     expected = {key: (b"new" if key in keys[10:40] else b"old") * 3000 for key in left}
@@ -427,15 +428,39 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_and_survive_its_acceptan
     saved = {path.name: path.read_bytes() for path in target.glob("data/*")}
     assert [key for key, body in intact.items() if saved.get(key) != body] == []
     nodes.start()
-    nodes.accept()
+    losses = nodes.accept()
     nodes.assert_contents(intact)
-    assert "provably current" in plan
+    assert losses == {("data", key): "lost" for key in ["intact-3", *(f"damaged-{n}" for n in range(8))]}
+    assert "provably current" in plan and "lost: data/damaged-0" in plan and "cannot be named" in plan
     until("space should return", lambda: "blocks are freed" in nodes.running[0].output())
     nodes.s3().create_bucket(Bucket="again")
     nodes.assert_contents(nodes.put("new", 300_000, "again"), "again")
     nodes.stop(how=signal.SIGKILL)
     nodes.start()
     nodes.wait_healthy()
+    nodes.assert_contents(intact)
+
+
+@pytest.mark.long("CI accepts a range on three of four drives")
+def test_intact_objects_survive_a_range_that_every_drive_has_lost(form):
+    nodes = form(1, 4)
+    intact = {}
+    for number in range(20):
+        intact |= nodes.put(f"intact-{number}", 300_000 if number % 2 else 20_000)
+    nodes.wait_healed()
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+    # The next run has one block, which spans all older objects and most shard locations.
+    for key in ("a", "b", "c", "y", "z"):
+        nodes.put(key, 20_000, Metadata={"note": "marker"})
+    nodes.wait_healed()
+    nodes.stop()
+    for drive in nodes.drives:
+        damage_first(nodes.data(0).glob(f"{drive}/runs/*.run"), b"marker")
+    nodes.start()
+    assert_command_is_named(nodes)
+    nodes.accept()
     nodes.assert_contents(intact)
 
 

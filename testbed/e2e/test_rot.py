@@ -203,7 +203,7 @@ def test_rot_of_places_heals(cluster):
 
     until("ranges of rot should be healed", all_healed, details=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
     for node in (2, 3):
-        assert "pending items that were lost to corruption are recovered" in cluster.log(node)
+        assert "shard locations are lost to corruption" in cluster.log(node)
         assert "space usage was recomputed" in cluster.log(node)
 
     def healers():

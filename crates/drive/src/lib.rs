@@ -21,7 +21,7 @@
 //! | `maintenance` | what a drive does by itself, one component a job |
 //! | [`drive`] | [`Drive`], the state machine of one drive, without threads |
 //! | [`offline`] | reading a stopped drive, even a damaged one, without changing it |
-//! | [`acceptance`] | what a closed drive would lose if an operator accepted it |
+//! | [`acceptance`] | what a drive would lose if an operator accepted it |
 //! | [`host`] | actors that own drives, who opens and replaces them, and `LocalNode`, the carrier of this process |
 
 pub mod acceptance;

@@ -1,10 +1,15 @@
 //! The part of `adminctl drive accept` that a node carries out on its own drives.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::{
-    acceptance::{is_marked, lost_tail, set_marked},
+    acceptance::{is_marked, lost_keys, lost_tail, set_marked},
+    device::Disk,
     host::supervisor::{NodeHandle, SeatReport, Trouble},
 };
 use holdfast_engine::Engine;
@@ -27,6 +32,9 @@ use crate::{
 const BUSY_WAIT: Duration = Duration::from_secs(20);
 const BUSY_POLL: Duration = Duration::from_millis(50);
 
+/// How long a node searches for the names of the keys that its drives give up.
+const SEARCH_TIME: Duration = Duration::from_secs(60);
+
 /// Changes in one report, which must fit into one message between nodes.
 const CHANGES_PER_REPORT: usize = 32;
 
@@ -47,6 +55,8 @@ pub(crate) struct DriveAcceptance {
 /// A member of the cluster in one of this node's directories.
 struct OwnDrive {
     at: usize,
+    /// Whether its set has no other drive.
+    is_only_drive: bool,
     seat: SeatReport,
     drive: DriveId,
     set: u16,
@@ -123,7 +133,9 @@ impl DriveAcceptance {
         let own = |(at, seat): (usize, SeatReport)| {
             let drive = seat.drive.filter(|_| !seat.is_busy)?;
             let (last_node, _) = self.incarnations.place_of(&layout, drive)?;
-            let own = OwnDrive { at, seat, drive, set: layout.slot_of(drive)?.0.index.0 };
+            let (set, _) = layout.slot_of(drive)?;
+            let is_only_drive = set.drives.len() == 1;
+            let own = OwnDrive { at, is_only_drive, seat, drive, set: set.index.0 };
             (last_node == self.me || own.is_refused()).then_some(own)
         };
         self.drives.seats().into_iter().enumerate().filter_map(own).collect()
@@ -134,6 +146,7 @@ impl DriveAcceptance {
         let folders = self.folders.clone();
         let marked = self.marked.clone();
         let inspect = move || {
+            let deadline = Instant::now() + SEARCH_TIME;
             let mut reports = Vec::new();
             for drive in own {
                 let mut report = drive.inspect(&folders, &node)?;
@@ -141,7 +154,12 @@ impl DriveAcceptance {
                     // The marked drive may have been replaced.
                     marked.lock().remove(&drive.seat.path);
                 }
-                let changes = std::mem::take(&mut report.changes);
+                let mut changes = std::mem::take(&mut report.changes);
+                if drive.is_only_drive && drive.seat.serves {
+                    let disk = folders.storage().open(&drive.seat.path);
+                    let disk = disk.map_err(|error| error.to_string())?;
+                    changes = list_lost_keys(&disk, drive.drive, deadline);
+                }
                 reports.push(report.clone());
                 for chunk in changes.chunks(CHANGES_PER_REPORT) {
                     reports.push(InspectedDrive { changes: chunk.to_vec(), ..report.clone() });
@@ -187,6 +205,22 @@ impl DriveAcceptance {
         let closed = refused.iter().map(|it| &seats[it.at]).find(|seat| !seat.serves);
         closed.map_or(Ok(()), |seat| Err(format!("{}: {}", seat.path, seat.reason)))
     }
+}
+
+/// The keys that the only drive of a set gives up with its corrupt ranges. Blocks.
+fn list_lost_keys(disk: &Arc<dyn Disk>, drive: DriveId, deadline: Instant) -> Vec<LossView> {
+    let found = lost_keys(disk, drive, &|| Instant::now() > deadline);
+    let registers = found.registers.iter().filter_map(|it| RegisterKey::decode_register(it).ok());
+    let rest = found.is_cut_short.then(|| LossView {
+        bucket: String::new(),
+        key: "possibly more keys, because the search for their names ended early".to_owned(),
+        version: String::new(),
+        outcome: LossKind::Lost,
+    });
+    registers
+        .map(|(key, version)| LossView::of(&key, version, LossKind::Lost))
+        .chain(rest)
+        .collect()
 }
 
 impl OwnDrive {

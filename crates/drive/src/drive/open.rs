@@ -192,8 +192,8 @@ fn recover(
     let replayed = replay(files, identity.drive, start, |item| apply(&mut table, &*disk, item))?;
     let sizes = (options.volumes, options.open_files_max);
     let volumes = VolumeSet::open(disk.clone(), sizes, syncs.clone())?;
-    let kept = options.is_only_drive.then(|| saved.store.runs.set());
-    rot_met::disown(&mut table, &volumes, kept.as_deref()).map_err(|e| runs_fault(&*disk, &e))?;
+    rot_met::disown(&mut table, &volumes, &saved.store.runs.set())
+        .map_err(|e| runs_fault(&*disk, &e))?;
     if table.layers.is_rotten() {
         // Replay has taken corrupt registers for empty ones.
         table.bucket_usage.reset();

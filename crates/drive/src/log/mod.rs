@@ -23,6 +23,7 @@
 //! | [`segment`] | the files: names, creation |
 //! | [`inventory`] | which of them were written, what lives in them, which are free |
 //! | [`window`] | the shards in a part of one |
+//! | `old_records` | the records that a segment still has |
 //! | `tail` | the batches behind a gap |
 //! | `files` | segments that are read, and who reads them |
 //! | [`writer`] | [`writer::LogWriter`], pending batches, and [`writer::BatchJob`] |
@@ -32,6 +33,7 @@ pub mod batch;
 pub mod commits;
 pub(crate) mod files;
 pub mod inventory;
+pub(crate) mod old_records;
 pub mod record;
 pub(crate) mod replay;
 pub(crate) mod segment;

@@ -11,6 +11,8 @@
 //!   --a manifest says so--> the ranges leave the record (`lsm::retirement`)
 //! ```
 //!
+//! A drive that keeps its intact locations (INV-FILL-3) needs `Recount` only for pending items.
+//!
 //! Where a walk is stands in memory alone: a restart begins it again, and what was counted before is void.
 
 use std::sync::Arc;
@@ -120,10 +122,12 @@ impl Recount {
     ) -> Result<Option<usize>, Rejection> {
         let rot = core.table.layers.rot();
         let places = || rot.of_data().filter(|it| it.is_hidden() && !it.is_of_registers());
-        if core.options.is_only_drive && places().next().is_some() {
+        if core.keeps_intact_keys() && places().next().is_some() {
             // A recount would void the intact locations too (INV-FILL-3).
             let Some(opened) = core.saved.opened(places()) else { return Ok(None) };
             core.record(&Record::Filled(opened), true)?;
+            tracing::info!(drive = %core.id(), "some shard locations are lost to corruption; \
+                 the others are kept, and the affected shards are handed to the healer");
             erasing.again(core);
             return Ok(Some(0));
         }
@@ -155,9 +159,8 @@ impl Recount {
             ShardNeed::Needed => return Ok(None),
             ShardNeed::Unneeded => {}
         }
-        // Replay may have left too many references in the locations that an only drive keeps.
-        let needs_census =
-            core.options.is_only_drive || filled.iter().any(RotRange::is_of_registers);
+        // Void registers, replay over corrupt blocks and unlocated shards leave too many references.
+        let needs_census = core.table.layers.rot().of_data().any(|range| !range.is_unfilled());
         if needs_census && !core.table.is_named_right {
             // What may come back finds its shards here, and is who keeps them until then.
             let rot = core.table.layers.rot().all().iter();

@@ -15,6 +15,10 @@ use crate::{
 /// Registers that are checked at once.
 const PAGE: usize = 256;
 
+/// The references of an unlocated shard until the census counts them. The true number is lost, and
+/// one that is too low would free the healed shard while an entry still needs it.
+const UNCOUNTED: u64 = 1 << 40;
+
 /// Passes over all registers, until one finds no such entry.
 #[derive(Default)]
 pub(crate) struct UnlocatedShards {
@@ -87,6 +91,7 @@ impl UnlocatedShards {
         for (register, record) in registers {
             for operation in unlocated(core, record)? {
                 self.lacking = Some(register.clone());
+                keep_until_census(core, operation)?;
                 unmarked.extend(record.claims_shard(operation).then_some((register, operation)));
             }
         }
@@ -122,6 +127,15 @@ fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, R
     Ok(found)
 }
 
+fn keep_until_census(core: &mut Core, operation: OperationId) -> Result<(), Rejection> {
+    // Otherwise `Recount` has counted the references.
+    if core.keeps_intact_keys() && core.table.place(operation)?.0.references < UNCOUNTED / 2 {
+        core.record(&Record::References { operation, count: UNCOUNTED }, false)?;
+        core.table.is_named_right = false;
+    }
+    Ok(())
+}
+
 /// Hands an entry to the healer, which restores its shard or quarantines it.
 fn mark_missing(
     core: &mut Core,
@@ -129,9 +143,6 @@ fn mark_missing(
     operation: OperationId,
 ) -> Result<(), Rejection> {
     core.forget_open(register, operation)?;
-    if core.table.place(operation)?.0.references == 0 {
-        core.record(&Record::References { operation, count: 1 }, false)?;
-    }
     let lost = Record::Lost { register: register.clone(), operation, place: Place::None };
     core.record(&lost, true).map(|_| ())
 }

@@ -137,7 +137,7 @@ impl DriveMembership {
         }
         let known = core.table.highest.max(core.table.facts.floor);
         let floor = core.promises.highest().max(known);
-        basis.add(match core.options.is_only_drive {
+        basis.add(match core.keeps_intact_keys() {
             true => open_with_intact_keys(core, issue.epoch, floor)?,
             false => core.record(&Record::Fill { epoch: issue.epoch, floor }, true)?.batch,
         });

@@ -17,7 +17,7 @@
 //! turns deletes into free space. The device's free bytes are a second old at most, and segments
 //! created since are subtracted.
 
-use holdfast_types::{Entry, EntryKind, ErrorClass, Keyspace, limits};
+use holdfast_types::{ClusterLevel, Entry, EntryKind, ErrorClass, Keyspace, limits};
 
 use crate::{device::BLOCK_U64, volume::VolumeLimits};
 
@@ -151,7 +151,20 @@ impl Core {
             let message = "too many writes are waiting for the log or for a sorted run";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
+        if self.is_opening_range() {
+            let message = "a corrupt key range is being reopened; retry";
+            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
+        }
         Ok(())
+    }
+
+    /// Whether a rollback would lose a write. The previous release ignores the log record that
+    /// opens a range with its intact keys, so writes wait until a manifest has the open range.
+    fn is_opening_range(&self) -> bool {
+        let mut hidden = self.saved.last.rot.of_data().filter(|range| range.is_hidden());
+        self.options.is_only_drive
+            && self.level < ClusterLevel::INTEGRITY
+            && hidden.any(|range| !self.table.layers.rot().hides(&range.start))
     }
 
     /// Tells the threads that move bytes what they may have.

@@ -25,7 +25,7 @@ use super::core::Core;
 pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
     let range = RotRange::from(met);
     let rot = core.table.layers.rot();
-    if rot.knows(&range) || !rot.has_room() {
+    if rot.knows(&range) || !rot.has_room_for(&range) {
         return None;
     }
     tracing::error!(
@@ -39,12 +39,10 @@ pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
 /// blocks had a new owner later in the log. Were the old claim kept, moving or dropping it would give
 /// away blocks that are in use (INV-VOL-1). The same goes for claims in a volume that was given back since:
 /// nothing was left in it (INV-VOL-3), but what said so is hidden.
-///
-/// `kept_runs` are the runs of a drive that keeps the intact locations of corrupt ranges.
 pub(crate) fn disown(
     table: &mut Table,
     volumes: &VolumeSet,
-    kept_runs: Option<&RunSet>,
+    runs: &RunSet,
 ) -> Result<(), BaseError> {
     if table.layers.is_rotten() {
         let held = table.usage.recorded.volumes().map(|(volume, _)| volume);
@@ -73,7 +71,7 @@ pub(crate) fn disown(
         for (key, value) in &page.items {
             check(key, value);
         }
-        if let (Some(gap), Some(runs)) = (&page.gap, kept_runs) {
+        if let Some(gap) = &page.gap {
             visit_intact(table, runs, gap, &mut check)?;
         }
         match page.next {

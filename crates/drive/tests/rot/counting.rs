@@ -10,7 +10,7 @@ use super::{places::rot_block, *};
 /// thousand registers and a rotten block of places; ticks until these are known again.
 #[test]
 fn a_count_does_not_wait_for_ticks() {
-    let mut rig = Rig::with(patient());
+    let mut rig = Rig::with(at_level_4(patient()));
     (1..=500).for_each(|n| rig.put(&object(n, 100)));
     for n in 10_000..70_000 {
         let done = Box::new(|answer: DriveResult| drop(answer.unwrap()));

@@ -10,7 +10,7 @@ use holdfast_drive_api::{
 use holdfast_register::{KeyExtent, KeyView, Refusal};
 use holdfast_types::{Ballot, EntryKind, ErrorClass, Geometry, SetEpoch, SetIndex, VersionId};
 
-use super::{EPOCH, Object, Rig, accept, object, patient, places::indexed, scope};
+use super::{EPOCH, Object, Rig, accept, at_level_4, object, patient, places::indexed, scope};
 
 /// Objects of a test: some ten blocks of registers.
 const OBJECTS: u64 = 1500;
@@ -156,9 +156,13 @@ fn holds(view: &KeyView, object: &Object) -> bool {
 /// Method: three layers of 1,500 objects, the middle one rots; every second key is brought back.
 #[test]
 fn a_range_is_opened_filled_and_leaves_the_record() {
-    for options in [patient(), indexed()] {
-        let mut rig = Rig::layered(options);
-        let (silent, border) = silent(&mut rig);
+    for (options, keeps) in
+        [(patient(), true), (indexed(), true), (patient(), false), (indexed(), false)]
+    {
+        let mut rig = Rig::layered(if keeps { options } else { at_level_4(options) });
+        let (mut silent, mut border) = silent(&mut rig);
+        // From level 5 on, the third layer stays, but counts only once the range is filled.
+        border.extend(silent.extract_if(.., |n| keeps && *n % 50 == 1));
         assert!(silent.len() > 50 && silent.len() < 750, "{}", silent.len());
         assert_eq!(rig.fill(1), Ok(DriveReply::Done));
         assert_eq!(rig.ranges()[0].standing, RotStanding::Hidden, "of the same epoch");
@@ -358,7 +362,7 @@ fn what_came_since_is_kept_and_may_rot_again() {
 /// asks for never ends; a restart, whose replay brings the third layer back, and the order before any tick.
 #[test]
 fn the_memtable_forgets_what_is_void() {
-    let mut rig = Rig::layered(patient());
+    let mut rig = Rig::layered(at_level_4(patient()));
     for n in 1..=OBJECTS {
         let read = Read {
             scope: scope(),

@@ -1,8 +1,15 @@
-//! The only drive of a set keeps the provably current keys of a corrupt range (INV-FILL-3).
+//! A drive keeps the provably current keys of a corrupt range (INV-FILL-3).
 
-use holdfast_drive::value::{PLACE_SPACE, scrub_book::RATE_MAX};
+use holdfast_drive::{
+    lsm::{manifest::ManifestStore, rot::RotRanges, runs::RunStore},
+    value::{PLACE_SPACE, scrub_book::RATE_MAX},
+};
 use holdfast_drive_api::{Issue, Purge};
-use holdfast_types::{ScrubOrder, seam::SeededRandom};
+use holdfast_types::{
+    ScrubOrder,
+    codec::{Reader, Writer},
+    seam::SeededRandom,
+};
 
 use super::{
     places::{LATER, Threads, blocks_of, tombstone},
@@ -11,15 +18,15 @@ use super::{
 
 const OBJECTS: u64 = 120;
 
-fn rewritten(n: u64, round: u64) -> Object {
+pub(super) fn rewritten(n: u64, round: u64) -> Object {
     Object { key: object(n, 100).key, ..object(n + round * LATER, 100) }
 }
 
-fn runs(rig: &Rig) -> Vec<String> {
+pub(super) fn runs(rig: &Rig) -> Vec<String> {
     rig.sim.files().into_iter().filter(|path| path.ends_with(".run")).collect()
 }
 
-fn checkpoint(rig: &mut Rig) {
+pub(super) fn checkpoint(rig: &mut Rig) {
     rig.drive.begin_checkpoint();
     rig.drive.flush();
     run_jobs(&mut rig.drive);
@@ -27,8 +34,12 @@ fn checkpoint(rig: &mut Rig) {
 
 /// Objects in an old run, changes of every fifth in a second run, and more changes in the log.
 /// Returns the path of the second run.
-fn three_layers() -> (Rig, String) {
-    let mut options = DriveOptions { is_only_drive: true, tail_segments_max: 64, ..options() };
+pub(super) fn three_layers() -> (Rig, String) {
+    three_layers_with(DriveOptions { is_only_drive: true, ..options() })
+}
+
+fn three_layers_with(options: DriveOptions) -> (Rig, String) {
+    let mut options = DriveOptions { tail_segments_max: 64, ..options };
     options.runs.block_bytes = 256;
     let mut rig = Rig::with(options);
     EPOCH.set(0);
@@ -74,20 +85,20 @@ fn write_spanning_run(rig: &mut Rig) -> String {
     runs(rig).pop().unwrap()
 }
 
-fn corrupt_blocks(rig: &Rig, path: &str, is_wanted: impl Fn(u8) -> bool) {
+pub(super) fn corrupt_blocks(rig: &Rig, path: &str, is_wanted: impl Fn(u8) -> bool) {
     for (offset, _) in blocks_of(&rig.sim, path).iter().filter(|(_, key)| is_wanted(key[0])) {
         rig.sim.rot(path, offset + 10, 0x10);
     }
 }
 
 /// Reads everything, so that all damage is recorded.
-fn find_damage(rig: &mut Rig) {
+pub(super) fn find_damage(rig: &mut Rig) {
     rig.scrub(ScrubOrder::Rate(RATE_MAX));
     rig.scrub_through();
     run_jobs(&mut rig.drive);
 }
 
-fn accept_loss(rig: &mut Rig, epoch: u64) {
+pub(super) fn accept_loss(rig: &mut Rig, epoch: u64) {
     find_damage(rig);
     assert_eq!(rig.fill(epoch), Ok(DriveReply::Done));
     let ranges = rig.ranges();
@@ -214,4 +225,120 @@ fn a_block_that_reads_again_revives_no_released_location() {
     flip_bits(&rig);
     find_damage(&mut rig);
     assert_recovered(&mut rig);
+}
+
+/// Goal: a location whose release replay has missed frees no blocks of another shard. Method: the
+/// register and the location of an overwritten object are corrupt during replay, and the location
+/// can be read afterwards.
+#[test]
+fn a_location_that_reads_again_without_its_register_frees_no_blocks() {
+    let (mut rig, second) = three_layers();
+    let blocks = blocks_of(&rig.sim, &second);
+    corrupt_blocks(&rig, &second, |_| true);
+    rig.reopen();
+    for (offset, _) in blocks.iter().filter(|(_, key)| key[0] >= PLACE_SPACE) {
+        rig.sim.rot(&second, offset + 10, 0x10);
+    }
+    accept_loss(&mut rig, 1);
+    assert_recovered(&mut rig);
+}
+
+/// Does what the previous release does with a closed drive: it merges the run at `path` without its
+/// corrupt blocks, if one is given, and stores the ranges in its own form.
+fn run_previous_release(rig: &Rig, path: Option<&str>) {
+    let disk: Arc<dyn Disk> = Arc::new(rig.sim.clone());
+    let (mut manifests, mut last) = ManifestStore::open(disk.clone(), DRIVE).unwrap();
+    let store = RunStore::open(disk, DRIVE, &last.runs, |_| true, 0).unwrap();
+    if let Some(at) = last.runs.iter().position(|run| Some(&run.id.path()[..]) == path) {
+        let merged = store.merge(&store.set().runs()[at..=at], false, &last.rot).unwrap();
+        last.runs.splice(at..=at, merged.map(|run| run.meta().clone()));
+    }
+    let mut out = Writer::new();
+    out.varint(last.rot.all().len() as u64);
+    last.rot.all().iter().for_each(|range| range.encode(&mut out));
+    last.rot = RotRanges::decode(&mut Reader::new(&out.into_bytes())).unwrap();
+    last.sequence = manifests.next_sequence();
+    manifests.store(&last).unwrap();
+}
+
+/// Goal: after the previous release has merged a corrupt block away, a second corrupt block
+/// revives no value that the first one had replaced. If the block is still there, all current keys
+/// are kept. Method: the second block is in a newer run and spans all objects.
+#[test]
+fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
+    for is_merged in [true, false] {
+        let (mut rig, second) =
+            three_layers_with(at_level_4(DriveOptions { is_only_drive: true, ..options() }));
+        rig.options.runs.fan_in = 20;
+        rig.reopen();
+        checkpoint(&mut rig);
+        let spanning = write_spanning_run(&mut rig);
+        corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+        // This records the ranges and copies no key, as the previous release does.
+        rig.options.is_only_drive = false;
+        rig.reopen();
+        find_damage(&mut rig);
+        run_previous_release(&rig, is_merged.then_some(&second));
+        rig.options.is_only_drive = true;
+        rig.sim.rot(&spanning, 10, 0x10);
+        rig.reopen();
+        accept_loss(&mut rig, 1);
+        for n in (5..=OBJECTS).step_by(5) {
+            assert_eq!(rig.held(&object(n, 100)), Some(false), "{n}");
+        }
+        assert!((2..OBJECTS).step_by(10).all(|n| rig.held(&rewritten(n, 2)) == Some(true)));
+        if !is_merged {
+            assert_current(&mut rig);
+        }
+    }
+}
+
+/// Goal: while a rollback is possible, no write in a range is acknowledged until a manifest has the
+/// range open, because the previous release ignores the log record that opens it. Method: a write
+/// after each step of the drive.
+#[test]
+fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
+    let (mut rig, second) =
+        three_layers_with(at_level_4(DriveOptions { is_only_drive: true, ..options() }));
+    corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+    rig.reopen();
+    find_damage(&mut rig);
+    let issue = Issue { set: SetIndex(0), epoch: SetEpoch(1), membership: "members 1".into() };
+    let opened = rig.only(DriveRequest::Member(MemberRequest::Fill(issue)));
+    assert_eq!(opened, Some(Ok(DriveReply::Done)));
+    EPOCH.set(1);
+    rig.clock.advance_micros(60_000_000);
+    let new = rewritten(55, 500);
+    let mut threads = Threads::default();
+    let is_accepted = (0..50).any(|_| {
+        let reply = rig.only(accept(&new, ShardSource::Inline(new.shard.clone())));
+        let is_accepted = reply.is_some_and(|reply| reply.is_ok());
+        threads.steps(&mut rig, u32::from(!is_accepted), true);
+        is_accepted
+    });
+    assert!(is_accepted);
+    let (_, stored) = ManifestStore::open(Arc::new(rig.sim.fork()), DRIVE).unwrap();
+    assert!(!stored.rot.hides(&new.key.encode_register(VersionId::NULL)));
+}
+
+/// Goal: a drive of a larger set keeps its current keys and shards too, because the other drives
+/// may have lost the same range. Method: every block of the second run is corrupt, and the refill
+/// brings nothing. The filter is smaller than on a single drive, so it may cost a few keys.
+#[test]
+fn a_drive_of_a_larger_set_keeps_its_current_keys() {
+    let (mut rig, second) = three_layers_with(options());
+    corrupt_blocks(&rig, &second, |_| true);
+    rig.reopen();
+    accept_loss(&mut rig, 1);
+    rig.reopen();
+    let mut given_up = 0;
+    for n in 1..=OBJECTS {
+        let current = if n % 10 == 2 || n == 5 { rewritten(n, 2) } else { object(n, 100) };
+        if n % 5 == 0 {
+            assert_eq!(rig.held(&object(n, 100)), Some(false), "{n}");
+        } else {
+            given_up += u32::from(rig.held(&current) != Some(true) || !rig.whole(&current));
+        }
+    }
+    assert!(given_up <= 5, "{given_up}");
 }

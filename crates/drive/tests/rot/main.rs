@@ -6,6 +6,7 @@ mod fill;
 mod index;
 mod intact;
 mod lost;
+mod lost_keys;
 mod places;
 mod requests;
 mod runs;
@@ -31,9 +32,10 @@ use holdfast_drive_api::{
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
-    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    ErrorClass, Geometry, HybridTime, OperationId, PartList, PartRef, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
+    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId,
+    Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, PartRef,
+    RegisterKey, SetEpoch, SetIndex, ShardIndex, SharedLevel, VersionId, WriterId,
+    seam::ManualClock,
 };
 
 use requests::{accept, install, settle};
@@ -113,6 +115,11 @@ fn options() -> DriveOptions {
 /// So long segments that nothing goes into a run before it is told to.
 fn patient() -> DriveOptions {
     DriveOptions { segment_bytes: 48 << 20, ..options() }
+}
+
+/// At this level, a node can still be rolled back to the previous release.
+fn at_level_4(options: DriveOptions) -> DriveOptions {
+    DriveOptions { level: SharedLevel::new(ClusterLevel::RECOVERY), ..options }
 }
 
 impl Rig {

@@ -17,7 +17,7 @@ use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
 use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
-use super::{Object, Rig, SHARD, made_of, object, patient};
+use super::{Object, Rig, SHARD, at_level_4, made_of, object, patient};
 
 thread_local! {
     /// Plain objects of this test.
@@ -224,7 +224,9 @@ fn check_whole(rig: &mut Rig) {
 /// Method: two layers of objects in log and volumes; a block of places rots, in the newer run or the older.
 #[test]
 fn a_range_of_places_is_known_again() {
-    for (options, nth) in [(patient(), 1), (patient(), 4), (indexed(), 1)] {
+    for (options, nth) in
+        [(patient(), 1), (patient(), 4), (indexed(), 1), (at_level_4(patient()), 1)]
+    {
         let mut rig = Rig::two_layers(options, MANY);
         let used = rig.drive.facts().used_bytes;
         rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, nth);
@@ -265,6 +267,29 @@ fn a_range_of_places_is_known_again() {
             rig.reopen();
         }
     }
+}
+
+/// Goal: a healed part stays while its object needs it, although the number of its references was
+/// lost. Method: the parts are healed, and their own registers are deleted before the census.
+#[test]
+fn a_healed_part_outlives_its_own_register() {
+    let mut rig = Rig::two_layers(patient(), 500);
+    rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 2);
+    rig.reopen();
+    lost(&mut rig);
+    run_jobs(&mut rig.drive);
+    let missing = lost(&mut rig);
+    let mut healed = 0;
+    for n in 1..=MADE {
+        for part in parts_of(n).iter().filter(|part| missing.contains(&part.entry.operation)) {
+            let source = rig.source(part);
+            rig.repair_part(&made_of(COMPOSED + n, &parts_of(n)), part, source).unwrap();
+            rig.put(&tombstone(part, 2 * LATER + n));
+            assert!(rig.whole(part), "{n}");
+            healed += 1;
+        }
+    }
+    assert!(healed > 0);
 }
 
 /// Goal: as above for pending items: every pending item follows from its register. Method: a block of pending items rots; all

@@ -104,7 +104,7 @@ fn newer(n: u64, by: u64) -> Object {
 /// Goal: INV-RUN-1 while a drive opens, and INV-VOL-1: replay goes on over rot; what it hides is refused,
 /// over restarts, too, all else is right, in particular every shard whose blocks replay met as taken, for
 /// their former owner was let go by a record that rot hides; such an owner has no claim any more.
-/// Then merges go on without the block, and pending items are listed. Method: 1,500 objects in volumes, in runs;
+/// Then newer runs are merged while the damaged one is kept (INV-FILL-3), and pending items are listed. Method: 1,500 objects in volumes, in runs;
 /// all overwritten in the tail of the log, so that each takes the blocks of one before; a register block
 /// rots; restart, more objects, merges.
 #[test]
@@ -142,7 +142,8 @@ fn replay_and_merges_go_on_over_rot() {
     (1..=3).for_each(|n| rig.put(&object(9500 + n, 100)));
     rig.checkpoint_twice();
     rig.checkpoint_twice();
-    assert!(!rig.sim.files().contains(&run), "merged without the block: {:?}", rig.sim.files());
+    let runs: Vec<String> = rig.sim.files().into_iter().filter(|it| it.ends_with(".run")).collect();
+    assert!(runs.contains(&run) && runs.len() < 10, "{runs:?}");
     for _ in 0..2 {
         rig.drive.audit_claims().unwrap();
         for n in 1..=1500 {
@@ -152,6 +153,10 @@ fn replay_and_merges_go_on_over_rot() {
         assert!(rig.drive.facts().reason.contains("1 key ranges"), "{}", rig.drive.facts().reason);
         rig.reopen();
     }
+    super::intact::accept_loss(&mut rig, 1);
+    rig.clock.advance_micros(60_000_000);
+    run_jobs(&mut rig.drive);
+    assert!(!rig.sim.files().contains(&run), "merged without the block: {:?}", rig.sim.files());
 }
 
 /// Goal: a run that is lost whole blocks no opening either: everything it may have held is refused, and

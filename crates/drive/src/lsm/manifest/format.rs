@@ -15,7 +15,8 @@
 //!   | runs: count varint, newest first, each: id, items, removals, bytes, lsn min, lsn max varint,
 //!           first key blob, last key blob, highest ballot 28
 //!   | rot: count varint, each: first key blob, end blob, log position varint, highest ballot 28,
-//!          set epoch varint, standing u8: 0 hidden, 1 open, 2 filled; since log position varint
+//!          set epoch varint, standing u8: 0 hidden, 1 open, 2 filled; since log position varint,
+//!          which for a hidden range is as in `RotRanges::encode`
 //!   | scrub: book, as in scrub.rs
 //!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
 //!   | footprints: count varint, each: bucket 16, 4 counters varint
@@ -110,10 +111,7 @@ pub fn encode(
     for run in &checkpoint.runs {
         encode_run(run, &mut out);
     }
-    out.varint(checkpoint.rot.all().len() as u64);
-    for range in checkpoint.rot.all() {
-        range.encode(&mut out);
-    }
+    checkpoint.rot.encode(&mut out);
     checkpoint.scrub.encode(&mut out);
     if let Some(usage) = &checkpoint.usage {
         encode_usage(usage, &mut out);
@@ -161,14 +159,14 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     };
     let runs = decode_list(&mut input, decode_run)?;
     let rot = if form >= FORM_STANDING {
-        RotRanges::new(decode_list(&mut input, RotRange::decode)?)
+        RotRanges::decode(&mut input)?
     } else {
         // Added one by one: they may meet, and cover several kinds.
         let mut rot = RotRanges::default();
         for range in decode_list(&mut input, RotRange::decode_met)? {
             rot.add(RotRange { epoch: facts.set_epoch, ..range });
         }
-        rot
+        rot.inherited()
     };
     let scrub = Book::decode(&mut input)?;
     let usage = (form >= FORM_USAGE).then(|| decode_list(&mut input, decode_usage)).transpose()?;

@@ -19,17 +19,23 @@
 //! `Recount` opens them, they stay silent while every register is asked what it names there, and are filled
 //! when all were.
 //!
-//! The only drive of a set voids only what is not newer than the corrupt block, after it has copied
-//! the older items that are provably current (INV-FILL-3).
+//! A drive voids only what is not newer than the corrupt block, after it has copied the older items
+//! that are provably current (INV-FILL-3). Below cluster level 5, a drive of a larger set voids the
+//! whole range with `Fill` or `Recount` instead, as the previous release does.
 
 mod contested;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_drive_api::{
     Gap,
     rot::{RANGES_MAX, REPAIR_SPACE},
 };
-use holdfast_types::{Lsn, SetEpoch};
+use holdfast_types::{
+    Lsn, SetEpoch,
+    codec::{CodecError, Reader, Writer},
+};
 
 pub use contested::Contested;
 pub use holdfast_drive_api::rot::{RotRange, RotStanding};
@@ -73,10 +79,23 @@ pub(crate) fn with_intact_keys(range: &RotRange) -> RotRange {
     RotRange { standing, ..range.clone() }
 }
 
+/// The part of an open or filled range that a newly corrupt block hides.
+fn hidden_again(known: &RotRange, block: &RotRange) -> RotRange {
+    let ends_first = !known.end.is_empty() && block.is_behind(&known.end);
+    RotRange {
+        start: known.start.clone().max(block.start.clone()),
+        end: if ends_first { known.end.clone() } else { block.end.clone() },
+        standing: RotStanding::Hidden,
+        ..block.clone()
+    }
+}
+
 /// All ranges of a drive, in key order; none meets another.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RotRanges {
     ranges: Vec<RotRange>,
+    /// See [`Self::unproven_upto`]. By the first key of a hidden range.
+    unproven: BTreeMap<Bytes, Lsn>,
 }
 
 impl RotRanges {
@@ -84,7 +103,61 @@ impl RotRanges {
     #[must_use]
     pub fn new(mut ranges: Vec<RotRange>) -> Self {
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
-        Self { ranges }
+        Self { ranges, unproven: BTreeMap::new() }
+    }
+
+    /// The ranges as an earlier release has recorded them, whose merges drop corrupt blocks.
+    #[must_use]
+    pub(crate) fn inherited(mut self) -> Self {
+        let hidden = self.ranges.iter().filter(|range| range.is_hidden());
+        self.unproven = hidden.map(|range| (range.start.clone(), range.upto)).collect();
+        self
+    }
+
+    /// The log position up to which an item of a hidden range may be outdated although no corrupt
+    /// block hides it: that block may have been merged away, or the item was void before. It is 0
+    /// if there is no such item.
+    pub(crate) fn unproven_upto(&self, range: &RotRange) -> Lsn {
+        self.unproven.get(&range.start).copied().unwrap_or(Lsn(0))
+    }
+
+    /// Appends the ranges. The last field of a hidden one is 1 more than [`Self::unproven_upto`].
+    /// Earlier releases ignore that field, and write 0.
+    pub(crate) fn encode(&self, out: &mut Writer) {
+        out.varint(self.ranges.len() as u64);
+        for range in &self.ranges {
+            if range.is_hidden() {
+                range.encode_met(out);
+                out.varint(range.epoch.0);
+                out.u8(0);
+                out.varint(self.unproven_upto(range).0.saturating_add(1));
+            } else {
+                range.encode(out);
+            }
+        }
+    }
+
+    /// The inverse of `encode`.
+    ///
+    /// # Errors
+    /// [`CodecError`] when the bytes are not a list of ranges.
+    pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let mut ranges = Vec::new();
+        let mut unproven = BTreeMap::new();
+        for _ in 0..input.varint()? {
+            let mut range = RotRange::decode_met(input)?;
+            range.epoch = SetEpoch(input.varint()?);
+            match (input.u8()?, input.varint()?) {
+                (0, 0) => drop(unproven.insert(range.start.clone(), range.upto)),
+                (0, 1) => {}
+                (0, next) => drop(unproven.insert(range.start.clone(), Lsn(next - 1))),
+                (1, since) => range.standing = RotStanding::Open(Lsn(since)),
+                (2, since) => range.standing = RotStanding::Filled(Lsn(since)),
+                _ => return Err(CodecError::Unknown("standing of a range")),
+            }
+            ranges.push(range);
+        }
+        Ok(Self { unproven, ..Self::new(ranges) })
     }
 
     /// The ranges, in key order.
@@ -110,6 +183,13 @@ impl RotRanges {
         self.ranges.len() + PIECES_MAX <= RANGES_MAX
     }
 
+    /// Whether `range` may be put on record. The ranges that it spans cut it into pieces.
+    pub(crate) fn has_room_for(&self, range: &RotRange) -> bool {
+        let mut after = self.clone();
+        after.add(range.clone());
+        self.has_room() && after.ranges.len() <= RANGES_MAX
+    }
+
     /// Hides a range. What is hidden already is raised to what this one knew; what is open or filled stays
     /// so, if all that this block held of it is void.
     pub fn add(&mut self, range: RotRange) {
@@ -120,10 +200,14 @@ impl RotRanges {
                 ranges.push(known);
                 continue;
             }
-            if known.standing.since().is_some_and(|since| since <= range.upto) {
+            if let Some(since) = known.standing.since().filter(|since| *since <= range.upto) {
                 // It may have held what was written since.
                 ranges.extend(known.without(&range));
-                continue;
+                if known.start.first() >= Some(&REPAIR_SPACE) {
+                    continue;
+                }
+                known = hidden_again(&known, &range);
+                self.unproven.insert(known.start.clone(), Lsn(since.0.saturating_sub(1)));
             }
             if known.is_hidden() {
                 known.upto = known.upto.max(range.upto);
@@ -138,7 +222,7 @@ impl RotRanges {
             ranges.push(known);
         }
         ranges.extend(left);
-        *self = Self::new(ranges);
+        self.ranges = Self::new(ranges).ranges;
     }
 
     /// Whether nothing new would come of adding a range: all its keys are hidden by what was as high and as
@@ -261,6 +345,7 @@ impl RotRanges {
     }
 
     fn open_named(&mut self, names: &[Bytes], since: Lsn) -> Vec<RotRange> {
+        self.unproven.retain(|start, _| !names.contains(start));
         let opened = self.ranges.iter_mut().filter(|range| names.contains(&range.start));
         opened
             .map(|range| {
@@ -276,6 +361,7 @@ impl RotRanges {
         for range in &mut self.ranges {
             let kept = with_intact_keys(range);
             if range.is_hidden() && named.contains(&kept) {
+                self.unproven.remove(&kept.start);
                 *range = kept;
                 continue;
             }

@@ -22,6 +22,16 @@ impl RunSet {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RunItem, RunError>> + use<'a> {
+        self.readable_items(start, end)
+            .filter_map(move |item| item.and_then(|item| self.confirm(item)).transpose())
+    }
+
+    /// The newest readable value of each key. A corrupt block may have replaced or removed it.
+    pub(crate) fn readable_items(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = Result<RunItem, RunError>> + use<> {
         let any_block = RotRange {
             start: Bytes::new(),
             end: Bytes::new(),
@@ -34,11 +44,10 @@ impl RunSet {
         let mut items = MergeIter::new(runs, start, end, Merge::DropRemovals, ReadMode::Waits)
             .around(Arc::new(RotRanges::new(vec![any_block])));
         std::iter::from_fn(move || items.next_item().transpose())
-            .filter_map(move |item| item.and_then(|item| self.confirm(item)).transpose())
     }
 
     /// The merge has read past the item's key in every run, so the damaged runs are known.
-    fn confirm(&self, item: RunItem) -> Result<Option<RunItem>, RunError> {
+    pub(crate) fn confirm(&self, item: RunItem) -> Result<Option<RunItem>, RunError> {
         let probe = Probe::of(filtered_part(&item.key));
         if self.runs().iter().all(|run| run.is_whole() || !run.may_hold(probe)) {
             return Ok((!self.rot().voids(&item.key, item.lsn)).then_some(item));
@@ -49,43 +58,62 @@ impl RunSet {
         }
     }
 
-    /// Whether the block that a range was recorded for still exists, even if it can be read again.
-    /// An earlier release may have merged it away, and then no older item is provably current.
-    fn has_block_of(&self, range: &RotRange) -> Result<bool, RunError> {
-        let end = range.behind();
-        for run in self.runs().iter().filter(|run| run.meta().lsn_max >= range.upto) {
-            let mut cursor =
-                RunCursor::new(run.clone(), &range.start, end.as_deref(), false, ReadMode::Waits);
-            while let Some(next) = cursor.next_item().transpose() {
-                match next {
-                    Ok(item) if item.lsn == range.upto => return Ok(true),
-                    Ok(_) | Err(RunError::Rotten(_)) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-            if run.meta().lsn_max == range.upto && run.is_corrupt_in(range) {
-                return Ok(true);
+    /// The log position up to which no item of a hidden range is provably current.
+    ///
+    /// The only drive of a set has no other source for these items, so it checks whether an
+    /// earlier release has left the corrupt block in place.
+    pub(crate) fn unproven_upto(
+        &self,
+        range: &RotRange,
+        is_only_drive: bool,
+    ) -> Result<Lsn, RunError> {
+        let upto = self.rot().unproven_upto(range);
+        if !is_only_drive {
+            return Ok(upto);
+        }
+        for (at, run) in self.runs().iter().enumerate() {
+            // An older run with a higher number comes from a merge, which may have dropped a block.
+            let is_unmerged = self.runs()[at..].iter().all(|it| it.meta().id <= run.meta().id);
+            if run.meta().lsn_max == upto && is_unmerged && has_corrupt_block(run, range)? {
+                return Ok(Lsn(0));
             }
         }
-        Ok(false)
+        Ok(upto)
     }
+}
+
+/// Whether a run has a corrupt block that spans exactly the keys of `range`.
+fn has_corrupt_block(run: &Arc<Run>, range: &RotRange) -> Result<bool, RunError> {
+    let end = range.behind();
+    let mut cursor =
+        RunCursor::new(run.clone(), &range.start, end.as_deref(), false, ReadMode::Waits);
+    let is_same = |piece: &RotRange| piece.start == range.start && piece.end == range.end;
+    while let Some(next) = cursor.next_item().transpose() {
+        match next {
+            Ok(_) => {}
+            Err(RunError::Rotten(met)) => {
+                return Ok(RotRange::from(&met).by_kind().iter().any(is_same));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
 }
 
 impl RunStore {
     /// Writes the current items that opening these hidden ranges would void to a new run, with a
     /// log position that stays valid. Returns `None` if there are none.
-    pub(crate) fn copy_intact(&self, ranges: &[RotRange]) -> Result<Option<Arc<Run>>, RunError> {
+    pub(crate) fn copy_intact(
+        &self,
+        ranges: &[RotRange],
+        is_only_drive: bool,
+    ) -> Result<Option<Arc<Run>>, RunError> {
         let set = self.set();
-        let mut provable = Vec::new();
+        let mut sources = Vec::new();
         for range in ranges {
-            if set.has_block_of(range)? {
-                provable.push(range);
-            } else {
-                tracing::warn!(keys = ?range.start, "the corrupt block of a key range no longer \
-                     exists, so only the newer keys of that range can be kept");
-            }
+            sources.push((range, set.unproven_upto(range, is_only_drive)?));
         }
-        let copies = || provable.iter().flat_map(|range| copies_of(&set, range));
+        let copies = || sources.iter().flat_map(|(range, above)| copies_of(&set, range, *above));
         let count = copies().try_fold(0_u64, |count, item| item.map(|_| count + 1))?;
         let mut failure = None;
         let items = copies().map_while(|item| item.map_err(|error| failure = Some(error)).ok());
@@ -101,9 +129,12 @@ impl RunStore {
 fn copies_of<'a>(
     set: &'a RunSet,
     range: &RotRange,
+    above: Lsn,
 ) -> impl Iterator<Item = Result<RunItem, RunError>> + use<'a> {
     let lsn = first_kept(range);
-    let copy = move |item: RunItem| (item.lsn < lsn).then_some(RunItem { lsn, ..item });
+    let copy = move |item: RunItem| {
+        (above < item.lsn && item.lsn < lsn).then_some(RunItem { lsn, ..item })
+    };
     let items = set.intact_items(&range.start, range.behind().as_deref());
     items.filter_map(move |item| item.map(copy).transpose())
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::{
     device::{Access, DiskError, DiskErrorKind, DiskFile},
-    lsm::rot::{RotRange, RotRanges},
+    lsm::rot::RotRanges,
 };
 
 use super::{
@@ -123,11 +123,6 @@ impl Run {
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.rotten.lock().is_empty()
-    }
-
-    /// Whether a block in `range` was found to be corrupt.
-    pub(super) fn is_corrupt_in(&self, range: &RotRange) -> bool {
-        self.rotten.lock().iter().any(|met| range.meets_range(&met.into()))
     }
 
     /// Whether it can be merged: all rot met in it so far is in `known`, so that it may go.

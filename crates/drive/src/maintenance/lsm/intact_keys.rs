@@ -1,12 +1,12 @@
-//! [`IntactKeys`]: the only drive of a set keeps the current keys of its corrupt ranges, because no
-//! other drive can refill them (INV-FILL-3).
+//! [`IntactKeys`]: a drive keeps the current keys of its corrupt ranges, because the other drives
+//! of its set, if it has any, may be unable to refill them (INV-FILL-3).
 //!
 //! 1. A manifest records the hidden range. Its keys cannot change now, and the runs that tell which
 //!    of them are current are not merged.
 //! 2. The current items are copied to a new run. A crash leaves a file that no manifest names.
 //! 3. Both manifests name the run. After a crash, step 2 is repeated and finds nothing to copy.
 //! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
-//!    registers, this waits until an operator accepts the loss.
+//!    registers, this waits until a refill begins or an operator accepts the loss.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -50,7 +50,7 @@ impl IntactKeys {
             core.saved.copied = std::mem::take(self).ranges;
         }
         let is_idle = matches!(self.stage, IntactStage::Idle);
-        if !core.options.is_only_drive || !is_idle || self.setback.holds(core.micros()) {
+        if !core.keeps_intact_keys() || !is_idle || self.setback.holds(core.micros()) {
             return None;
         }
         let rot = core.table.layers.rot();
@@ -63,7 +63,10 @@ impl IntactKeys {
         // No range may open meanwhile, because the copy would hide its new writes.
         core.saved.copied.clear();
         let runs = core.saved.store.runs.clone();
-        Some(Job::new("copy intact keys", move || LsmOutcome::Copied(runs.copy_intact(&ranges))))
+        let is_only_drive = core.options.is_only_drive;
+        Some(Job::new("copy intact keys", move || {
+            LsmOutcome::Copied(runs.copy_intact(&ranges, is_only_drive))
+        }))
     }
 
     /// Takes the result of [`Self::copy_job`].

@@ -235,8 +235,7 @@ impl Merges {
 /// Whether a run may be needed to tell the current keys of a corrupt range from outdated ones. A
 /// merge would drop the corrupt block and its filter (INV-FILL-3).
 pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&RotRange) -> bool) -> bool {
-    let mut ranges = core.saved.last.rot.of_data();
-    core.options.is_only_drive && ranges.any(|it| protects(it) && run.meta().lsn_min <= it.upto)
+    core.saved.last.rot.of_data().any(|it| protects(it) && run.meta().lsn_min <= it.upto)
 }
 
 /// Lets a manifest name what came of a merge in the place of its inputs; then it answers, and they go.

@@ -101,9 +101,6 @@ impl Owners {
         let mut found = match found {
             Ok(found) => found,
             Err(error) => {
-                if let BaseError::Rotten(met) = &error {
-                    core.table.layers.meet(met.clone());
-                }
                 tracing::warn!(drive = %core.id(), %error, "cannot find the objects that the \
                      corrupt shards belong to");
                 self.wanted.extend(sought);
@@ -126,24 +123,40 @@ impl Owners {
     }
 }
 
-/// All registers below the memtable that name one of the operations.
+/// All registers below the memtable that name one of the operations. The keys of corrupt blocks are
+/// skipped, because a range can stay lost until an operator accepts it.
 fn who_names(
     base: &dyn Base,
     sought: &BTreeSet<OperationId>,
 ) -> Result<Vec<OwningRegister>, BaseError> {
-    let (mut found, mut start) = (Vec::new(), vec![1]);
-    loop {
-        let page = base.scan(&start, Some(&[PLACE_SPACE]), PAGE)?;
+    let last = Bytes::from_static(&[PLACE_SPACE]);
+    let mut found = Vec::new();
+    let mut start = Bytes::from_static(&[1]);
+    let mut end = last.clone();
+    while start < last {
+        let page = match base.scan(&start, Some(&end), PAGE) {
+            Err(BaseError::Rotten(met)) if met.start > start => {
+                end = met.start;
+                continue;
+            }
+            Err(BaseError::Rotten(met)) => {
+                start = met.end.unwrap_or_else(|| last.clone());
+                end = last.clone();
+                continue;
+            }
+            page => page?,
+        };
         for (key, bytes) in &page.items {
             if let Ok(Value::Register(record)) = Value::decode(key, bytes) {
                 names(key, &record, sought, &mut found);
             }
         }
-        match page.items.last().filter(|_| page.more) {
-            Some((last, _)) => start = [last, &[0_u8][..]].concat(),
-            None => return Ok(found),
-        }
+        start = match page.items.last().filter(|_| page.more) {
+            Some((key, _)) => [key, &[0_u8][..]].concat().into(),
+            None => std::mem::replace(&mut end, last.clone()),
+        };
     }
+    Ok(found)
 }
 
 fn names(

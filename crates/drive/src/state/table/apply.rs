@@ -376,13 +376,19 @@ impl Table {
         }
     }
 
-    /// So many entries name an operation.
+    /// So many entries name an operation. The location of one that none names may be left over from
+    /// a replay that could not read it, and another shard may have its blocks by now. They stay
+    /// taken until the tally finds that no location has them (INV-VOL-1).
     fn correct(
         &mut self,
         operation: OperationId,
         references: u64,
     ) -> Result<Vec<Dropped>, BaseError> {
         let (record, _) = self.place(operation)?;
+        if references == 0 {
+            self.disown(operation, &record);
+            return Ok(Vec::new());
+        }
         let by = references.wrapping_sub(record.references).cast_signed();
         let dropped = if by == 0 { None } else { self.refer(operation, by, record.shard)? };
         Ok(dropped.into_iter().collect())

@@ -35,6 +35,8 @@ pub(super) struct Planner<'a> {
 struct SetSurvey {
     /// The drives that are closed because they have lost writes.
     refused: Vec<InspectedDrive>,
+    /// The keys that the only drive of a set gives up with its corrupt ranges.
+    lost_keys: Vec<LossView>,
     empty: HolderMask,
     /// The places of the drives that are out of service for another reason.
     absent: Vec<String>,
@@ -91,11 +93,13 @@ impl Planner<'_> {
             drives.iter_mut().flat_map(|drive| std::mem::take(&mut drive.changes)).collect();
         // An intact drive still has these changes, and the comparison reports what is lost.
         let changes = changes.into_iter().filter(|_| ranges.is_empty());
+        let lost_keys = survey.lost_keys.into_iter().filter(|_| !lost.is_empty());
+        let lost_keys: BTreeSet<_> = lost_keys.map(|it| it.named(&names)).collect();
         plan.sets.push(SetAcceptance {
             set: index.0,
             drives,
             ranges: described.into_iter().collect(),
-            changes: documents.into_iter().chain(changes).collect(),
+            changes: documents.into_iter().chain(changes).chain(lost_keys).collect(),
             empty_slots: survey.empty.0,
         });
     }
@@ -110,7 +114,10 @@ impl Planner<'_> {
             survey.is_marked |= found().any(|it| it.is_marked);
             let copies: Vec<_> = found().filter(|it| !it.loss.is_empty()).collect();
             match copies[..] {
-                _ if responding.contains_key(&slot) => {}
+                _ if responding.contains_key(&slot) => {
+                    let serving = found().filter(|drive| drive.loss.is_empty());
+                    survey.lost_keys.extend(serving.flat_map(|drive| drive.changes.clone()));
+                }
                 [only] => survey.refused.push(only.clone()),
                 [] if found().any(|it| it.is_empty) => survey.empty = survey.empty.with(slot as u8),
                 // Of several copies none is opened, because only one may ever serve (INV-MEMBER-4).

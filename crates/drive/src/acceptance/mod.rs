@@ -1,10 +1,13 @@
 //! What `adminctl drive accept` reads from and records in a drive's directory. The loss itself is
 //! accepted by opening the drive with [`DriveOptions::accepts_loss`](crate::DriveOptions).
 
+mod lost_keys;
+
 use std::sync::Arc;
 
 use holdfast_types::DriveId;
 
+pub use self::lost_keys::{LostKeys, lost_keys};
 pub use crate::log::tail::LostTail;
 use crate::{
     device::{Access, Disk, DiskError, folder_of, replace_file},
