@@ -52,12 +52,16 @@ pub(super) async fn find_due(
     }
     // The writes to a recreated bucket wait for its deletion, so they delay only later deletions.
     let mut ignored = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
+    let has_recreated = ignored.iter().any(|name| here.contains_key(name));
     let mut arrived = 0;
     for (micros, name) in deleted {
         if arrived == 0 {
             arrived = site.changes().written_before(&state.destination_id(), &ignored).await?;
         }
         if micros >= arrived {
+            break;
+        }
+        if has_recreated && !Box::pin(is_loss_announced(site, state, micros)).await? {
             break;
         }
         due.insert(name.clone());
@@ -67,4 +71,21 @@ pub(super) async fn find_due(
         }
     }
     Ok(due)
+}
+
+/// Objects may have been moved out of a bucket that was deleted at `micros`, and from there into a
+/// recreated one. Those cannot arrive before the deletion, so the standby lacks them for a while.
+/// Returns whether that is impossible, or the standby knows that it has no recovery point.
+async fn is_loss_announced(
+    site: &LocalSite,
+    state: &SiteState,
+    micros: u64,
+) -> Result<bool, StoreError> {
+    let id = state.destination_id();
+    if micros < site.changes().written_before(&id, &BTreeSet::new()).await? {
+        return Ok(true);
+    }
+    // The worker has read this round's point already, and sends it after the buckets.
+    let was_unknown = site.verifier.suspend_recovery_point(&id).await?;
+    Ok(was_unknown && site.progress.read(state.term).await?.recovery_point_micros.is_none())
 }

@@ -192,6 +192,24 @@ impl Verifier {
         Box::pin(self.ledger.change(&insert)).await.map(drop)
     }
 
+    /// Makes the recovery point unknown until all changes up to now have arrived. Returns whether
+    /// it was unknown already.
+    ///
+    /// # Errors
+    /// When the feed cannot be read, or that cannot be stored.
+    #[dyn_async]
+    pub(crate) async fn suspend_recovery_point(&self, id: &str) -> Result<bool, StoreError> {
+        let was_unknown = self.read_recovery_point(id).await?.micros().is_none();
+        let now = self.context.clock.wall_micros();
+        let postpone = |ledger: &mut RepairLedger| {
+            if let Some(complete) = ledger.get_mut(id).and_then(|it| it.complete_micros.as_mut()) {
+                *complete = now.max(*complete);
+            }
+        };
+        Box::pin(self.ledger.change(&postpone)).await?;
+        Ok(was_unknown)
+    }
+
     /// Starts a repair at `progress` that removes nothing, and leaves the recovery point known.
     ///
     /// # Errors
