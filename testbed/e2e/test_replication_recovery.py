@@ -1,5 +1,6 @@
 """Destinations keep what their source has lost or never had, and a failing write has a way out."""
 
+import contextlib
 import re
 import shlex
 
@@ -8,7 +9,7 @@ from destination_proxy import proxy_to
 from harness import shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MINIO, SECRET_KEY, running_minio
 from objects import listed
-from replicated_objects import HEADERS, put_all_shapes, seen, tags_of
+from replicated_objects import HEADERS, MIB, put_all_shapes, put_parts, seen, tags_of
 from replication import Pair, add_destination, create_versioned, replicate, root_keys, status, wait_replicated
 from test_replication_last_copy import mirror, read, refuse
 from test_replication_readers import purge
@@ -132,6 +133,49 @@ def test_a_mirror_without_deletes_gives_intact_objects_back_only_with_restore_al
         assert listed(s3, bucket) == []
         done = pair.source.adminctl("replicate", "verify", bucket, "--repair", "--unmatched=restore-all", check=False)
     assert done.returncode == 1 and "do not match their ETag" in done.stdout, done.stdout
+    assert described(s3, bucket, listed(s3, bucket)) == before
+
+
+@pytest.mark.long("CI checks the hashes in a unit test")
+@pytest.mark.parametrize("server", ["mirror", "encrypted mirror", "minio"])
+def test_a_fetched_multipart_body_is_verified_or_reported(pair, server):
+    if server == "minio" and not MINIO:
+        pytest.skip("MinIO is not installed")
+    bucket = pair.new_bucket()
+    s3 = pair.source.s3()
+
+    def disturb(request):
+        if request.key.startswith("corrupt") and "range" in request.headers:
+            request.rewrite = lambda _, body: body[:-1] + bytes([body[-1] ^ 1])
+        if request.key == "no-parts" and request.method == "HEAD" and "partNumber" in request.query:
+            request.refusal = (400, "InvalidArgument")
+
+    with contextlib.ExitStack() as stack:
+        if server == "minio":
+            minio = stack.enter_context(running_minio(pair.source.dir / "minio"))
+            create_versioned(minio.s3, bucket)
+            proxy = stack.enter_context(proxy_to(minio.url))
+            add_destination(pair.source, bucket, f"{proxy.url}/{bucket}", (ACCESS_KEY, SECRET_KEY), "--no-deletes")
+        else:
+            if server == "encrypted mirror":
+                rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+                pair.destination.s3().put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
+            proxy = stack.enter_context(proxy_to(pair.destination.endpoints[0]))
+            mirror(pair, bucket, f"{proxy.url}/{bucket}")
+        put_parts(s3, bucket, "intact", {1: 5 * MIB, 2: 4 * MIB})
+        put_parts(s3, bucket, "corrupt-parts", {1: 5 * MIB, 2: 1})
+        put_parts(s3, bucket, "no-parts", {1: 10})
+        put(s3, bucket, "corrupt-whole", bytes(8 * MIB + 1))
+        before = described(s3, bucket, ["intact", "no-parts"])
+        wait_replicated(pair.source, bucket)
+        for key in listed(s3, bucket):
+            purge(pair.source, bucket, key)
+        proxy.intercept = disturb
+        done = pair.source.adminctl("replicate", "verify", bucket, "--repair", "--unmatched=restore-all", check=False)
+        pair.source.adminctl("replicate", "remove", bucket, "--yes")
+    assert done.returncode == 1 and done.stdout.count("do not match their ETag") == 2, done.stdout
+    assert re.findall(r"/(\S+) .*without a hash check", done.stdout) == ["no-parts"], done.stdout
+    assert "1 fetched bodies could not be verified" in done.stdout
     assert described(s3, bucket, listed(s3, bucket)) == before
 
 

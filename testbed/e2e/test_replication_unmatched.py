@@ -1,14 +1,15 @@
 """Repairs of versions that one side has deleted or lost, and the other side still has."""
 
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError
 from destination_proxy import proxy_to
-from harness import TIMEOUT, until
+from harness import TIMEOUT, shared, until
 from objects import listed
-from replicated_objects import put_all_shapes, seen
+from replicated_objects import put_all_shapes, put_parts, seen
 from replication import create_versioned, replicate, root_keys, status, versions, wait_replicated, with_keys
 from test_replication_readers import purge
 from test_replication_verify import EXTRA, MISSING, put, verify
@@ -104,6 +105,41 @@ def test_a_delete_under_a_disabled_rule_holds_the_recovery_point_until_a_decisio
     assert verify(pair.source, bucket, "--repair", "--unmatched", choice)["found"] == {"foreign": EXTRA}
     assert (listed(source, bucket), listed(replica, bucket)) == (left, [*left, "foreign"])
     wait_replicated(pair.source, bucket)
+
+
+@pytest.mark.long("needs three clusters")
+def test_a_repair_removes_another_clusters_replicas_only_if_their_list_is_confirmed(pair):
+    """INV-REPAIR-2. Both sources have a bucket of the same name."""
+    bucket = pair.replicated_bucket("--no-deletes")
+    source, replica = (cluster.s3() for cluster in pair)
+    put(source, bucket, "own")
+    put_parts(source, bucket, "own-parts", {1: 10})
+    source.delete_object(Bucket=bucket, Key="own")
+    wait_replicated(pair.source, bucket)
+    for key in ("own", "own-parts"):
+        purge(pair.source, bucket, key)
+    replicate(*pair, bucket, "--no-deletes=false")
+
+    def remove(*arguments):
+        command = ["replicate", "verify", bucket, "--repair", "--unmatched", "remove", *arguments]
+        return pair.source.adminctl(*command, check=False)
+
+    with shared(1, 1) as other:
+        s3 = other.s3()
+        create_versioned(s3, bucket)
+        replicate(other, pair.destination, bucket)
+        put(s3, bucket, "theirs")
+        s3.delete_object(Bucket=bucket, Key="theirs")
+        wait_replicated(other, bucket)
+        done = remove()
+        assert versions(replica, bucket) == versions(s3, bucket)
+        assert done.returncode == 1 and "2 versions were not removed" in done.stdout, done.stdout
+        put(s3, bucket, "unseen")
+        wait_replicated(other, bucket)
+    assert "there is no job" in remove("--confirm", "wrong").stderr
+    done = remove("--confirm", re.search(r"--confirm (\w+)", done.stdout)[1])
+    assert "1 versions were not removed" in done.stdout, done.stdout
+    assert [key for key, *_ in versions(replica, bucket)] == ["unseen"]
 
 
 def test_only_a_replica_writer_reads_the_record_of_a_version(pair):

@@ -63,6 +63,10 @@ pub(crate) struct VerifyArgs {
     /// fetches those whose deletion is not replicated.
     #[arg(long, requires = "repair", value_parser = ["restore", "restore-all", "remove", "keep"])]
     unmatched: Option<String>,
+    /// With `--unmatched remove`, also remove the versions that this repair job has listed because
+    /// they may be from another source.
+    #[arg(long, value_name = "JOB", requires = "unmatched")]
+    confirm: Option<String>,
 }
 
 pub(super) async fn run(
@@ -95,6 +99,7 @@ async fn run_jobs(
         ("destination", arguments.destination.as_deref().unwrap_or_default()),
         ("content", if arguments.content { "true" } else { "false" }),
         ("repair", repair),
+        ("id", arguments.confirm.as_deref().filter(|_| repair != "false").unwrap_or_default()),
     ];
     let started = serde_json::from_str(&client.post(PATH, &query).await?)?;
     jobs::wait(client, PATH, started).await
@@ -102,6 +107,22 @@ async fn run_jobs(
 
 fn has_passed(job: &JobView) -> bool {
     job.state == JobState::Done && job.count("differences") == 0
+}
+
+fn repair_notes(job: &JobView) -> Vec<String> {
+    let unproven = format!(
+        "versions were not removed, because they do not name this bucket as their source. If \
+         those above are not needed, add --confirm {} to remove them and list the next ones.",
+        job.id
+    );
+    let unverified = "fetched bodies could not be verified, because the destination has no usable \
+                      hash of them.";
+    let notes = [(job.count("unproven"), &*unproven), (job.count("unverified"), unverified)];
+    notes
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, it)| format!("{count} {it}"))
+        .collect()
 }
 
 fn report(job: &JobView) -> String {
@@ -114,7 +135,9 @@ fn report(job: &JobView) -> String {
             ["queued", "removed", "fetched"].map(|name| job.count(name));
         let summary =
             format!("{title}: queued {queued} versions and {removed} removals, fetched {fetched}");
-        return [&[summary][..], &job.progress.findings[..]].concat().join("\n");
+        return [vec![summary], job.progress.findings.clone(), repair_notes(job)]
+            .concat()
+            .join("\n");
     }
     let mut sides = table(&["SIDE", "VERSIONS", "SIZE", "DIGEST"]);
     for side in ["source", "destination"] {

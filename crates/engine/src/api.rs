@@ -172,6 +172,8 @@ pub struct Replica {
     pub state: Option<ReplicaState>,
     /// Set if an upload carries a version that has no parts at its source.
     pub single_part: Option<SinglePart>,
+    /// Identifies the bucket that sent it; 0 if the sender names none.
+    pub source: u64,
 }
 
 /// The sender of a replica write.

@@ -88,6 +88,9 @@ pub struct ReplicaOrigin {
     /// Whether it was split into parts only for its transfer.
     #[prost(bool, tag = "3")]
     pub(crate) hides_parts: bool,
+    /// See [`Replica::source`](crate::api::Replica::source).
+    #[prost(fixed64, tag = "4")]
+    pub source: u64,
 }
 
 /// Whether a destination has a version. The worst status has the highest number.

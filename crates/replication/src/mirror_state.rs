@@ -114,6 +114,11 @@ pub(crate) fn is_altered(headers: &HeaderMap, size: Option<u64>, md5: Option<&st
         || md5.is_some_and(|md5| differs(5, &md5.to_ascii_lowercase()))
 }
 
+/// Whether [`is_altered`] can check an MD5.
+pub(crate) fn records_md5(headers: &HeaderMap) -> bool {
+    field(headers, 5).is_some_and(|hash| !hash.is_empty())
+}
+
 /// The original's encryption mode, with the default key.
 pub(crate) fn recorded_encryption(headers: &HeaderMap) -> Option<Sse> {
     match field(headers, 6)? {

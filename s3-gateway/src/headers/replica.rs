@@ -32,6 +32,9 @@ const NANOS_MAX: u64 = 4_102_444_800_000_000_000;
 /// MinIO's replication sends it with everything but parts and completions.
 pub(crate) const STATUS: &str = "x-amz-replication-status";
 
+/// The replica's [`Replica::source`] in decimal. Older releases refuse unknown `x-amz-` headers.
+pub(crate) const SOURCE: &str = "x-holdfast-source";
+
 /// Whether a replica write only checks that it is allowed.
 pub(crate) fn is_trial(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECK)
@@ -66,6 +69,7 @@ pub(crate) fn described(
         sender,
         state: None,
         single_part: parsed(headers, SINGLE_PART, "none or ALGORITHM:BASE64", single_part)?,
+        source: parsed(headers, SOURCE, "a number", |text| text.parse().ok())?.unwrap_or(0),
     })
 }
 

@@ -7,11 +7,14 @@ use holdfast_engine::{
     attributes::{AttributeTimes, encode_tags},
     meta::ObjectMeta,
 };
-use holdfast_types::{HybridTime, ObjectLock, replica};
+use holdfast_types::{BucketId, HybridTime, ObjectLock, replica};
 
-use crate::ops::{
-    object_lock,
-    object_metadata::{ACL, TAGGING},
+use crate::{
+    headers::replica::SOURCE,
+    ops::{
+        object_lock,
+        object_metadata::{ACL, TAGGING},
+    },
 };
 
 /// In the response to a trial write, how often the cluster has abandoned erasure sets.
@@ -55,6 +58,19 @@ pub fn of_deletion(
         headers.extend((micros > 0).then(|| (name, rfc_3339(micros))));
     }
     headers
+}
+
+/// The number by which a bucket's replicas name it. Bucket IDs are random, so it differs between
+/// clusters, and between a deleted bucket and a new one of the same name.
+#[must_use]
+pub const fn source_number(bucket: BucketId) -> u64 {
+    bucket.0 as u64
+}
+
+/// Names the bucket that sends a replica.
+#[must_use]
+pub fn of_source(bucket: BucketId) -> (&'static str, String) {
+    (SOURCE, source_number(bucket).to_string())
 }
 
 fn rfc_3339(micros: u64) -> String {

@@ -1,7 +1,8 @@
 //! `/_admin/v1/replication/verify`. A `POST` with `bucket`, `destination`, `content` and `repair`,
 //! which are all optional, starts a job for each destination and returns them. A `GET` with `id`
 //! returns one. `repair` is `true`, or says what to do with unmatched versions: `restore`,
-//! `restore-all`, `remove` or `keep`.
+//! `restore-all`, `remove` or `keep`. With `remove`, `id` names an earlier repair, and confirms the
+//! removal of the versions that it has listed.
 
 use holdfast_replication::{
     site::recreate_lost_buckets,
@@ -60,6 +61,19 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
         };
         request.permissions.check_bucket(action, &destination.bucket).await?;
     }
+    let mut confirmed = None;
+    if !request.value("id").is_empty() {
+        if chosen != Some(Unmatched::Remove) {
+            return Err(invalid("InvalidArgument", "--confirm needs --unmatched remove"));
+        }
+        let earlier = super::jobs::find(admin, request, &[REPAIR]).await?;
+        destinations.retain(|it| it.id == earlier.argument("destination"));
+        if destinations.is_empty() {
+            let message = format!("job {} repaired another destination", earlier.id);
+            return Err(invalid("InvalidArgument", message));
+        }
+        confirmed = Some(earlier);
+    }
     let mut jobs = Vec::new();
     for destination in destinations {
         // A standby gets every delete, so the primary has probably lost the versions that it lacks.
@@ -69,9 +83,10 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
         if repairs && is_site && unmatched == Unmatched::Restore {
             recreate_lost_buckets(admin.local_site()?).await?;
         }
-        jobs.push(match repairs {
-            true => verifier.repair(&destination.id, content, unmatched).await?,
-            false => verifier.verify(&destination.id, content).await?,
+        jobs.push(match &confirmed {
+            Some(earlier) => verifier.remove_confirmed(earlier, content).await?,
+            None if repairs => verifier.repair(&destination.id, content, unmatched).await?,
+            None => verifier.verify(&destination.id, content).await?,
         });
     }
     Ok(response::json(&jobs))

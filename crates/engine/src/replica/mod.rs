@@ -158,6 +158,7 @@ impl Replica {
             foreign_id,
             order_micros: self.ballot().time.micros(),
             hides_parts: self.single_part.is_some(),
+            source: self.source,
         };
         ObjectMeta {
             etag: self.etag.clone().unwrap_or(received.etag),

@@ -157,6 +157,8 @@ async fn write_call(
     if transfer.destination.kind == DestinationKind::Site {
         let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
         described.push(site::revision_header(&settings));
+    } else {
+        described.push(replica_headers::of_source(transfer.change.bucket_id));
     }
     Ok(transfer.version_call(method).headers(headers::owned(described)))
 }

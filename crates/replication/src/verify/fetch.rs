@@ -18,7 +18,6 @@ use holdfast_engine::{
     checksum::{Algorithm, Digester},
     meta::{Checksum, PartMeta},
 };
-use holdfast_hashes::Md5;
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallBody, retrying};
 use holdfast_types::{OperationId, limits::PARTS_MAX};
@@ -26,6 +25,7 @@ use http::Method;
 use parking_lot::Mutex;
 
 use super::{
+    body_hash::BodyHash,
     compare::VersionSummary,
     pair::{BucketPair, remote_error},
     remote_version::{RemoteCopy, RemoteVersion, failure},
@@ -34,23 +34,43 @@ use super::{
 /// A larger body is fetched in parts, because a replica write must end within a minute.
 const PART_BYTES: u64 = 8 << 20;
 
+/// A version that was stored again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fetched {
+    Verified,
+    /// Only the length of its body was checked.
+    Unverified,
+}
+
 pub(super) struct VersionFetch<'a> {
     copy: RemoteCopy<'a>,
-    /// The MD5 of all bytes so far, if the version has one to compare it with.
-    hash: Arc<Mutex<Md5>>,
+    /// The hash of all bytes so far, if the version has one to compare it with.
+    hash: Arc<Mutex<Option<BodyHash>>>,
 }
 
 impl<'a> VersionFetch<'a> {
     pub(super) fn new(pair: &'a BucketPair, key: &'a str, listed: &'a VersionSummary) -> Self {
-        Self { copy: RemoteCopy { pair, key, listed }, hash: Arc::new(Mutex::new(Md5::new())) }
+        Self { copy: RemoteCopy { pair, key, listed }, hash: Arc::default() }
     }
 
     /// Stores the version with everything that the destination knows about it.
-    pub(super) async fn run(self) -> Result<(), JobError> {
+    pub(super) async fn run(self) -> Result<Fetched, JobError> {
+        let version = Box::pin(self.copy.describe()).await?;
+        let mut fetched = Fetched::Verified;
+        // Holdfast checks its blocks as it reads them, and its record has the checksums.
+        if version.headers.is_some() && version.meta.size > 0 {
+            match Box::pin(BodyHash::of(&self.copy, &version)).await? {
+                None => fetched = Fetched::Unverified,
+                hash => *self.hash.lock() = hash,
+            }
+        }
+        Box::pin(self.store(version)).await.map(|()| fetched)
+    }
+
+    async fn store(&self, version: RemoteVersion) -> Result<(), JobError> {
         let store = &self.copy.pair.context.store;
         let bucket = self.copy.pair.bucket.clone();
         let key = Bytes::from(self.copy.key.to_owned());
-        let version = Box::pin(self.copy.describe()).await?;
         let meta = &version.meta;
         let replica = version.replica.clone();
         if version.is_delete_marker {
@@ -163,11 +183,8 @@ impl<'a> VersionFetch<'a> {
             })
             .boxed();
         }
-        if version.has_md5_etag {
-            chunks = self.hashed(chunks, (range.end == meta.size).then(|| meta.etag.clone()));
-        }
         Ok(Box::pin(FetchedBody {
-            chunks,
+            chunks: self.hashed(chunks, range.end == meta.size),
             remaining: Some(range.end - range.start),
             digester: Some(Digester::new(algorithm_of(expected.as_ref()))),
             expected,
@@ -175,15 +192,17 @@ impl<'a> VersionFetch<'a> {
         }))
     }
 
-    /// Adds a part to the MD5. The last part has the `expected` value, and fails if that differs.
-    fn hashed(&self, chunks: ByteStream, expected: Option<String>) -> ByteStream {
+    /// Adds a range to the hash. The last one fails if the hash is wrong.
+    fn hashed(&self, chunks: ByteStream, is_last: bool) -> ByteStream {
         let hash = self.hash.clone();
-        let chunks = chunks.inspect_ok(move |chunk| hash.lock().update(chunk));
-        let hash = self.hash.clone();
-        let mismatch = expected.into_iter().filter_map(move |expected| {
-            let found = std::mem::take(&mut *hash.lock()).finish();
-            let message = "the destination's bytes do not match their ETag".to_owned();
-            let is_intact = hex::encode(found).eq_ignore_ascii_case(&expected);
+        let chunks = chunks.inspect_ok(move |chunk| {
+            if let Some(hash) = &mut *hash.lock() {
+                hash.update(chunk);
+            }
+        });
+        let mismatch = is_last.then(|| self.hash.clone()).into_iter().filter_map(|hash| {
+            let is_intact = hash.lock().take()?.verify();
+            let message = "the destination's bytes do not match their ETag or MD5".to_owned();
             (!is_intact).then_some(Err(StoreError::InvalidRequest { message }))
         });
         chunks.chain(stream::iter(mismatch)).boxed()

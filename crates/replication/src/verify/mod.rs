@@ -7,6 +7,8 @@
 //! | `repair_job` | the job that queues a change for each difference |
 //! | `unmatched`, `fetch` | versions that one side has deleted or lost, and copying them back |
 //! | `remote_version` | such a version as each kind of destination describes it |
+//! | `body_hash` | the check of a fetched body |
+//! | `removal` | the proof that such a version may be removed |
 //! | `losses` | the end of a recovery point when the destination has lost a version |
 //! | `confirm` | separating lasting differences from changes in flight |
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
@@ -18,6 +20,7 @@
 //! | `compare` | the comparison of one key's listed versions |
 //! | `scope` | the versions that a destination should have |
 
+mod body_hash;
 mod compare;
 mod confirm;
 mod content;
@@ -30,6 +33,7 @@ mod listing;
 mod losses;
 mod pair;
 mod remote_version;
+mod removal;
 mod repair_job;
 mod scope;
 mod unmatched;
@@ -161,10 +165,35 @@ impl Verifier {
         content: bool,
         unmatched: Unmatched,
     ) -> Result<JobView, StoreError> {
+        self.start_repair(id, content, &[(UNMATCHED, unmatched.name())]).await
+    }
+
+    /// As [`Self::repair`] with [`Unmatched::Remove`], and also removes the versions that an
+    /// `earlier` repair has listed because they may be from another source.
+    ///
+    /// # Errors
+    /// As [`Self::verify`].
+    #[dyn_async]
+    pub async fn remove_confirmed(
+        &self,
+        earlier: &JobView,
+        content: bool,
+    ) -> Result<JobView, StoreError> {
+        let confirmed = removal::confirmation_of(earlier);
+        let arguments = [(UNMATCHED, Unmatched::Remove.name()), (removal::CONFIRMED, &confirmed)];
+        self.start_repair(earlier.argument(DESTINATION), content, &arguments).await
+    }
+
+    async fn start_repair(
+        &self,
+        id: &str,
+        content: bool,
+        arguments: &[(&str, &str)],
+    ) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
         let mut job = self.draft(REPAIR, &destination, content);
-        job.arguments.insert(UNMATCHED.into(), unmatched.name().into());
+        job.arguments.extend(arguments.iter().map(|&(name, value)| (name.into(), value.into())));
         job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
         let record = RepairRecord { scope, losses, job, complete_micros: None };

@@ -10,15 +10,18 @@ use holdfast_engine::{
     shared_settings::SITE_BUCKET,
 };
 use holdfast_jobs::JobError;
-use holdfast_remote::s3::{CallBody, S3Call, ServerRole, retrying};
-use holdfast_s3_gateway::replica_record::{RECORD_HEADER, VersionRecord};
+use holdfast_remote::s3::{CallBody, CallError, S3Call, ServerRole, retrying};
+use holdfast_s3_gateway::{
+    replica_headers::source_number,
+    replica_record::{RECORD_HEADER, VersionRecord},
+};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::{Ballot, HybridTime, VersionId, WriterId};
+use holdfast_types::{Ballot, BucketId, HybridTime, VersionId, WriterId};
 use http::{HeaderMap, Method};
 
 use super::{
     compare::VersionSummary,
-    headers::{etag_of, header_text, md5_of, stored_size, tags_in},
+    headers::{etag_of, header_text, stored_size, tags_in},
     pair::{BucketPair, remote_error},
 };
 use crate::{
@@ -46,7 +49,8 @@ const STORED_HEADERS: [&str; 7] = [
 pub(super) struct RemoteVersion {
     pub(super) is_delete_marker: bool,
     pub(super) meta: ObjectMeta,
-    pub(super) has_md5_etag: bool,
+    /// The response of MinIO or a mirror to its HEAD.
+    pub(super) headers: Option<HeaderMap>,
     pub(super) encryption: Option<Sse>,
     pub(super) replica: Box<Replica>,
 }
@@ -88,18 +92,38 @@ impl RemoteCopy<'_> {
         self.pair.version_call(method, self.key, self.listed.id)
     }
 
-    async fn read_record(&self, version: &mut RemoteVersion) -> Result<(), JobError> {
-        let BucketPair { context, client, bucket, .. } = self.pair;
+    /// Whether the destination has recorded that the bucket with this ID sent the version.
+    pub(super) async fn was_sent_by(&self, bucket: BucketId) -> Result<bool, JobError> {
+        if !self.pair.is(DestinationKind::Holdfast) {
+            return Ok(false);
+        }
+        match self.fetch_record().await {
+            Ok((_, meta)) => Ok(meta.origin.is_some_and(|it| it.source == source_number(bucket))),
+            Err(error) if error.is_transient() => Err(remote_error(error)),
+            Err(_) => Ok(false),
+        }
+    }
+
+    async fn fetch_record(&self) -> Result<(VersionRecord, ObjectMeta), CallError> {
+        let client = &self.pair.client;
         let call = self.call(Method::GET).header(RECORD_HEADER, "true");
         let response = retrying(|| client.send(&call, CallBody::Whole(Bytes::new())));
-        let response = Box::pin(response).await.map_err(remote_error)?;
+        let response = Box::pin(response).await?;
         if !response.headers().contains_key(RECORD_HEADER) {
-            return Err(failure("the destination is not a current Holdfast; use an S3 client"));
+            let why = "the destination is not a current Holdfast; use an S3 client";
+            return Err(CallError::Invalid(why.to_owned()));
         }
-        let json = client.read_whole(response.into_body()).await.map_err(remote_error)?;
-        let malformed = || failure("the destination's record of it is malformed");
+        let json = client.read_whole(response.into_body()).await?;
+        let malformed = || CallError::Invalid("the destination's record of it is malformed".into());
         let record: VersionRecord = serde_json::from_slice(&json).map_err(|_| malformed())?;
-        version.meta = record.meta().ok_or_else(malformed)?;
+        let meta = record.meta().ok_or_else(malformed)?;
+        Ok((record, meta))
+    }
+
+    async fn read_record(&self, version: &mut RemoteVersion) -> Result<(), JobError> {
+        let BucketPair { context, bucket, .. } = self.pair;
+        let (record, meta) = self.fetch_record().await.map_err(remote_error)?;
+        version.meta = meta;
         let settings = context.store.known_settings(bucket).await?;
         if !self.pair.is(DestinationKind::Site) {
             // Only sites have the same users.
@@ -133,7 +157,7 @@ impl RemoteCopy<'_> {
                 context: text("-context"),
             }),
         };
-        version.has_md5_etag = version.encryption.is_none() && md5_of(&found).is_some();
+        version.headers = Some(found);
         Ok(())
     }
 
@@ -155,9 +179,9 @@ impl RemoteCopy<'_> {
         }
         version.replica.order = order;
         version.meta.modified_micros = order.micros();
-        version.has_md5_etag = md5_of(&found).is_some();
         version.encryption =
             recorded_encryption(&found).or_else(|| settings.get(ENCRYPTION).map(|_| Sse::S3));
+        version.headers = Some(found);
         Ok(())
     }
 

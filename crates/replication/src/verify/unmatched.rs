@@ -8,29 +8,27 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use holdfast_engine::{
     StoreError,
-    replication::{
-        ChangeKind, ChangeQueue, ChangeSink as _, ReplicationConfig, SendOutcome, VersionChange,
-    },
+    replication::{ChangeKind, ReplicationConfig, VersionChange},
 };
 use holdfast_jobs::{JobError, JobRun};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{
-    HybridTime, VersionId,
+    VersionId,
     limits::CLOCK_SKEW_MICROS_MAX,
     sabotage::{Bug, planted},
     view::JobView,
 };
-use http::Method;
 
 use super::{
-    compare::{ComparedVersion, VersionSummary, VersionVerdict},
+    compare::{ComparedVersion, VersionVerdict},
     confirm::{STALLED, confirm},
-    fetch::VersionFetch,
+    fetch::{Fetched, VersionFetch},
     inspect::ComparedKey,
     ledger::{REPEATED, UNDECIDED},
-    pair::{BucketPair, ComparisonContext, RESTORE, RESTORE_ALL, UNMATCHED},
+    pair::{BucketPair, RESTORE, RESTORE_ALL, UNMATCHED},
+    remote_version::RemoteCopy,
+    removal::{CONFIRMED, RemovalPlan, plan_removal},
 };
-use crate::mirror_state::CopyOrigin;
 
 const FETCHES_AT_ONCE: usize = 8;
 
@@ -48,7 +46,7 @@ pub enum Unmatched {
     Restore,
     /// As `Restore`, and also fetches the versions whose deletion is not replicated.
     RestoreAll,
-    /// Removes it if only the destination has it.
+    /// Removes it if only the destination has it, and it came from this bucket.
     Remove,
 }
 
@@ -119,7 +117,15 @@ impl<'a> UnmatchedRepair<'a> {
                     }
                     (Some(UnmatchedStep::Remove), Some(copy)) => {
                         let change = VersionChange { key: key.clone().into(), ..blank.clone() };
-                        removals.extend(remove_extra(self.pair, copy, change).await?);
+                        let extra = RemoteCopy { pair: self.pair, key, listed: copy };
+                        match plan_removal(&extra, change, run.job.argument(CONFIRMED)).await? {
+                            RemovalPlan::Queue(change) => removals.push(*change),
+                            RemovalPlan::Unproven(finding) => {
+                                run.report("unproven", finding);
+                                run.add(UNDECIDED, self.may_lack_deletes().into());
+                            }
+                            RemovalPlan::Nothing => {}
+                        }
                     }
                     _ => {}
                 }
@@ -163,14 +169,19 @@ impl<'a> UnmatchedRepair<'a> {
             _ if !version.was_shared => None,
             (Extra, Unmatched::Restore) => Some(UnmatchedStep::Fetch),
             (Extra | Hiding, Unmatched::Remove) => Some(UnmatchedStep::Remove),
-            (Extra, Unmatched::Report) if self.is_repeated && pair.scope.may_have_paused => {
+            (Extra, Unmatched::Report) if self.may_lack_deletes() => {
                 Some(UnmatchedStep::Report("deleted or lost at the source"))
             }
             _ => None,
         }
     }
 
-    /// Leaves out the keys that another bucket replicates there too. A replica names no source.
+    /// Whether an extra version may be one whose delete was never sent.
+    const fn may_lack_deletes(&self) -> bool {
+        self.is_repeated && self.pair.scope.may_have_paused
+    }
+
+    /// Leaves out the keys that another bucket of this cluster replicates there too.
     async fn without_shared(
         &self,
         run: &mut JobRun,
@@ -241,12 +252,22 @@ impl<'a> UnmatchedRepair<'a> {
     async fn fetch_all(&self, run: &mut JobRun, keys: &[ComparedKey]) -> Vec<String> {
         let each: Vec<_> = keys.iter().map(|key| self.fetch_key(key).boxed()).collect();
         let outcomes: Vec<_> = stream::iter(each).buffer_unordered(FETCHES_AT_ONCE).concat().await;
-        run.add("fetched", outcomes.iter().flatten().count() as u64);
-        outcomes.into_iter().filter_map(Result::err).collect()
+        let mut failures = Vec::new();
+        for (name, outcome) in outcomes {
+            run.add("fetched", outcome.is_ok().into());
+            match outcome {
+                Ok(Fetched::Verified) => {}
+                Ok(Fetched::Unverified) => {
+                    run.report("unverified", format!("{name}: fetched without a hash check"));
+                }
+                Err(error) => failures.push(format!("cannot fetch {name}: {error}")),
+            }
+        }
+        failures
     }
 
     /// Starts with the newest version, so that readers get no older one meanwhile.
-    async fn fetch_key(&self, compared: &ComparedKey) -> Vec<Result<(), String>> {
+    async fn fetch_key(&self, compared: &ComparedKey) -> Vec<(String, Result<Fetched, JobError>)> {
         let key = compared.key.as_str();
         let mut outcomes = Vec::new();
         for version in &compared.versions {
@@ -257,11 +278,7 @@ impl<'a> UnmatchedRepair<'a> {
             match VersionFetch::new(self.pair, key, copy).run().boxed().await {
                 // The source has it, or a later `null`.
                 Err(JobError::Store(StoreError::PreconditionFailed { .. })) => {}
-                outcome => {
-                    outcomes.push(outcome.map_err(|error| {
-                        format!("cannot fetch {}: {error}", self.name(key, version))
-                    }));
-                }
+                outcome => outcomes.push((self.name(key, version), outcome)),
             }
         }
         outcomes
@@ -269,49 +286,5 @@ impl<'a> UnmatchedRepair<'a> {
 
     fn name(&self, key: &str, version: &ComparedVersion) -> String {
         format!("{}/{key} (version {})", self.pair.bucket, version.id())
-    }
-}
-
-/// Returns the change to queue for a version that only the destination has listed.
-async fn remove_extra(
-    pair: &BucketPair,
-    copy: &VersionSummary,
-    change: VersionChange,
-) -> Result<Option<VersionChange>, JobError> {
-    let ComparisonContext { store, replicator, .. } = &*pair.context;
-    if pair.is(DestinationKind::Mirror) {
-        // The sender leaves a later copy, and sends the source's object if there is one.
-        let call = pair.call(Method::HEAD, &String::from_utf8_lossy(&change.key));
-        let found = pair.head(&call).await?.unwrap_or_default();
-        let CopyOrigin::Own(order) = pair.mirror_source.origin(&found, &change.key) else {
-            return Ok(None);
-        };
-        let time_micros = pair.context.clock.wall_micros();
-        return Ok(Some(VersionChange { kind: ChangeKind::Removed, order, time_micros, ..change }));
-    }
-    if store.version_state(&pair.bucket, &change.key, Some(copy.id)).await?.1.is_some() {
-        return Ok(None);
-    }
-    let modified = HybridTime::from_micros(copy.modified_millis * 1000 + 999);
-    let order = copy.id.order().map_or(modified, |order| order.time);
-    let change =
-        VersionChange { version: copy.id, order, is_delete_marker: copy.is_marker, ..change };
-    if !copy.id.is_null() || !pair.is(DestinationKind::Site) {
-        return Ok(Some(VersionChange { kind: ChangeKind::Removed, ..change }));
-    }
-    // The order of a `null` is not listed, so the delete covers all up to now. That may include a
-    // write by a node whose clock is behind, so the key's state is sent again afterwards.
-    let removal = VersionChange {
-        order: order.max(HybridTime::from_micros(change.time_micros)),
-        gone_micros: change.time_micros,
-        ..change.clone()
-    };
-    match replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {
-        SendOutcome::Done | SendOutcome::TooLarge => Ok(Some(change)),
-        _ => Err(JobError::Other(format!(
-            "cannot remove {}/{} from the destination; see `adminctl replicate status`",
-            pair.bucket,
-            String::from_utf8_lossy(&change.key)
-        ))),
     }
 }
