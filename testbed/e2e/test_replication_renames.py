@@ -1,8 +1,14 @@
 """INV-FEED-7: a new object under an old name does not replace the only copy of a renamed one."""
 
+import contextlib
+import itertools
+import os
+
 import pytest
+from botocore.exceptions import ClientError
 from destination_proxy import proxy_to
 from harness import until
+from replicated_objects import MIB
 from replication import root_keys, wait_replicated, with_keys
 from test_pools import stored
 from test_replication_last_copy import mirror, refuse
@@ -69,10 +75,66 @@ def test_rotated_logs_arrive_oldest_first_and_other_overwrites_do_not_wait(own_p
 
 
 @pytest.mark.long
-def test_a_swap_through_a_temporary_name_does_not_deadlock(own_pair, proxy):
+@pytest.mark.parametrize("size", [5, 8 * MIB + 1])
+def test_swapped_objects_both_stay_at_the_destination(own_pair, proxy, size):
+    """INV-FEED-8. The temporary name is gone before it is sent, and the last write keeps failing."""
     source, destination = (cluster.s3() for cluster in own_pair)
+    old = OLD | {"a": os.urandom(size)}
+    source.put_object(Bucket="data", Key="a", Body=old["a"])
+    wait_replicated(own_pair.source)
     refuse(proxy, "a", "b", "temporary")
     rename(source, ("a", "temporary"), ("b", "a"), ("temporary", "b"))
+    refuse(proxy, "b")
+    until("the first write should arrive", lambda: stored(destination)["a"] == old["b"])
+    wait_retried(proxy, "b")
+    [spare] = (key for key, body in stored(destination).items() if body == old["a"])
+    assert spare.startswith("b.holdfast-swap-")
     refuse(proxy)
     wait_replicated(own_pair.source)
-    assert stored(destination) == OLD | {"a": OLD["b"], "b": OLD["a"]}
+    assert stored(destination) == old | {"a": old["b"], "b": old["a"]}
+
+
+@pytest.mark.parametrize("proxy", ["standby"], indirect=True)
+def test_a_write_of_a_key_that_is_not_reused_is_one_request(own_pair, proxy):
+    """The sender falls back to a HEAD while its feed is slow, as it can be on a busy machine."""
+    s3 = own_pair.source.s3()
+    rounds = itertools.count()
+
+    def methods():
+        proxy.requests.clear()
+        keys = [f"new-{next(rounds)}", "plain"]
+        for key in keys:
+            s3.put_object(Bucket="data", Key=key, Body=keys[0])
+        wait_replicated(own_pair.source)
+        return [request.method for key in keys for request in proxy.requests_for(key)]
+
+    until("a new key and an overwrite should need a PUT each", lambda: methods() == ["PUT", "PUT"], details=methods)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("proxy", ["standby"], indirect=True)
+def test_a_standby_has_no_recovery_point_while_it_lacks_objects_that_moved_into_a_recreated_bucket(own_pair, proxy):
+    primary, standby = own_pair
+    s3 = primary.s3()
+    s3.create_bucket(Bucket="parked")
+    until("the standby should have a recovery point", lambda: standby.ask("site", "status")["recovery_point_micros"])
+
+    def move(source, target):
+        for key in OLD:
+            s3.copy_object(Bucket=target, Key=key, CopySource=f"{source}/{key}")
+            s3.delete_object(Bucket=source, Key=key)
+
+    def is_emptied():
+        with contextlib.suppress(ClientError):
+            return standby.s3().list_objects_v2(Bucket="data")["KeyCount"] == 0
+
+    refuse(proxy, *OLD)
+    move("data", "parked")
+    s3.delete_bucket(Bucket="data")
+    s3.create_bucket(Bucket="data")
+    move("parked", "data")
+    until("the bucket should be recreated", is_emptied)
+    assert standby.ask("site", "status")["recovery_point_micros"] is None
+    refuse(proxy)
+    wait_replicated(primary)
+    assert stored(standby.s3()) == OLD

@@ -82,11 +82,21 @@ async fn attempt_repeatedly(transfer: &mut ChangeTransfer<'_>) -> SendResult<Arr
 fn attempt<'a>(transfer: &'a ChangeTransfer<'_>) -> BoxFuture<'a, SendResult<Arrival>> {
     transfer.progress.lock().meta = None;
     match transfer.destination.kind {
+        _ if transfer.is_spare() => send_spare(transfer).map_ok(|()| Arrival::Current).boxed(),
         DestinationKind::Holdfast | DestinationKind::Site => {
             holdfast::send(transfer).map_ok(|()| Arrival::Current).boxed()
         }
         DestinationKind::Minio => unless_refused(transfer, minio::send(transfer).boxed()).boxed(),
         DestinationKind::Mirror => unless_refused(transfer, mirror::send(transfer).boxed()).boxed(),
+    }
+}
+
+async fn send_spare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    let read_micros = transfer.now_micros();
+    let state = transfer.read_for_spare().await?;
+    match transfer.destination.kind {
+        DestinationKind::Mirror => mirror::send_spare(transfer, &state).boxed().await,
+        _ => holdfast::send_state(transfer, &state, read_micros).boxed().await,
     }
 }
 

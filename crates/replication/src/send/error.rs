@@ -5,6 +5,8 @@ use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::replica;
 
+use super::spare_copy::SpareCopy;
+
 pub(super) type SendResult<T> = Result<T, SendError>;
 
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +16,8 @@ pub(super) enum SendError {
     Outdated,
     #[error("a body of {0} bytes waits for memory and bandwidth")]
     NotAdmitted(u64),
+    #[error("the object that this write replaces must first get a temporary key")]
+    NeedsSpare(Box<SpareCopy>),
 
     // The feed brings the change again.
     #[error("the body belongs in the queue of large ones")]
@@ -67,7 +71,8 @@ impl SendError {
 
     /// Whether the change lost a race with another one, which is normal unless it goes on.
     pub(super) fn is_race(&self) -> bool {
-        matches!(self, Self::Outdated | Self::NotAdmitted(_)) || self.has_code(replica::STALE)
+        matches!(self, Self::Outdated | Self::NotAdmitted(_) | Self::NeedsSpare(_))
+            || self.has_code(replica::STALE)
     }
 
     /// Whether other changes would fail too. That includes the 503 of a full Holdfast. A bucket

@@ -66,13 +66,13 @@ async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     (meta.origin.is_none() && !body::goes_in_parts(transfer, meta).ok()?).then_some(read)
 }
 
-async fn send_state(
+pub(super) async fn send_state(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
     read_micros: u64,
 ) -> SendResult<()> {
     let describe = |method| replica_call(transfer, method, &state.meta, state.order, read_micros);
-    if transfer.destination.kind == DestinationKind::Site {
+    if transfer.destination.kind == DestinationKind::Site && !transfer.is_spare() {
         reused_keys::check_standby(transfer, state).boxed().await?;
     }
     transfer.note_sending(&state.meta)?;

@@ -77,6 +77,14 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     })
 }
 
+pub(super) async fn send_spare(
+    transfer: &ChangeTransfer<'_>,
+    state: &LocalVersion,
+) -> SendResult<()> {
+    let source = Box::pin(source_of(transfer)).await?;
+    Box::pin(copy(transfer, &source, state, None)).await.map(drop)
+}
+
 async fn source_of(transfer: &ChangeTransfer<'_>) -> SendResult<MirrorSource> {
     let settings = match transfer.context.store.known_settings(&transfer.change.bucket).await {
         Err(StoreError::NoSuchBucket { .. }) => None,
@@ -198,7 +206,7 @@ async fn copy(
     if needs_body {
         let mut value = source_value(state, &attributes);
         if transfer.context.store.level() >= ClusterLevel::INTEGRITY {
-            value += &source.suffix(&change.key, state, body::stored_md5(meta).map(hex::encode));
+            value += &source.suffix(transfer.key, state, body::stored_md5(meta).map(hex::encode));
         }
         Box::pin(put(transfer, state, value)).await?;
     }

@@ -6,6 +6,7 @@
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `reused_keys`, `reuse_scan` | the wait of a new object under a key with an unsent delete |
+//! | `spare_copy` | the temporary key that keeps an object while keys swap objects |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
 //! | `transfer` | the reads and requests that all kinds use |
@@ -28,6 +29,7 @@ mod parts;
 mod reuse_scan;
 mod reused_keys;
 mod saved_uploads;
+mod spare_copy;
 mod transfer;
 mod upload;
 
@@ -159,14 +161,17 @@ impl Replicator {
             link,
             client: client.clone(),
             change,
+            key: &change.key,
             queue,
             admitted_bytes: 0,
             progress: Mutex::default(),
         };
-        let Arrival::Overtaken(correction) = attempts::deliver(transfer(change)).boxed().await?
-        else {
-            return Ok(SendOutcome::Done);
-        };
+        let mut outcome = attempts::deliver(transfer(change)).boxed().await;
+        if let Err(SendError::NeedsSpare(spare)) = outcome {
+            attempts::deliver(transfer(change).of_spare(&spare)).boxed().await?;
+            outcome = attempts::deliver(transfer(change)).boxed().await;
+        }
+        let Arrival::Overtaken(correction) = outcome? else { return Ok(SendOutcome::Done) };
         if correction.deleted_micros().is_some() {
             return Ok(SendOutcome::Replaced(correction.clone()));
         }
@@ -193,7 +198,9 @@ impl Replicator {
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
             SendError::Gone => return as_delete(),
-            SendError::KeyBusy | SendError::KeyReused => return SendOutcome::Failed,
+            SendError::KeyBusy | SendError::KeyReused | SendError::NeedsSpare(_) => {
+                return SendOutcome::Failed;
+            }
             _ if error.is_race() && is_recent => return SendOutcome::Failed,
             SendError::LockConflict(_) => SendOutcome::Done,
             _ if error.affects_all_keys(destination.kind) => SendOutcome::Unavailable,

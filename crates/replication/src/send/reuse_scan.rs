@@ -25,6 +25,10 @@ const PAUSE_FACTOR: u64 = 4;
 /// A change that would wait longer for the next scan is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 1_000_000;
 
+/// A scan that only saves a HEAD is given up after this time, and then not tried for a while.
+const QUICK_WAIT: Duration = Duration::from_millis(200);
+const QUICK_PAUSE_MICROS: u64 = 10_000_000;
+
 /// Writes that a scan keeps in memory.
 const WRITES_MAX: usize = 200_000;
 
@@ -32,6 +36,8 @@ const WRITES_MAX: usize = 200_000;
 #[derive(Default)]
 pub(super) struct ReusedKeys {
     scans_begun: AtomicU64,
+    /// On the monotonic clock.
+    slow_until_micros: AtomicU64,
     last: tokio::sync::Mutex<Arc<ReuseScan>>,
 }
 
@@ -48,10 +54,30 @@ pub(super) struct ReuseScan {
     /// The bucket and key of unsent writes, by size, time and the key's hash.
     pub(super) writes: BTreeMap<(u64, u64, u64), (String, Bytes)>,
     /// By size, the times of each write that was deleted before it was sent, and of that delete.
-    pub(super) gaps: BTreeMap<u64, Vec<(u64, u64)>>,
+    gaps: BTreeMap<u64, Vec<(u64, u64)>>,
 }
 
 impl ReusedKeys {
+    /// Whether a scan shows within [`QUICK_WAIT`] that the key of `change` has no unsent delete.
+    pub(super) async fn rules_out(
+        &self,
+        feed: &ChangeFeed,
+        clock: &dyn Clock,
+        id: &str,
+        change: &VersionChange,
+        state: &LocalVersion,
+    ) -> bool {
+        if clock.monotonic_micros() < self.slow_until_micros.load(SeqCst) {
+            return false;
+        }
+        let scanning = self.scan_for(feed, clock, id, change, state);
+        if let Ok(Ok(scan)) = tokio::time::timeout(QUICK_WAIT, scanning).await {
+            return scan.delete_after(key_hash(change), 0).is_none();
+        }
+        self.slow_until_micros.store(clock.monotonic_micros() + QUICK_PAUSE_MICROS, SeqCst);
+        false
+    }
+
     /// A scan that has the deletes before `state`. If scans are slow, those before the change do.
     pub(super) async fn scan_for(
         &self,
@@ -99,6 +125,7 @@ impl ReuseScan {
         feed.visit_waiting(id, &mut add_delete).await?;
         if !scan.deletes.is_empty() {
             feed.visit_waiting(id, &mut |change| scan.add_write(change)).await?;
+            scan.gaps.values_mut().for_each(|gaps| gaps.sort_unstable());
         }
         Ok(scan)
     }
@@ -119,6 +146,15 @@ impl ReuseScan {
                 self.writes.insert((change.size, time, key), (change.bucket, change.key));
             }
         }
+    }
+
+    /// The latest time at which an object that was renamed by `micros` may have been renamed again.
+    pub(super) fn last_rename(&self, size: u64, micros: u64) -> u64 {
+        let gaps = self.gaps.get(&size).into_iter().flatten();
+        gaps.fold(
+            micros,
+            |end, &(written, deleted)| if written <= end { end.max(deleted) } else { end },
+        )
     }
 
     pub(super) fn delete_after(&self, key: u64, micros: u64) -> Option<u64> {

@@ -2,12 +2,14 @@
 //!
 //! A key is *reused* while a delete of it is in the feed. Its changes wait for the earlier writes
 //! of keys that are not reused, which never wait. Among reused keys, an object waits only for an
-//! older one that may have the content that it replaces. So there is no cycle.
+//! older one that may have the content that it replaces. So there is no cycle. A newer one that
+//! may have it gets a spare copy first.
 
 use holdfast_engine::{
-    StoreError,
-    replication::{ChangeKind, LocalVersion},
+    ChangeFeed, StoreError,
+    replication::{ChangeKind, LocalVersion, VersionChange},
 };
+use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 use http::{HeaderMap, Method};
 
@@ -15,7 +17,8 @@ use super::{
     error::{SendError, SendResult},
     headers::text,
     reuse_scan::{ReuseScan, key_hash},
-    transfer::ChangeTransfer,
+    spare_copy::SpareCopy,
+    transfer::{ChangeTransfer, has_customer_key},
 };
 
 /// Objects of the same size whose ETags one change compares.
@@ -27,6 +30,11 @@ pub(super) async fn check_standby(
     state: &LocalVersion,
 ) -> SendResult<()> {
     if !state.version.is_null() || state.is_delete_marker {
+        return Ok(());
+    }
+    let ChangeTransfer { context, link, destination, change, .. } = transfer;
+    let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
+    if link.reused_keys.rules_out(&feed, &*context.clock, &destination.id, change, state).await {
         return Ok(());
     }
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
@@ -62,41 +70,77 @@ pub(super) async fn check(
     }
     let Some(replaced) = replaced else { return Ok(()) };
     let deleted_micros = next.unwrap_or(change.time_micros);
-    let is_needed = has_copy(&scan, transfer, state, replaced, deleted_micros).await?;
-    if is_needed { Err(SendError::KeyReused) } else { Ok(()) }
+    for (write, other) in find_copies(&scan, transfer, replaced, deleted_micros).await? {
+        let never_waits = scan.delete_after(key_hash(&write), 0).is_none()
+            || (transfer.destination.kind == DestinationKind::Site && !other.version.is_null());
+        // Nothing waits for a change that is marked as gone, and it does not hold back deletes.
+        if never_waits || other.order < state.order || change.gone_micros > 0 {
+            return Err(SendError::KeyReused);
+        }
+        let spare = SpareCopy::new(transfer.destination, &write, &other);
+        Box::pin(require_spare(transfer, &feed, &scan, spare)).await?;
+    }
+    Ok(())
 }
 
-/// Whether an unsent write that goes before `state` may be a copy of the `replaced` object.
-async fn has_copy(
+/// Fails unless the destination has `spare`, after queueing its removal.
+async fn require_spare(
+    transfer: &ChangeTransfer<'_>,
+    feed: &ChangeFeed,
+    scan: &ReuseScan,
+    spare: SpareCopy,
+) -> SendResult<()> {
+    let probe = transfer.of_spare(&spare);
+    if probe.head(probe.key_call(Method::HEAD)).await?.is_some() {
+        return Ok(());
+    }
+    let removal = spare.removal(transfer.now_micros());
+    // A delete after this change cannot be sent before it.
+    if scan.delete_after(key_hash(&removal), transfer.change.time_micros).is_none() {
+        feed.enqueue(&transfer.destination.id, vec![removal]).await?;
+    }
+    tracing::debug!("keys have swapped their objects");
+    Err(SendError::NeedsSpare(Box::new(spare)))
+}
+
+/// The unsent writes of other keys that may be copies of the `replaced` object, with their state.
+async fn find_copies(
     scan: &ReuseScan,
     transfer: &ChangeTransfer<'_>,
-    state: &LocalVersion,
     replaced: &HeaderMap,
     deleted_micros: u64,
-) -> SendResult<bool> {
-    let Ok(size) = text(replaced, "content-length").parse::<u64>() else { return Ok(false) };
+) -> SendResult<Vec<(VersionChange, LocalVersion)>> {
+    let mut copies = Vec::new();
+    let Ok(size) = text(replaced, "content-length").parse::<u64>() else { return Ok(copies) };
     let etag = text(replaced, "etag").trim_matches('"');
-    // The copy may have been renamed again.
-    let gaps = scan.gaps.get(&size).into_iter().flatten();
-    let end = gaps.filter(|gap| gap.0 <= deleted_micros).map(|gap| gap.1).max();
-    let end = end.unwrap_or(0).max(deleted_micros) + CLOCK_SKEW_MICROS_MAX;
+    let end = scan.last_rename(size, deleted_micros) + CLOCK_SKEW_MICROS_MAX;
     let middle = (size, deleted_micros, 0);
     let mut nearest: Vec<_> =
         scan.writes.range((size, 0, 0)..middle).rev().take(COMPARED_MAX).collect();
     nearest.extend(scan.writes.range(middle..(size, end, 0)).take(COMPARED_MAX));
     let is_rare_size = nearest.len() < COMPARED_MAX;
-    for ((_, _, hash), (bucket, key)) in nearest {
-        let other = match transfer.context.store.version_state(bucket, key, None).await {
-            Err(StoreError::NoSuchBucket { .. }) => None,
-            found => found?.1,
+    let own_hash = key_hash(transfer.change);
+    nearest.retain(|((_, _, hash), _)| *hash != own_hash);
+    for (_, (bucket, key)) in nearest {
+        let found = match transfer.context.store.version_state(bucket, key, None).await {
+            Err(StoreError::NoSuchBucket { .. }) => continue,
+            found => found?,
         };
-        let Some(LocalVersion { order, meta, .. }) = other else { continue };
-        let goes_first = order < state.order || scan.delete_after(*hash, 0).is_none();
+        let (bucket_id, Some(other)) = found else { continue };
+        let meta = &other.meta;
         // Parts and encryption give the same bytes another ETag.
         let is_opaque = etag.contains('-') || meta.etag.contains('-') || meta.envelope().is_some();
-        if goes_first && (meta.etag == etag || (is_opaque && is_rare_size)) {
-            return Ok(true);
+        let is_match = meta.etag == etag || (is_opaque && is_rare_size);
+        // An object with SSE-C is never sent.
+        if is_match && meta.size == size && !has_customer_key(meta) {
+            let write = VersionChange {
+                bucket: bucket.clone(),
+                bucket_id,
+                key: key.clone(),
+                ..VersionChange::default()
+            };
+            copies.push((write, other));
         }
     }
-    Ok(false)
+    Ok(copies)
 }

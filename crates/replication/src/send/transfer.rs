@@ -25,6 +25,7 @@ use super::{
     error::{SendError, SendResult},
     link::DestinationLink,
     saved_uploads::{DestinationUpload, SavedUploads},
+    spare_copy::SpareCopy,
 };
 use crate::client::{is_listed, object_call, object_path};
 
@@ -71,6 +72,8 @@ pub(super) struct ChangeTransfer<'a> {
     pub(super) link: &'a Arc<DestinationLink>,
     pub(super) client: Arc<PooledClient>,
     pub(super) change: &'a VersionChange,
+    /// The key at the destination. It is that of the change, except for a spare copy.
+    pub(super) key: &'a Bytes,
     pub(super) queue: ChangeQueue,
     /// The size of the body that a small change has bandwidth and memory for.
     pub(super) admitted_bytes: u64,
@@ -101,6 +104,30 @@ impl ChangeTransfer<'_> {
             && (self.change.kind != ChangeKind::Written || now.order >= self.change.order));
         let may_go = is_there || self.change.deleted_micros().is_some() || self.keeps_deleted();
         if may_go { Ok(state) } else { Err(SendError::Gone) }
+    }
+
+    pub(super) fn is_spare(&self) -> bool {
+        *self.key != self.change.key
+    }
+
+    /// The object for a spare copy, unless it has been replaced.
+    pub(super) async fn read_for_spare(&self) -> SendResult<LocalVersion> {
+        match self.read_state().await? {
+            SourceState::Present(state) if state.order == self.change.order => Ok(state),
+            _ => Err(SendError::KeyReused),
+        }
+    }
+
+    /// A transfer of the same destination, for requests about a spare copy.
+    pub(super) fn of_spare<'b>(&'b self, spare: &'b SpareCopy) -> ChangeTransfer<'b> {
+        ChangeTransfer {
+            change: &spare.original,
+            key: &spare.key,
+            client: self.client.clone(),
+            admitted_bytes: 0,
+            progress: Mutex::default(),
+            ..*self
+        }
     }
 
     /// Whether the destination is a mirror without deletes.
@@ -195,13 +222,13 @@ impl ChangeTransfer<'_> {
     }
 
     fn path(&self) -> String {
-        let key = String::from_utf8_lossy(&self.change.key);
+        let key = String::from_utf8_lossy(self.key);
         object_path(self.destination, &self.change.bucket, &key)
     }
 
     /// A request about the key at the destination.
     pub(super) fn key_call(&self, method: Method) -> S3Call {
-        let key = String::from_utf8_lossy(&self.change.key);
+        let key = String::from_utf8_lossy(self.key);
         object_call(self.destination, method, &self.change.bucket, &key)
     }
 
@@ -249,11 +276,11 @@ impl ChangeTransfer<'_> {
     }
 
     async fn is_listed(&self) -> SendResult<bool> {
-        let key = String::from_utf8_lossy(&self.change.key);
+        let key = String::from_utf8_lossy(self.key);
         Ok(is_listed(&self.client, self.destination, &key).await?)
     }
 }
 
-fn has_customer_key(meta: &ObjectMeta) -> bool {
+pub(super) fn has_customer_key(meta: &ObjectMeta) -> bool {
     meta.envelope().is_some_and(|envelope| envelope.mode() == Mode::Customer)
 }
