@@ -88,6 +88,7 @@ def test_a_restored_primary_that_took_writes_is_refused_and_both_histories_survi
     for site in (a, b):
         wait_for(site, "the loss should be reported", lambda it: "went back in time" in it["problem"])
     assert_demoted(a, revoked)
+    assert "not verified" in a.adminctl("replicate", "verify", check=False).stdout
     assert status(a)["recovery_point_micros"] is None
     assert status(b)["recovery_point_micros"] < restored_micros
     assert (read(b.s3(), "data", "key"), read(b.s3(), "newer", "only")) == (b"second", b"last copy")

@@ -24,6 +24,8 @@ pub(super) struct VersionSummary {
     pub(super) attributes: String,
     /// The SHA-256 of the body, if it was read.
     pub(super) content: [u8; 32],
+    /// Whether this copy is fetched for an original that still exists, but cannot be read.
+    pub(super) is_last_body: bool,
 }
 
 /// The versions of one key on both sides, newest first.

@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine::{ChangeFeed, ObjectStore, StoreError, settings::OBJECT_LOCK};
+use holdfast_engine::{
+    ChangeFeed, ObjectStore, StoreError, settings::OBJECT_LOCK, shared_settings::SITE_LOCAL,
+};
 use holdfast_jobs::{JobError, JsonDocument};
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
@@ -64,6 +66,8 @@ pub(super) struct BucketPair {
     /// Whether the job fetches versions that only the destination has.
     pub(super) restores: bool,
     pub(super) has_object_lock: bool,
+    /// Whether no standby ever gets the bucket, such as a rescue bucket.
+    pub(super) is_local: bool,
     pub(super) mirror_source: MirrorSource,
 }
 
@@ -81,6 +85,7 @@ impl BucketPair {
             mirror_source: MirrorSource::new(cluster, &destination, Some(&*settings)),
             restores: [RESTORE, RESTORE_ALL].contains(&job.argument(UNMATCHED)),
             has_object_lock: settings.get(OBJECT_LOCK).is_some(),
+            is_local: settings.get(SITE_LOCAL).is_some(),
             context: context.clone(),
             client: context.replicator.client(&destination).map_err(JobError::Other)?,
             scope: DestinationScope::of(&destination, &settings, context.day),

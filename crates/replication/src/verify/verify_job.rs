@@ -45,9 +45,13 @@ impl JobWork for VerifyWork {
     async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
         let pair = BucketPair::open(&self.context, &run.job, bucket).await?;
         match pair.scope.idle_reason {
-            Some(_) if pair.is(DestinationKind::Site) => {
+            Some(_) if pair.is(DestinationKind::Site) && pair.is_local => {
                 run.add("local_buckets", 1);
                 return Ok(());
+            }
+            Some(_) if pair.is(DestinationKind::Site) => {
+                let why = "this site does not send its buckets now; see `adminctl site status`";
+                return Err(JobError::Other(why.to_owned()));
             }
             Some(why) => return Err(JobError::Other(why.to_owned())),
             None => {}
@@ -136,7 +140,7 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
 }
 
 fn hash(name: &str, summary: &VersionSummary) -> u128 {
-    let VersionSummary { id, is_marker, size, etag, modified_millis, attributes, content } =
+    let VersionSummary { id, is_marker, size, etag, modified_millis, attributes, content, .. } =
         summary;
     let line = format!("{id} {is_marker} {size} {etag} {modified_millis} {attributes} {name}");
     let hash = Sha256::new_with_prefix(content).chain_update(line).finalize();
