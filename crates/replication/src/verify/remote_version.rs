@@ -80,6 +80,9 @@ impl RemoteCopy<'_> {
             DestinationKind::Mirror => self.read_at_mirror(&mut version).await?,
             _ => self.read_record(&mut version).await?,
         }
+        if self.listed.is_last_body {
+            self.adopt_own_record(&mut version).await?;
+        }
         version.replica.modified_micros = version.meta.modified_micros;
         if !version.is_delete_marker {
             version.replica.etag = Some(version.meta.etag.clone());
@@ -90,6 +93,27 @@ impl RemoteCopy<'_> {
 
     pub(super) fn call(&self, method: Method) -> S3Call {
         self.pair.version_call(method, self.key, self.listed.id)
+    }
+
+    /// Makes the write name the source's own version, and keep what a copy does not have.
+    async fn adopt_own_record(&self, version: &mut RemoteVersion) -> Result<(), JobError> {
+        let BucketPair { context, bucket, .. } = self.pair;
+        let key = Bytes::from(self.key.to_owned());
+        let id = (!self.pair.is(DestinationKind::Mirror)).then_some(self.listed.id);
+        let (_, own) = context.store.version_state(bucket, &key, id).await?;
+        let Some(own) = own.filter(|own| !own.is_delete_marker) else {
+            return Err(StoreError::PreconditionFailed { condition: "versionId" }.into());
+        };
+        if own.meta.etag != version.meta.etag {
+            return Err(failure("its copy has another ETag; upload it again with an S3 client"));
+        }
+        version.replica.version = own.version;
+        version.replica.order = own.order;
+        version.meta.modified_micros = own.meta.modified_micros;
+        version.meta.headers = own.meta.headers;
+        version.meta.user = own.meta.user;
+        version.meta.owner = own.meta.owner;
+        Ok(())
     }
 
     /// Whether the destination has recorded that the bucket with this ID sent the version.
@@ -169,7 +193,7 @@ impl RemoteCopy<'_> {
         let order = mirror_source.origin(&found, &key).order();
         let order = order.ok_or_else(|| failure("it names no original; use an S3 client"))?;
         let (_, latest) = context.store.version_state(bucket, &key, None).await?;
-        if latest.is_some_and(|latest| latest.order >= order) {
+        if !self.listed.is_last_body && latest.is_some_and(|latest| latest.order >= order) {
             return Err(StoreError::PreconditionFailed { condition: "versionId" }.into());
         }
         let settings = context.store.settings(bucket).await?;

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine::replication::{ChangeKind, ChangeSink as _, VersionChange};
+use holdfast_engine::{
+    StoreError,
+    replication::{ChangeKind, ChangeSink as _, VersionChange},
+};
 use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -12,7 +15,8 @@ use holdfast_types::{
 };
 
 use super::{
-    compare::{ComparedVersion, VersionVerdict},
+    compare::{ComparedVersion, VersionSummary, VersionVerdict},
+    fetch::VersionFetch,
     inspect::{ComparedKey, compare_batch},
     ledger::{CorruptDestinations, RepairLedger, UNDECIDED},
     listing::PairListing,
@@ -68,6 +72,7 @@ impl JobWork for RepairWork {
 
 impl RepairWork {
     async fn repair_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
+        use VersionVerdict::{Expired, Later, UnreadableOriginal};
         let ComparisonContext { store, feed, clock, .. } = &*self.context;
         // The ID is read before the settings, so no change is sent for a later bucket of this name.
         let (bucket_id, _) = store.version_state(bucket, &Bytes::from_static(b"-"), None).await?;
@@ -98,13 +103,14 @@ impl RepairWork {
             };
             let changes = plan_changes(run, &keys, &blank, |version| {
                 unmatched.withholds(version)
-                    || version.verdict == VersionVerdict::Later
-                    || (is_weekly && version.verdict == VersionVerdict::Expired)
+                    || matches!(version.verdict, Later | UnreadableOriginal(_))
+                    || (is_weekly && version.verdict == Expired)
             });
             if !changes.is_empty() {
                 feed.enqueue(&pair.destination.id, changes).await?;
             }
             Box::pin(recheck_corrupt(&pair, &self.ledger, run, &keys)).await?;
+            Box::pin(fetch_lost_bodies(&pair, run, &keys)).await;
             Box::pin(unmatched.resolve(run, keys, &blank)).await?;
             run.advance(&listing.position).await;
         }
@@ -118,6 +124,30 @@ impl RepairWork {
             tokio::time::sleep(PROBE_EVERY).await;
             if feed.live_nodes() > 1 && replicator.is_cut_off(destination).await {
                 return JobError::Other("the standby does not respond to this node".to_owned());
+            }
+        }
+    }
+}
+
+/// Restores the bodies that the source cannot read. The store accepts one only if all its drives
+/// together cannot restore it.
+async fn fetch_lost_bodies(pair: &BucketPair, run: &mut JobRun, keys: &[ComparedKey]) {
+    for ComparedKey { key, versions } in keys {
+        for version in versions {
+            let (VersionVerdict::UnreadableOriginal(_), Some(copy)) =
+                (&version.verdict, &version.copy)
+            else {
+                continue;
+            };
+            let copy = VersionSummary { is_last_body: true, ..copy.clone() };
+            match Box::pin(VersionFetch::new(pair, key, &copy).run()).await {
+                // It was deleted meanwhile, or its body is not lost.
+                Err(JobError::Store(StoreError::PreconditionFailed { .. })) => {}
+                Err(error) => {
+                    let name = format!("{}/{key} (version {})", pair.bucket, version.id());
+                    run.report("failed", format!("cannot fetch {name}: {error}"));
+                }
+                _ => run.add("fetched", 1),
             }
         }
     }
