@@ -19,7 +19,11 @@ use http::Method;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::Verifier;
+use super::{
+    VERIFY, Verifier,
+    losses::has_lost_sample,
+    pair::{AUTOMATIC, BucketPair},
+};
 use crate::{
     client::{first_key_call, object_call},
     mirror_state::MIRROR_CLUSTER,
@@ -49,6 +53,9 @@ struct BucketIdentity {
     /// Holdfast's ID of the bucket, or else its creation date; empty if that is unknown.
     id: String,
     losses: usize,
+    /// If the key may not read that date, the first object's key and time; empty if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_object: Option<String>,
 }
 
 /// Both maps are by destination ID.
@@ -106,15 +113,46 @@ impl Verifier {
             prefix: config.prefixes(id).first().copied().unwrap_or_default(),
             known: stored.unwrap_or(added),
         };
-        if let Ok(Some(found)) = tokio::time::timeout(TIMEOUT, Box::pin(probe.run())).await
-            && found != probe.known
-        {
-            Box::pin(self.adopt_identity(id, &probe.known, &found)).await?;
+        if let Ok(Some(mut found)) = tokio::time::timeout(TIMEOUT, Box::pin(probe.run())).await {
+            let known = &probe.known;
+            if found.may_be_new(known) && !Box::pin(self.check_sample(&destination)).await? {
+                found.first_object.clone_from(&known.first_object);
+            }
+            if found != *known {
+                Box::pin(self.adopt_identity(id, known, &found)).await?;
+            }
         }
         let mut checked = self.identities.checked_micros.lock();
         checked.retain(|id, _| context.registry.get(id).is_some());
         checked.insert(id.to_owned(), now);
         Ok(())
+    }
+
+    /// Starts a resync if the destination lacks one of a few objects that it should have. Returns
+    /// `false` if that cannot be checked now.
+    async fn check_sample(&self, destination: &RemoteDestination) -> Result<bool, StoreError> {
+        if self.recovery_point(&destination.id).await.micros().is_none() {
+            return Ok(false);
+        }
+        let mut job = self.draft(VERIFY, destination, false);
+        job.arguments.insert(AUTOMATIC.into(), "true".into());
+        let compare = async {
+            let pair = BucketPair::open(&self.context, &job, &destination.bucket).await?;
+            has_lost_sample(&pair).await
+        };
+        let Ok(Ok(has_loss)) = tokio::time::timeout(TIMEOUT, Box::pin(compare)).await else {
+            return Ok(false);
+        };
+        if has_loss {
+            self.resync_after_loss(destination).await?;
+        }
+        Ok(true)
+    }
+
+    async fn resync_after_loss(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
+        let url = destination.url();
+        tracing::warn!(%url, "a destination has lost objects; starting a resync");
+        self.resync(&destination.id).await.map(drop)
     }
 
     /// Stores the cluster that a mirror's objects name, so that a standby learns it.
@@ -155,9 +193,7 @@ impl Verifier {
             registry.insert(&destination).await?;
         }
         if found.shows_loss_since(known) {
-            let url = destination.url();
-            tracing::warn!(%url, "a destination has lost objects; starting a resync");
-            self.resync(id).await?;
+            self.resync_after_loss(&destination).await?;
         }
         self.identities.store(registry, id, found).await
     }
@@ -174,6 +210,12 @@ impl ReplicaProgress for Verifier {
 }
 
 impl BucketIdentity {
+    /// Whether only the objects can show that a bucket without a date is still the same.
+    fn may_be_new(&self, known: &Self) -> bool {
+        self.first_object.as_deref() == Some("")
+            || (self.first_object.is_some() && self.first_object != known.first_object)
+    }
+
     fn shows_loss_since(&self, known: &Self) -> bool {
         self.is_absent != known.is_absent
             || self.losses > known.losses
@@ -216,7 +258,7 @@ impl IdentityProbe<'_> {
         let losses = header(LOSSES).and_then(|count| count.parse().ok()).unwrap_or(0);
         // The node that responded may not know of the last loss.
         let is_new = id != self.known.id || losses > self.known.losses;
-        is_new.then_some(BucketIdentity { is_absent: false, id, losses })
+        is_new.then_some(BucketIdentity { id, losses, ..Default::default() })
     }
 
     async fn by_listings(&self) -> Option<BucketIdentity> {
@@ -231,15 +273,21 @@ impl IdentityProbe<'_> {
             }
             response => expect_root(&response.ok()?, "ListBucketResult").ok()?,
         };
-        let id = created.unwrap_or_else(|| self.known.id.clone());
+        let first = list.child("Contents");
+        let Some(id) = created else {
+            let first = first.map(|it| [it.text_of("Key"), it.text_of("LastModified")].join(" "));
+            let first_object = Some(first.unwrap_or_default());
+            let id = self.known.id.clone();
+            return Some(BucketIdentity { id, first_object, ..Default::default() });
+        };
         // Some servers change the date of a bucket. An older object shows that it is not new.
         let seconds = |date: &str| date.get(.."2000-01-01T00:00:00".len()).map(str::to_owned);
-        let modified = list.child("Contents").and_then(|it| seconds(it.text_of("LastModified")));
+        let modified = first.and_then(|it| seconds(it.text_of("LastModified")));
         let is_same = self.destination.kind == DestinationKind::Mirror
             && !self.known.id.is_empty()
             && modified.is_some()
             && modified < seconds(&id);
-        (!is_same).then_some(BucketIdentity { is_absent: false, id, losses: 0 })
+        (!is_same).then_some(BucketIdentity { id, ..Default::default() })
     }
 
     /// `None` if the key may not list buckets.

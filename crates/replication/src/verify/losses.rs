@@ -1,6 +1,8 @@
 //! A destination that is known to have lost a version has no recovery point (INV-REPAIR-1).
 
-use holdfast_engine::StoreError;
+use std::collections::BTreeSet;
+
+use holdfast_engine::{api::ListObjects, replication::VersionChange};
 use holdfast_jobs::{JobError, JobRun, JsonDocument};
 
 use super::{
@@ -14,6 +16,9 @@ use super::{
 /// The counter of the corrupt copies that a repair has not made good.
 pub(super) const CORRUPT: &str = "corrupt";
 
+/// How many of a bucket's first keys show whether a destination still has its objects.
+const SAMPLE_KEYS: usize = 4;
+
 /// Ends the recovery point until the next repair has ended, if confirmed `keys` show a loss.
 /// Returns whether they do.
 pub(super) async fn record_loss(
@@ -21,10 +26,11 @@ pub(super) async fn record_loss(
     ledger: &JsonDocument<RepairLedger>,
     run: &JobRun,
     keys: &[ComparedKey],
-) -> Result<bool, StoreError> {
-    // A stalled backlog may have the changes, and holds the recovery point back itself.
-    let has_loss = run.job.count(STALLED) == 0
-        && keys.iter().any(|key| key.versions.iter().any(|version| is_lost(pair, version)));
+) -> Result<bool, JobError> {
+    let has_loss = match run.job.count(STALLED) {
+        0 => keys.iter().any(|key| has_loss_before(pair, key, u64::MAX)),
+        _ => Box::pin(has_loss_beside_backlog(pair, keys)).await?,
+    };
     let has_corrupt_copy = keys.iter().any(|key| is_corrupt(pair, key));
     if has_corrupt_copy {
         let known = Box::pin(ledger.read()).await?;
@@ -46,20 +52,60 @@ pub(super) async fn record_loss(
     Ok(has_loss)
 }
 
+/// Whether the destination has lost one of the bucket's first objects.
+pub(super) async fn has_lost_sample(pair: &BucketPair) -> Result<bool, JobError> {
+    let list = ListObjects {
+        bucket: pair.bucket.clone(),
+        prefix: pair.scope.prefix().to_owned().into(),
+        limit: SAMPLE_KEYS,
+        ..ListObjects::default()
+    };
+    let page = pair.context.store.list_objects(list).await?;
+    let keys = compare_named(pair, page.objects.iter().map(|it| &it.key[..]).collect()).await?;
+    Box::pin(has_loss_beside_backlog(pair, &keys)).await
+}
+
+/// Finds a loss without waiting for the backlog, which explains only differences of its own keys.
+async fn has_loss_beside_backlog(
+    pair: &BucketPair,
+    keys: &[ComparedKey],
+) -> Result<bool, JobError> {
+    let feed = &pair.context.feed;
+    let delivered = feed.delivered_before(&pair.destination.id).await?;
+    let is_suspect = |key: &ComparedKey| has_loss_before(pair, key, delivered);
+    let mut suspects: BTreeSet<_> =
+        keys.iter().filter(|key| is_suspect(key)).map(|it| it.key.as_bytes()).collect();
+    if suspects.is_empty() {
+        return Ok(false);
+    }
+    let mut excuse = |change: VersionChange| {
+        if change.bucket == pair.bucket {
+            suspects.remove(&change.key[..]);
+        }
+    };
+    feed.visit_waiting(&pair.destination.id, &mut excuse).await?;
+    // Their changes may have arrived before that scan.
+    Ok(compare_named(pair, suspects).await?.iter().any(is_suspect))
+}
+
+async fn compare_named(
+    pair: &BucketPair,
+    keys: BTreeSet<&[u8]>,
+) -> Result<Vec<ComparedKey>, JobError> {
+    let names = keys.into_iter().map(|key| String::from_utf8_lossy(key).into_owned());
+    let keys: Vec<_> = names.map(|key| ComparedKey { key, versions: Vec::new() }).collect();
+    compare_again(pair, &keys).await
+}
+
 /// Confirms those of `keys` that seem to have lost a version from before the job's start.
 pub(super) async fn confirm_losses(
     pair: &BucketPair,
     run: &mut JobRun,
     keys: &[ComparedKey],
 ) -> Result<Vec<ComparedKey>, JobError> {
-    let started = run.job.started_micros;
-    let is_suspect = |version: &ComparedVersion| {
-        is_lost(pair, version)
-            && version.listed.as_ref().is_some_and(|it| it.object.meta.modified_micros < started)
-    };
     let suspects: Vec<_> = keys
         .iter()
-        .filter(|compared| compared.versions.iter().any(is_suspect))
+        .filter(|compared| has_loss_before(pair, compared, run.job.started_micros))
         .map(|compared| ComparedKey { key: compared.key.clone(), versions: Vec::new() })
         .collect();
     confirm(pair, run, compare_again(pair, &suspects).await?).await
@@ -100,6 +146,14 @@ fn is_corrupt(pair: &BucketPair, key: &ComparedKey) -> bool {
             }
             _ => false,
         })
+}
+
+/// Whether the destination has lost a version of this key that was written before `micros`.
+fn has_loss_before(pair: &BucketPair, key: &ComparedKey, micros: u64) -> bool {
+    key.versions.iter().any(|version| {
+        is_lost(pair, version)
+            && version.listed.as_ref().is_some_and(|it| it.object.meta.modified_micros < micros)
+    })
 }
 
 /// In a two-way pair, the other side's clients change and delete versions too.
