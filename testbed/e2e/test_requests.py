@@ -245,9 +245,7 @@ def test_the_audit_log_has_every_request_and_no_secret(watched, receiver):
     until("a new file should have the next request", lambda: reported(watched, 1, "moved"))
     until("the server should have both", lambda: {"signed", "moved"} <= {r.get("key") for r in receiver.requests})
     assert receiver.posts > REFUSED and any(r.get("operation") == "CreateBucket" for r in receiver.requests)
-    assert (
-        "the server returned 500" in (log := watched.log(1) + watched.log(2)) and "audit-webhook works again" in log
-    )
+    assert "the server returned 500" in (log := watched.log(1) + watched.log(2)) and "audit-webhook works again" in log
     signature = next(value for name, value in parse_qsl(urlsplit(url).query) if name.endswith("Signature"))
     text = moved.read_text() + file.read_text() + json.dumps(receiver.requests)
     assert not [secret for secret in (TOKEN, signature, *watched.secrets) if secret in text]

@@ -5,7 +5,7 @@ use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::replica;
 
-use super::spare_copy::SpareCopy;
+use super::spare_copy::SwapCopy;
 
 pub(super) type SendResult<T> = Result<T, SendError>;
 
@@ -17,7 +17,7 @@ pub(super) enum SendError {
     #[error("a body of {0} bytes waits for memory and bandwidth")]
     NotAdmitted(u64),
     #[error("the object that this write replaces must first get a temporary key")]
-    NeedsSpare(Box<SpareCopy>),
+    NeedsSpare(Box<SwapCopy>),
 
     // The feed brings the change again.
     #[error("the body belongs in the queue of large ones")]

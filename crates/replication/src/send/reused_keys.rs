@@ -17,7 +17,7 @@ use super::{
     error::{SendError, SendResult},
     headers::text,
     reuse_scan::{ReuseScan, key_hash},
-    spare_copy::SpareCopy,
+    spare_copy::SwapCopy,
     transfer::{ChangeTransfer, has_customer_key},
 };
 
@@ -77,7 +77,7 @@ pub(super) async fn check(
         if never_waits || other.order < state.order || change.gone_micros > 0 {
             return Err(SendError::KeyReused);
         }
-        let spare = SpareCopy::new(transfer.destination, &write, &other);
+        let spare = SwapCopy::new(transfer.destination, &write, &other);
         Box::pin(require_spare(transfer, &feed, &scan, spare)).await?;
     }
     Ok(())
@@ -88,7 +88,7 @@ async fn require_spare(
     transfer: &ChangeTransfer<'_>,
     feed: &ChangeFeed,
     scan: &ReuseScan,
-    spare: SpareCopy,
+    spare: SwapCopy,
 ) -> SendResult<()> {
     let probe = transfer.of_spare(&spare);
     if probe.head(probe.key_call(Method::HEAD)).await?.is_some() {

@@ -14,13 +14,13 @@ const SEGMENT_BYTES_MAX: usize = 255;
 
 /// An object of the source, and the temporary key for it.
 #[derive(Debug)]
-pub(super) struct SpareCopy {
+pub(super) struct SwapCopy {
     /// The write of the object under its own key.
     pub(super) original: VersionChange,
     pub(super) key: Bytes,
 }
 
-impl SpareCopy {
+impl SwapCopy {
     /// `write` names the bucket and key that have `state`.
     pub(super) fn new(
         destination: &RemoteDestination,

@@ -25,7 +25,7 @@ use super::{
     error::{SendError, SendResult},
     link::DestinationLink,
     saved_uploads::{DestinationUpload, SavedUploads},
-    spare_copy::SpareCopy,
+    spare_copy::SwapCopy,
 };
 use crate::client::{is_listed, object_call, object_path};
 
@@ -119,7 +119,7 @@ impl ChangeTransfer<'_> {
     }
 
     /// A transfer of the same destination, for requests about a spare copy.
-    pub(super) fn of_spare<'b>(&'b self, spare: &'b SpareCopy) -> ChangeTransfer<'b> {
+    pub(super) fn of_spare<'b>(&'b self, spare: &'b SwapCopy) -> ChangeTransfer<'b> {
         ChangeTransfer {
             change: &spare.original,
             key: &spare.key,

@@ -36,7 +36,7 @@ const PART_BYTES: u64 = 8 << 20;
 
 /// A version that was stored again.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fetched {
+pub(super) enum FetchOutcome {
     Verified,
     /// Only the length of its body was checked.
     Unverified,
@@ -54,13 +54,13 @@ impl<'a> VersionFetch<'a> {
     }
 
     /// Stores the version with everything that the destination knows about it.
-    pub(super) async fn run(self) -> Result<Fetched, JobError> {
+    pub(super) async fn run(self) -> Result<FetchOutcome, JobError> {
         let version = Box::pin(self.copy.describe()).await?;
-        let mut fetched = Fetched::Verified;
+        let mut fetched = FetchOutcome::Verified;
         // Holdfast checks its blocks as it reads them, and its record has the checksums.
         if version.headers.is_some() && version.meta.size > 0 {
             match Box::pin(BodyHash::of(&self.copy, &version)).await? {
-                None => fetched = Fetched::Unverified,
+                None => fetched = FetchOutcome::Unverified,
                 hash => *self.hash.lock() = hash,
             }
         }

@@ -22,7 +22,7 @@ use holdfast_types::{
 use super::{
     compare::{ComparedVersion, VersionVerdict},
     confirm::{STALLED, confirm},
-    fetch::{Fetched, VersionFetch},
+    fetch::{FetchOutcome, VersionFetch},
     inspect::ComparedKey,
     ledger::{REPEATED, UNDECIDED},
     pair::{BucketPair, RESTORE, RESTORE_ALL, UNMATCHED},
@@ -256,8 +256,8 @@ impl<'a> UnmatchedRepair<'a> {
         for (name, outcome) in outcomes {
             run.add("fetched", outcome.is_ok().into());
             match outcome {
-                Ok(Fetched::Verified) => {}
-                Ok(Fetched::Unverified) => {
+                Ok(FetchOutcome::Verified) => {}
+                Ok(FetchOutcome::Unverified) => {
                     run.report("unverified", format!("{name}: fetched without a hash check"));
                 }
                 Err(error) => failures.push(format!("cannot fetch {name}: {error}")),
@@ -267,7 +267,10 @@ impl<'a> UnmatchedRepair<'a> {
     }
 
     /// Starts with the newest version, so that readers get no older one meanwhile.
-    async fn fetch_key(&self, compared: &ComparedKey) -> Vec<(String, Result<Fetched, JobError>)> {
+    async fn fetch_key(
+        &self,
+        compared: &ComparedKey,
+    ) -> Vec<(String, Result<FetchOutcome, JobError>)> {
         let key = compared.key.as_str();
         let mut outcomes = Vec::new();
         for version in &compared.versions {
