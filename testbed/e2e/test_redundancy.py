@@ -114,6 +114,31 @@ def test_zeroed_volumes_are_found_among_small_objects_and_healed():
         assert s3.get_object(Bucket="data", Key="large")["Body"].read() == BODIES["streamed"]
 
 
+@pytest.mark.long("CI checks that the disk notices the deletion")
+@pytest.mark.parametrize("directory", ["volumes", "log"])
+def test_files_that_are_deleted_under_a_running_drive_are_restored(directory):
+    """Open descriptors keep the files readable, so the drive could look healthy until its next start."""
+    with shared(4, 1, scale="1/64") as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="data")
+        for key, body in BODIES.items():
+            s3.put_object(Bucket="data", Key=key, Body=body)
+        compare(cluster, "full")
+        for file in (cluster.drive(4, 1) / directory).iterdir():
+            file.unlink()
+        log = cluster.dir / "node4" / "log"
+        until("the drive should notice", lambda: "another program has deleted its file" in log.read_text())
+        cluster.wait_healthy()
+        cluster.adminctl("scrub", "start")
+        compare(cluster, "full")
+        cluster.fault("kill-node", 4)
+        cluster.start(4)
+        cluster.wait_healthy()
+        for node in (2, 3):
+            cluster.fault("stop-node", node)
+        assert {key: s3.get_object(Bucket="data", Key=key)["Body"].read() for key in BODIES} == BODIES
+
+
 def test_the_console_shows_the_result(tabs):
     with shared(1, 4, scale="1/64") as cluster:
         tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))

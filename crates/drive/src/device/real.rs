@@ -7,6 +7,7 @@
 //! makes it durable all the same.
 
 mod direct;
+mod expected_files;
 pub(crate) mod read_only;
 
 use std::{
@@ -34,7 +35,10 @@ use crate::device::{
     traffic::Traffic,
 };
 
-use self::direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct};
+use self::{
+    direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct},
+    expected_files::ExpectedFiles,
+};
 
 /// Bytes of zeros written at once.
 const ZEROS_BYTES: usize = 1 << 20;
@@ -68,6 +72,7 @@ struct Device {
     claim: Arc<FolderLock>,
     sectors: Sectors,
     traffic: Traffic,
+    expected: ExpectedFiles,
     /// See [`Space::file_system`].
     file_system: u64,
 }
@@ -103,9 +108,10 @@ impl RealDisk {
             _ => failed("open", &name, &e),
         })?;
         let held = claim.path().unwrap_or_else(|| root.clone());
-        let (sectors, traffic) = Default::default();
+        let (sectors, traffic, expected) = Default::default();
         let file_system = file_system_id(found.dev()).unwrap_or_default();
-        let device = Arc::new(Device { root, held, claim, sectors, traffic, file_system });
+        let device =
+            Arc::new(Device { root, held, claim, sectors, traffic, expected, file_system });
         Ok(Self { device, name })
     }
 
@@ -120,7 +126,9 @@ impl RealDisk {
         options: &OpenOptions,
         call: &'static str,
     ) -> Result<Arc<dyn DiskFile>, DiskError> {
-        Ok(Arc::new(Salvaged(self.device.open_with(path, access, options, call)?)))
+        let file = self.device.open_with(path, access, options, call)?;
+        self.device.expected.add(&self.device.held, path);
+        Ok(Arc::new(Salvaged(file)))
     }
 }
 
@@ -244,7 +252,9 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        fs::rename(self.at(from), self.at(to)).map_err(|e| failed("rename", from, &e))?;
+        let rename = || fs::rename(self.at(from), self.at(to));
+        let renamed = self.device.expected.change_name(from, Some(to), rename);
+        renamed.map_err(|e| failed("rename", from, &e))?;
         // What is still bad of the file is found under its new name.
         [from, to].iter().for_each(|path| self.device.sectors.removed(path));
         Ok(())
@@ -252,7 +262,9 @@ impl Disk for RealDisk {
 
     fn remove(&self, path: &str) -> Result<(), DiskError> {
         // Of a lost file the system does not even find its inode to remove it.
-        fs::remove_file(self.at(path)).map_err(|e| not_read("remove", path, &e))?;
+        let remove = || fs::remove_file(self.at(path));
+        let removed = self.device.expected.change_name(path, None, remove);
+        removed.map_err(|e| not_read("remove", path, &e))?;
         self.device.sectors.removed(path);
         Ok(())
     }
@@ -275,7 +287,11 @@ impl Disk for RealDisk {
         synced.map_err(|e| failed("sync directory", folder, &e))
     }
 
+    /// An open drive calls this every second on an I/O thread, so it also looks for deleted files.
     fn space(&self) -> Result<Space, DiskError> {
+        if let Some(path) = self.device.expected.find_deleted(&self.device.held) {
+            self.device.sectors.give_up(format!("another program has deleted its file {path}"));
+        }
         let stat = rustix::fs::statvfs(&self.device.held)
             .map_err(|e| failed("statvfs", &self.name, &io::Error::from(e)))?;
         Ok(Space {

@@ -87,8 +87,13 @@ impl Sectors {
     fn fail(&self, error: &DiskError) -> DiskError {
         let message = format!("{}, and nothing else on the device can be read", error.message);
         let failed = DiskError { kind: DiskErrorKind::Failed, message, ..error.clone() };
-        self.inner.lock().failure.get_or_insert_with(|| failed.to_string());
+        self.give_up(failed.to_string());
         failed
+    }
+
+    /// Makes the drive stop using the device until it is opened again.
+    pub(crate) fn give_up(&self, reason: String) {
+        self.inner.lock().failure.get_or_insert(reason);
     }
 
     /// A block of the file that `error` names is not given back.

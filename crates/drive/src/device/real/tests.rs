@@ -160,3 +160,25 @@ fn bad_sectors_are_forgotten_with_the_names_of_their_files() {
         assert_eq!(disk.health(), DeviceHealth::default(), "{name}");
     }
 }
+
+/// Goal: a data file that another program deletes is noticed, even among more files than one check
+/// covers, but not one that the drive itself has removed or renamed.
+#[test]
+fn a_deleted_data_file_is_a_failure_of_the_device() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
+    disk.create_dir("volumes").unwrap();
+    for number in 100..200 {
+        disk.create(&format!("volumes/{number}"), Access::Cached).unwrap();
+    }
+    let failure = || {
+        disk.space().unwrap();
+        disk.space().unwrap();
+        disk.health().failure
+    };
+    disk.remove("volumes/100").unwrap();
+    disk.rename("volumes/101", "volumes/renamed").unwrap();
+    assert_eq!(failure(), None);
+    fs::remove_file(directory.path().join("volumes/renamed")).unwrap();
+    assert_eq!(failure().unwrap(), "another program has deleted its file volumes/renamed");
+}
