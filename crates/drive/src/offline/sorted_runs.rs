@@ -21,7 +21,10 @@ use crate::{
 };
 
 /// Lookups of shard locations are random, so a larger cache would gain little.
-const CACHE_BYTES: usize = 1 << 20;
+const CACHE_BYTES: usize = 256 << 10;
+
+/// The size of a read while a run's fences are rebuilt from its blocks.
+const READ_BYTES: usize = 256 << 10;
 
 /// The runs of a drive.
 #[derive(Default)]
@@ -41,7 +44,8 @@ impl CheckedRuns {
         scratch: &Arc<ScratchSpace>,
     ) -> Result<Self, RunError> {
         let cache = BlockCache::new(CACHE_BYTES);
-        let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes: RunSizes::default() });
+        let sizes = RunSizes { io_bytes: READ_BYTES, ..RunSizes::default() };
+        let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes });
         let mut checked = Self::default();
         for meta in listed.unwrap_or_else(|| unlisted_runs(&**disk, drive)) {
             let spilled = Box::new(SpilledFences { table: SortedTable::new(scratch), end: 0 });
