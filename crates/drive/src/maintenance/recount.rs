@@ -159,7 +159,7 @@ impl Recount {
             ShardNeed::Needed => return Ok(None),
             ShardNeed::Unneeded => {}
         }
-        // Void registers, replay over corrupt blocks and unlocated shards leave too many references.
+        // Void registers, replay over corrupt blocks and unlocated shards leave extra references.
         let needs_census = core.table.layers.rot().of_data().any(|range| !range.is_unfilled());
         if needs_census && !core.table.is_named_right {
             // What may come back finds its shards here, and is who keeps them until then.

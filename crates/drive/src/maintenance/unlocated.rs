@@ -91,8 +91,9 @@ impl UnlocatedShards {
         for (register, record) in registers {
             for operation in unlocated(core, record)? {
                 self.lacking = Some(register.clone());
-                keep_until_census(core, operation)?;
-                unmarked.extend(record.claims_shard(operation).then_some((register, operation)));
+                if record.claims_shard(operation) || is_uncounted(core, operation)? {
+                    unmarked.push((register, operation));
+                }
             }
         }
         core.table.layers.ready(unmarked.iter().map(|(register, _)| *register))?;
@@ -127,13 +128,9 @@ fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, R
     Ok(found)
 }
 
-fn keep_until_census(core: &mut Core, operation: OperationId) -> Result<(), Rejection> {
-    // Otherwise `Recount` has counted the references.
-    if core.keeps_intact_keys() && core.table.place(operation)?.0.references < UNCOUNTED / 2 {
-        core.record(&Record::References { operation, count: UNCOUNTED }, false)?;
-        core.table.is_named_right = false;
-    }
-    Ok(())
+/// Whether an unlocated shard still needs [`UNCOUNTED`]. Otherwise `Recount` has its references.
+fn is_uncounted(core: &Core, operation: OperationId) -> Result<bool, Rejection> {
+    Ok(core.keeps_intact_keys() && core.table.place(operation)?.0.references < UNCOUNTED / 2)
 }
 
 /// Hands an entry to the healer, which restores its shard or quarantines it.
@@ -143,6 +140,10 @@ fn mark_missing(
     operation: OperationId,
 ) -> Result<(), Rejection> {
     core.forget_open(register, operation)?;
+    if is_uncounted(core, operation)? {
+        core.record(&Record::References { operation, count: UNCOUNTED }, false)?;
+        core.table.is_named_right = false;
+    }
     let lost = Record::Lost { register: register.clone(), operation, place: Place::None };
     core.record(&lost, true).map(|_| ())
 }

@@ -115,7 +115,13 @@ impl Decide for RepairPart {
         core.check_room()?;
         core.check_space(SpaceClass::Repair)?;
         // From nowhere, or from where it was found rotten.
-        let old = core.table.place(self.operation)?.0.place;
+        let (known, _) = core.table.place(self.operation)?;
+        let old = known.place;
+        if known.references == 0 || (old.is_none() && known.shard != self.shard) {
+            // The drive would drop the shard or misread it, until it has found the part's entry.
+            let message = "repair part: the drive is still checking lost shard locations; retry";
+            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
+        }
         let record = Record::Move { operation: self.operation, old, new: shard };
         basis.add(core.record(&record, true)?.batch);
         if let Some(handle) = upload {

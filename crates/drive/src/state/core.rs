@@ -112,7 +112,8 @@ impl Core {
     }
 
     /// Whether it keeps the provably current keys of a corrupt range (INV-FILL-3). While its node
-    /// can still be rolled back, a drive of a larger set refills ranges as the previous release does.
+    /// can still be rolled back, a drive of a larger set refills ranges as the previous release
+    /// does.
     pub(crate) fn keeps_intact_keys(&self) -> bool {
         self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
     }

@@ -163,6 +163,14 @@ impl RegisterRecord {
         self.state.entries.iter().any(|held| claims_shard(held, operation))
     }
 
+    /// The shard that the drive should hold of an operation that an entry names.
+    pub(crate) fn shard_of(&self, operation: OperationId) -> Option<ShardIndex> {
+        let mut entries = self.state.entries.iter().zip(&self.notes);
+        let naming =
+            entries.find(|(held, _)| held.entry.data_operations().any(|it| it == operation));
+        naming.map(|(_, note)| note.shard)
+    }
+
     /// Shards of the settled entry that are missing somewhere, once the set's size is known.
     #[must_use]
     pub fn missing(&self) -> HolderMask {

@@ -11,7 +11,7 @@ use holdfast_drive::{
     device::{Access, BLOCK, Disk, sim::SimDisk},
     drive::{LoadJob, LoadOutcome, run_jobs},
     index::{MemoryMedium, keeper::IndexBackend},
-    value::{PLACE_SPACE, REPAIR_SPACE},
+    value::{PLACE_SPACE, PlaceRecord, REPAIR_SPACE},
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
 use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
@@ -269,12 +269,16 @@ fn a_range_of_places_is_known_again() {
     }
 }
 
-/// Goal: a healed part stays while its object needs it, although the number of its references was
+/// Goal: a healed part is readable while an object needs it, although its index and references were
 /// lost. Method: the parts are healed, and their own registers are deleted before the census.
 #[test]
 fn a_healed_part_outlives_its_own_register() {
     let mut rig = Rig::two_layers(patient(), 500);
-    rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 2);
+    let location = PlaceRecord::key(parts_of(MADE / 2)[0].entry.operation);
+    let oldest = super::intact::runs(&rig).remove(0);
+    let blocks = blocks_of(&rig.sim, &oldest);
+    let (offset, _) = blocks.iter().rfind(|(_, first)| first[..] <= location[..]).unwrap();
+    rig.sim.rot(&oldest, offset + 40, 0x10);
     rig.reopen();
     lost(&mut rig);
     run_jobs(&mut rig.drive);

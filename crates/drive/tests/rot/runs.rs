@@ -104,7 +104,8 @@ fn newer(n: u64, by: u64) -> Object {
 /// Goal: INV-RUN-1 while a drive opens, and INV-VOL-1: replay goes on over rot; what it hides is refused,
 /// over restarts, too, all else is right, in particular every shard whose blocks replay met as taken, for
 /// their former owner was let go by a record that rot hides; such an owner has no claim any more.
-/// Then newer runs are merged while the damaged one is kept (INV-FILL-3), and pending items are listed. Method: 1,500 objects in volumes, in runs;
+/// Then newer runs are merged while the damaged one is kept (INV-FILL-3), and pending items are
+/// listed. Method: 1,500 objects in volumes, in runs;
 /// all overwritten in the tail of the log, so that each takes the blocks of one before; a register block
 /// rots; restart, more objects, merges.
 #[test]

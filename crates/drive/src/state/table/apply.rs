@@ -47,7 +47,7 @@ impl Table {
                 self.relocate(*operation, old, placed(new, inline))
             }
             Record::Lost { register, operation, place } => {
-                if !self.condemn(*operation, place)? {
+                if !self.condemn(register, *operation, place)? {
                     return Ok(Vec::new());
                 }
                 self.change(register, Some(batch), |record| record.lose(*operation))
@@ -141,10 +141,19 @@ impl Table {
 
     /// Notes that a shard is rotten where it lies; false when it lies elsewhere by now. Its bytes stay
     /// (INV-ROT-1).
-    fn condemn(&mut self, operation: OperationId, place: &Place) -> Result<bool, BaseError> {
+    fn condemn(
+        &mut self,
+        register: &Bytes,
+        operation: OperationId,
+        place: &Place,
+    ) -> Result<bool, BaseError> {
         let (mut record, basis) = self.place(operation)?;
         if record.place != *place || record.references == 0 {
             return Ok(false);
+        }
+        if place.is_none() {
+            // The shard's index was lost with its location, and a healed part does not bring one.
+            record.shard = self.register(register)?.0.shard_of(operation).unwrap_or(record.shard);
         }
         self.usage.scrub.found(!record.rotten);
         record.rotten = true;
