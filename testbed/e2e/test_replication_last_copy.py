@@ -23,6 +23,7 @@ from replication import (
     wait_replicated,
     with_keys,
 )
+from test_standby_losses import restore_snapshot, take_snapshot
 
 
 @pytest.fixture
@@ -89,6 +90,32 @@ def test_lifecycle_waits_for_the_first_copy(pair):
         source.adminctl("jobs", "pace", "repair", 100)
         until("the others should expire", lambda: not listed(s3, mirrored) + listed(s3, replicated))
         assert read(pair.destination, mirrored, "k") == read(pair.destination, replicated, "k") == b"body"
+
+
+@pytest.mark.long("it restores a source")
+@pytest.mark.parametrize("is_versioned", [False, True])
+def test_lifecycle_at_a_restored_source_leaves_a_later_object_at_the_mirror(pair, is_versioned):
+    """INV-REPLICA-5: the rule expires the old object, so it says nothing about the one that the source has lost."""
+    rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    with shared(1, 1, env={"HOLDFAST_SCALE": "1/43200"}) as source:
+        bucket = "restored-versions" if is_versioned else "restored"
+        for cluster in (source, pair.destination):
+            cluster.s3().create_bucket(Bucket=bucket)
+        if is_versioned:
+            source.s3().put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        for key in ("rewritten", "unchanged"):
+            source.s3().put_object(Bucket=bucket, Key=key, Body=b"old")
+        mirror(Pair(source, pair.destination), bucket, f"{pair.destination.endpoints[0]}/{bucket}", "--delete")
+        wait_replicated(source, bucket)
+        take_snapshot(source)
+        source.s3().put_object(Bucket=bucket, Key="rewritten", Body=b"last copy")
+        wait_replicated(source, bucket)
+        restore_snapshot(source)
+        source.s3().put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+        until("the objects should expire", lambda: not listed(source.s3(), bucket))
+        wait_replicated(source, bucket)
+        assert listed(pair.destination.s3(), bucket) == ["rewritten"]
+        assert read(pair.destination, bucket, "rewritten") == b"last copy"
 
 
 def test_a_mirror_without_deletes_keeps_the_last_content(pair, proxy):

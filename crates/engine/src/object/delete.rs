@@ -6,7 +6,10 @@
 //! | enabled | a delete marker as a new version | a conditional tombstone in that register |
 //! | suspended | a delete marker as the version `null` | the same |
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -23,7 +26,7 @@ use crate::{
     events::ObjectChange,
     meta::ObjectMeta,
     replica::register_of,
-    replication::{ExpiryCheck, WriteCause},
+    replication::{ExpiryCheck, WriteCause, order_of},
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
@@ -63,19 +66,26 @@ impl Objects {
         is_due: &IsDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
         let operation = self.sets.draw_operation();
+        // The note names the object. An operation has one content, so a retry deletes no other.
+        let first_due = &OnceLock::new();
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
             let client = self.buckets.writer_of(bucket, &live);
-            let draft = self.deletion(&live, &key.name, operation, client, WriteCause::Lifecycle);
+            let (draft, change) = self.deletion(&live, operation, client);
             let name = key.name.clone();
             let check = self.expiry_check(bucket, &live).await;
             let decide = |latest: Option<&Candidate>| {
-                let expires = latest.zip(ObjectMeta::of(latest)?).is_some_and(|(found, meta)| {
-                    is_due(&meta) && !check.spares(&name, &found.entry, &meta)
+                let due = latest.zip(ObjectMeta::of(latest)?).filter(|(found, meta)| {
+                    is_due(meta) && !check.spares(&name, &found.entry, meta)
                 });
-                Ok(match expires {
-                    true => DraftDecision::Write(draft.clone(), true),
-                    false => DraftDecision::Keep(false),
+                Ok(match due.map(|(found, _)| order_of(found.version, &found.entry)) {
+                    Some(order) if order == *first_due.get_or_init(|| order) => {
+                        DraftDecision::Write(
+                            draft.clone().noting_expiry(&name, change, order),
+                            true,
+                        )
+                    }
+                    _ => DraftDecision::Keep(false),
                 })
             };
             let set = self.buckets.set_of(&live, &key.name).await?;
@@ -218,7 +228,8 @@ impl Objects {
             return Box::pin(Self::delete_version(set, live.stamp, key, version, delete, draft))
                 .await;
         }
-        let draft = self.deletion(live, &key.name, operation, client.clone(), WriteCause::Client);
+        let (draft, change) = self.deletion(live, operation, client.clone());
+        let draft = draft.noting(&key.name, change);
         let version = if delete.conditions.is_empty() {
             set.write(live.stamp, key, to, draft).await?
         } else {
@@ -267,23 +278,19 @@ impl Objects {
         Ok(deleted)
     }
 
-    /// What a delete without a version ID writes.
+    /// What a delete without a version ID writes, and the change that its note must have.
     fn deletion(
         &self,
         live: &LiveBucket,
-        key: &[u8],
         operation: OperationId,
         client: Arc<dyn Reconsider>,
-        cause: WriteCause,
-    ) -> Draft {
+    ) -> (Draft, ObjectChange) {
         if !live.destination().is_ranked() {
-            let tombstone = Draft::tombstone(operation).of_client(client);
-            return tombstone.noting_as(key, ObjectChange::Removed, cause);
+            return (Draft::tombstone(operation).of_client(client), ObjectChange::Removed);
         }
         let meta = ObjectMeta { modified_micros: self.sets.now_micros(), ..ObjectMeta::default() };
         let record = Draft::record(operation, meta.to_bytes()).of_client(client);
-        let marker = Draft { kind: EntryKind::DeleteMarker, ..record };
-        marker.noting_as(key, ObjectChange::MarkerCreated, cause)
+        (Draft { kind: EntryKind::DeleteMarker, ..record }, ObjectChange::MarkerCreated)
     }
 }
 

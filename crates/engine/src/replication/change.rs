@@ -51,6 +51,8 @@ pub struct VersionChange {
     pub removed: Option<Box<ObjectMeta>>,
     /// When a sender found that the version was deleted or unblocked before it had arrived, or 0.
     pub gone_micros: u64,
+    /// The order of the current object that a lifecycle rule has deleted or hidden.
+    pub expired_order: Option<HybridTime>,
 }
 
 /// A version or delete marker as a sender reads it.
@@ -182,6 +184,8 @@ pub(crate) struct StoredChange {
     removed: Option<Bytes>,
     #[prost(uint64, tag = "11")]
     gone_micros: u64,
+    #[prost(uint64, optional, tag = "12")]
+    expired_order: Option<u64>,
 }
 
 impl From<VersionChange> for StoredChange {
@@ -198,6 +202,7 @@ impl From<VersionChange> for StoredChange {
             is_delete_marker: change.is_delete_marker,
             removed: change.removed.map(|meta| meta.to_bytes()),
             gone_micros: change.gone_micros,
+            expired_order: change.expired_order.map(|order| order.0),
         }
     }
 }
@@ -222,6 +227,7 @@ impl TryFrom<StoredChange> for VersionChange {
             is_delete_marker: stored.is_delete_marker,
             removed: removed.map(Box::new),
             gone_micros: stored.gone_micros,
+            expired_order: stored.expired_order.map(HybridTime),
         })
     }
 }

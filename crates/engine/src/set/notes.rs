@@ -1,7 +1,7 @@
 //! Gives a draft the note that has its event and its change stored in the feed.
 
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, OperationId, note::with_note};
+use holdfast_types::{EntryKind, HybridTime, OperationId, note::with_note};
 use prost::Message;
 
 use crate::{
@@ -19,14 +19,30 @@ impl Draft {
     }
 
     /// As [`Self::noting`], for any cause.
-    pub(crate) fn noting_as(mut self, key: &[u8], change: ObjectChange, cause: WriteCause) -> Self {
+    pub(crate) fn noting_as(self, key: &[u8], change: ObjectChange, cause: WriteCause) -> Self {
+        self.noting_with(key, change, cause, VersionChange::default())
+    }
+
+    /// As [`Self::noting`], for a lifecycle rule's delete of the current object with this order.
+    pub(crate) fn noting_expiry(self, key: &[u8], change: ObjectChange, order: HybridTime) -> Self {
+        let facts = VersionChange { expired_order: Some(order), ..VersionChange::default() };
+        self.noting_with(key, change, WriteCause::Lifecycle, facts)
+    }
+
+    fn noting_with(
+        mut self,
+        key: &[u8],
+        change: ObjectChange,
+        cause: WriteCause,
+        facts: VersionChange,
+    ) -> Self {
         let Some(client) = &self.client else { return self };
         let is_merge = cause == WriteCause::Replica && self.is_revision;
         let event = if is_merge { None } else { client.event_note(key, change) };
         let mut replication = None;
         if let Some(write) = client.replicated_write(cause) {
             let mut meta = ObjectMeta::from_bytes(&self.metadata).expect("this node encoded it");
-            replication = write.note(key, change, &mut meta, VersionChange::default());
+            replication = write.note(key, change, &mut meta, facts);
             if meta.replication.is_some() {
                 self.metadata = meta.to_bytes();
             }

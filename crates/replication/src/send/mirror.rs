@@ -113,7 +113,8 @@ async fn may_replace(
     };
     let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
     // The delete of a later object has its own change. Without one, the source has lost the object.
-    if transfer.keeps_deleted() || order > change.order || may_be_lost(transfer, order).await? {
+    let deleted = change.expired_order.unwrap_or(change.order);
+    if transfer.keeps_deleted() || order > deleted || may_be_lost(transfer, order).await? {
         return Ok(false);
     }
     // The delete must wait for its earlier writes (INV-FEED-5).
