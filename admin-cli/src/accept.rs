@@ -142,11 +142,12 @@ impl AcceptRun {
         for set in &plan.sets {
             self.step(set, "mark", &[]).await?;
         }
-        let reconciled = self.reconcile_all(plan).await;
+        let mut changes: Vec<_> = plan.sets.iter().flat_map(|set| set.changes.clone()).collect();
+        let reconciled = self.reconcile_all(plan, &mut changes).await;
         // The logs are cut even if a later step has failed.
         let names = reconciled.as_ref().map(|it| it.buckets.clone()).unwrap_or_default();
-        for change in plan.sets.iter().flat_map(|set| &set.changes) {
-            self.record(change.clone().named(&names))?;
+        for change in changes {
+            self.record(change.named(&names))?;
         }
         reconciled?;
         for set in &plan.sets {
@@ -155,7 +156,11 @@ impl AcceptRun {
         Ok(())
     }
 
-    async fn reconcile_all(&self, plan: &AcceptPlan) -> Result<AcceptProgress, ClientError> {
+    async fn reconcile_all(
+        &self,
+        plan: &AcceptPlan,
+        changes: &mut Vec<LossView>,
+    ) -> Result<AcceptProgress, ClientError> {
         for set in &plan.sets {
             let drives: Vec<_> = set.drives.iter().map(|it| it.drive.to_string()).collect();
             self.step(set, "open", &[("drives", &drives.join(","))]).await?;
@@ -163,7 +168,7 @@ impl AcceptRun {
         let epochs = finish_all(plan.sets.iter().map(|set| self.reconcile_records(set))).await?;
         finish_all(plan.sets.iter().map(|set| self.reconcile(set, "objects"))).await?;
         if has_ranges(plan) {
-            self.record_lost_keys(plan).await?;
+            changes.extend(self.find_lost_keys(plan).await?);
         }
         for (set, epoch) in plan.sets.iter().zip(epochs).filter(|(set, _)| !set.ranges.is_empty()) {
             self.step(set, "close-ranges", &[("epoch", &epoch.to_string())]).await?;
@@ -171,12 +176,12 @@ impl AcceptRun {
         self.post(&[("step", "buckets")]).await
     }
 
-    /// Prints the keys that were given up with the ranges, while the drives can still name them.
+    /// The keys that were given up with the ranges, while the drives can still name them.
     /// The confirmed plan lacks those of a range that was found just before it.
-    async fn record_lost_keys(&self, confirmed: &AcceptPlan) -> Result<(), ClientError> {
+    async fn find_lost_keys(&self, confirmed: &AcceptPlan) -> Result<Vec<LossView>, ClientError> {
         let mut sets = self.plan(false).await?.sets;
         sets.retain(|set| confirmed.sets.iter().any(|it| it.set == set.set));
-        sets.into_iter().flat_map(|set| set.changes).try_for_each(|loss| self.record(loss))
+        Ok(sets.into_iter().flat_map(|set| set.changes).collect())
     }
 
     /// Raises the set's epoch first, and returns the new one.

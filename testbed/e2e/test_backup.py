@@ -470,13 +470,16 @@ def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):
     nodes.s3().create_bucket(Bucket="before")
     tags = [{"Key": str(number), "Value": "v" * 250} for number in range(40)]
     for bucket in ("before", "data"):
-        nodes.s3().put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags})
+        marker = {"Key": "marker", "Value": f"record-of-{bucket}"}
+        nodes.s3().put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [marker, *tags]})
     expected = nodes.put("small", 1000) | nodes.put("large", 300_000)
     nodes.stop()
-    damage_first(nodes.data(0).glob("0/runs/*.run"), b"data\0\1")
+    damage_first(nodes.data(0).glob("0/runs/*.run"), b"record-of-data")
     nodes.start()
     assert_command_is_named(nodes)
-    [((bucket, _), outcome)] = nodes.accept().items()
+    losses = nodes.accept()
+    assert losses.pop(("data", "")) == "lost"
+    [((bucket, _), outcome)] = losses.items()
     assert outcome == "renamed"
     nodes.assert_contents(expected, bucket)
     nodes.s3().create_bucket(Bucket="data")
