@@ -126,14 +126,15 @@ def test_files_that_are_deleted_under_a_running_drive_are_restored(directory):
         compare(cluster, "full")
         for file in (cluster.drive(4, 1) / directory).iterdir():
             file.unlink()
-        log = cluster.dir / "node4" / "log"
-        until("the drive should notice", lambda: "another program has deleted its file" in log.read_text())
-        cluster.wait_healthy()
-        cluster.adminctl("scrub", "start")
-        compare(cluster, "full")
-        cluster.fault("kill-node", 4)
+        cause = "another program has deleted its file"
+        until("the drive should be faulty", lambda: cause in cluster.adminctl("drive", "list", check=False).stdout)
+        assert "degraded" in cluster.adminctl("status", check=False).stdout
+        cluster.fault("stop-node", 4)
         cluster.start(4)
         cluster.wait_healthy()
+        cluster.adminctl("scrub", "start")
+        until("the scrub should end", lambda: compare(cluster, "full")["scrubbed_since"])
+        until("the shards should be healed", lambda: short(cluster) == [])
         for node in (2, 3):
             cluster.fault("stop-node", node)
         assert {key: s3.get_object(Bucket="data", Key=key)["Body"].read() for key in BODIES} == BODIES
