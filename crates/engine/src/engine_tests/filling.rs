@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, Issue, MemberRequest, node::Node};
-use holdfast_types::{DriveId, Keyspace, SetEpoch, SetIndex, VersionId};
+use holdfast_types::{ClusterLevel, DriveId, Keyspace, SetEpoch, SetIndex, VersionId};
 
 use crate::{
     Knobs, StoreError,
@@ -41,8 +41,17 @@ async fn filled_world(nodes: usize) -> World {
     world
 }
 
-fn hide((node, drive): &At, first: usize, end: usize) {
-    node.with_drive(*drive, |d| d.hide(register(&name(first)), register(&name(end))));
+/// At level 4 the drive gives up the whole range, so every key has to come from the other drives.
+fn hide(at: &At, first: usize, end: usize) {
+    hide_at_level(at, first, end, ClusterLevel::RECOVERY);
+}
+
+/// From level 5 on, the drive first copies its intact keys, and refuses to be filled until then.
+fn hide_at_level((node, drive): &At, first: usize, end: usize, level: ClusterLevel) {
+    node.with_drive(*drive, |d| {
+        d.set_level(level);
+        d.hide(register(&name(first)), register(&name(end)));
+    });
 }
 
 fn unfilled((node, drive): &At) -> usize {
@@ -67,7 +76,8 @@ async fn check(world: &World) {
 /// set can do without.
 #[tokio::test(start_paused = true)]
 async fn a_range_is_filled_from_the_others() {
-    for nodes in [2, 3, 4, 5] {
+    let levels = [ClusterLevel::RECOVERY, ClusterLevel::INTEGRITY];
+    for (nodes, level) in [2, 3, 4, 5].into_iter().flat_map(|nodes| levels.map(|it| (nodes, it))) {
         let world = filled_world(nodes).await;
         let drives = world.drives();
         let objects = |d: &mut crate::testing::MemoryDrive| {
@@ -76,7 +86,10 @@ async fn a_range_is_filled_from_the_others() {
             held
         };
         let before = drives[1].0.with_drive(drives[1].1, objects);
-        hide(&drives[1], 5, 25);
+        hide_at_level(&drives[1], 5, 25, level);
+        if level == ClusterLevel::INTEGRITY {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
         let proof = world.engine.rebuilds.fill_drive(SET, drives[1].1).await.unwrap();
         assert_eq!((proof.phase.as_str(), proof.short_count), ("done", 0), "{proof:?}");
         assert_eq!(proof.versions, 20, "of the range alone: {proof:?}");
@@ -216,7 +229,7 @@ async fn it_is_done_unasked() {
         super::put(&engine, &name(at), &body(at)).await.unwrap();
     }
     let at: At = (cluster.nodes[2].clone(), cluster.nodes[2].drives()[0]);
-    hide(&at, 2, 8);
+    hide_at_level(&at, 2, 8, ClusterLevel::INTEGRITY);
     for _ in 0..600 {
         if unfilled(&at) == 0 {
             break;
