@@ -128,7 +128,7 @@ def test_files_that_are_deleted_under_a_running_drive_are_restored(directory):
             file.unlink()
         cause = "another program has deleted its file"
         until("the drive should be faulty", lambda: cause in cluster.adminctl("drive", "list", check=False).stdout)
-        assert "degraded" in cluster.adminctl("status", check=False).stdout
+        assert f"{cluster.drive(4, 1)} is faulty" in cluster.adminctl("status", check=False).stdout
         cluster.fault("stop-node", 4)
         cluster.start(4)
         cluster.wait_healthy()
