@@ -431,7 +431,9 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_and_survive_its_acceptan
     losses = nodes.accept()
     nodes.assert_contents(intact)
     assert losses == {("data", key): "lost" for key in ["intact-3", *(f"damaged-{n}" for n in range(8))]}
-    assert "provably current" in plan and "lost: data/damaged-0" in plan and "cannot be named" in plan
+    assert "provably current" in plan and "cannot be named" in plan
+    # The range hides the bucket's name until it is accepted, so the plan has its ID.
+    assert re.search(r"lost: [0-9a-f]{32}/damaged-0\n", plan)
     until("space should return", lambda: "blocks are freed" in nodes.running[0].output())
     nodes.s3().create_bucket(Bucket="again")
     nodes.assert_contents(nodes.put("new", 300_000, "again"), "again")
