@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, Issue, MemberRequest, node::Node};
-use holdfast_types::{ClusterLevel, DriveId, Keyspace, SetEpoch, SetIndex, VersionId};
+use holdfast_types::{DriveId, Keyspace, SetEpoch, SetIndex, VersionId};
 
 use crate::{
     Knobs, StoreError,
@@ -41,17 +41,15 @@ async fn filled_world(nodes: usize) -> World {
     world
 }
 
-/// At level 4 the drive gives up the whole range, so every key has to come from the other drives.
+/// A drive below level 5 gives up the whole range, so every key has to come from the others.
 fn hide(at: &At, first: usize, end: usize) {
-    hide_at_level(at, first, end, ClusterLevel::RECOVERY);
+    at.0.with_drive(at.1, |d| d.is_old_release = true);
+    hide_intact(at, first, end);
 }
 
 /// From level 5 on, the drive first copies its intact keys, and refuses to be filled until then.
-fn hide_at_level((node, drive): &At, first: usize, end: usize, level: ClusterLevel) {
-    node.with_drive(*drive, |d| {
-        d.set_level(level);
-        d.hide(register(&name(first)), register(&name(end)));
-    });
+fn hide_intact((node, drive): &At, first: usize, end: usize) {
+    node.with_drive(*drive, |d| d.hide(register(&name(first)), register(&name(end))));
 }
 
 fn unfilled((node, drive): &At) -> usize {
@@ -76,8 +74,7 @@ async fn check(world: &World) {
 /// set can do without.
 #[tokio::test(start_paused = true)]
 async fn a_range_is_filled_from_the_others() {
-    let levels = [ClusterLevel::RECOVERY, ClusterLevel::INTEGRITY];
-    for (nodes, level) in [2, 3, 4, 5].into_iter().flat_map(|nodes| levels.map(|it| (nodes, it))) {
+    for nodes in [2, 3, 4, 5] {
         let world = filled_world(nodes).await;
         let drives = world.drives();
         let objects = |d: &mut crate::testing::MemoryDrive| {
@@ -86,10 +83,7 @@ async fn a_range_is_filled_from_the_others() {
             held
         };
         let before = drives[1].0.with_drive(drives[1].1, objects);
-        hide_at_level(&drives[1], 5, 25, level);
-        if level == ClusterLevel::INTEGRITY {
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        }
+        hide(&drives[1], 5, 25);
         let proof = world.engine.rebuilds.fill_drive(SET, drives[1].1).await.unwrap();
         assert_eq!((proof.phase.as_str(), proof.short_count), ("done", 0), "{proof:?}");
         assert_eq!(proof.versions, 20, "of the range alone: {proof:?}");
@@ -220,6 +214,36 @@ async fn operators_are_told_of_rot() {
     assert_eq!(reported().await, []);
 }
 
+/// Goal: a drive that keeps its intact keys still gets the writes that it missed while the range
+/// was hidden. Method: a write and a delete in the range; then another drive is down.
+#[tokio::test(start_paused = true)]
+async fn a_drive_that_keeps_its_keys_gets_the_writes_that_it_missed() {
+    let world = filled_world(4).await;
+    let drives = world.drives();
+    world.put(&name(7), &pattern(99, 2_000)).await.unwrap();
+    world.put(&name(10), &pattern(99, 2_000)).await.unwrap();
+    world.settle().await;
+    hide_intact(&drives[1], 5, 25);
+    world.put(&name(7), &body(7)).await.unwrap();
+    world.delete(&name(10)).await.unwrap();
+    for _ in 0..60 {
+        if world.engine.rebuilds.fill_drive(SET, drives[1].1).await.is_ok() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    assert_eq!(unfilled(&drives[1]), 0);
+    let highest = |(node, drive): &At, key| {
+        node.with_drive(*drive, |d| d.state(&register(&name(key))).highest())
+    };
+    assert_eq!(
+        [7, 10].map(|key| highest(&drives[1], key)),
+        [7, 10].map(|key| highest(&drives[2], key))
+    );
+    drives[0].0.set_down(drives[0].1, true);
+    check(&world).await;
+}
+
 /// Goal: the node of the drive does it unasked. Method: an engine with its background at work.
 #[tokio::test(start_paused = true)]
 async fn it_is_done_unasked() {
@@ -229,7 +253,7 @@ async fn it_is_done_unasked() {
         super::put(&engine, &name(at), &body(at)).await.unwrap();
     }
     let at: At = (cluster.nodes[2].clone(), cluster.nodes[2].drives()[0]);
-    hide_at_level(&at, 2, 8, ClusterLevel::INTEGRITY);
+    hide_intact(&at, 2, 8);
     for _ in 0..600 {
         if unfilled(&at) == 0 {
             break;
