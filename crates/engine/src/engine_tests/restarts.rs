@@ -54,3 +54,29 @@ async fn one_refusal_teaches_the_writer_the_ceiling() {
     let (node, drive) = &world.drives()[8];
     assert_eq!(node.with_drive(*drive, |it| it.state(&register("second")).registers.len()), 1);
 }
+
+/// Drives keep at most 65 unsettled entries of a key, and the resolver is not running.
+#[tokio::test(start_paused = true)]
+async fn a_key_whose_writers_died_before_settling_can_be_written_at_once() {
+    for is_conditional in [false, true] {
+        let world = World::new(4, 1);
+        let lose_settles = |loses| {
+            for (node, drive) in world.drives() {
+                node.with_drive(drive, |it| it.loses_settles = loses);
+            }
+        };
+        lose_settles(true);
+        for seed in 0..65 {
+            world.put("k", &pattern(seed, 100)).await.unwrap();
+        }
+        world.settle().await;
+        lose_settles(false);
+        let bytes = pattern(99, 100);
+        let if_match = is_conditional.then_some(EtagCondition::Any);
+        let conditions = Conditions { if_match, ..Conditions::default() };
+        let put = PutObject { key: "k".into(), conditions, ..PutObject::default() };
+        let objects = &world.engine.store.objects;
+        objects.put_under(bucket_stamp(), put, body(bytes.clone())).await.unwrap();
+        assert_eq!(world.get("k").await.unwrap(), bytes);
+    }
+}

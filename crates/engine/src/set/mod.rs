@@ -57,8 +57,8 @@ use futures::{StreamExt, stream};
 use holdfast_placement::SetLayout;
 use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
-    BallotClock, BucketPhase, BucketStamp, Drawn, Entry, EntryKind, HybridTime, Keyspace, Quorum,
-    RegisterKey, SetIndex, VersionId,
+    BallotClock, BucketPhase, BucketStamp, Drawn, Entry, EntryKind, HybridTime, Keyspace,
+    OperationId, Quorum, RegisterKey, SetIndex, VersionId,
 };
 
 use crate::{
@@ -264,6 +264,16 @@ impl Set {
         reach: Reach,
     ) -> Result<Option<Candidate>, StoreError> {
         Resolving { set: self, scope, route, target, reach }.run().await
+    }
+
+    /// Settles a register that the drives refuse to add entries to. Its writers may have died
+    /// before their Settle, and the resolver comes later than a write can wait.
+    async fn settle_crowded(&self, scope: BucketStamp, route: &Route, version: VersionId) {
+        let reach = Reach::Sweep(OperationId::draw(self.drives.random.as_ref()));
+        if let Err(error) = self.resolve(scope, route, Target::Version(version), reach).await {
+            tracing::debug!(%error, "cannot settle a register with too many open writes");
+        }
+        tokio::time::sleep(2 * self.drives.knobs.settle_every).await;
     }
 
     /// Writes an entry, whatever is there. Returns the version that it has become.

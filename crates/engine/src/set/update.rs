@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate, Conditional, DecideOutcome, Decided, DecidedAnswers, Decision, Destination, Failure,
-    Machine, Subject, WRITE_ATTEMPTS_MAX,
+    Machine, Refusal, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, OperationId, RegisterKey, VersionId};
 
@@ -110,8 +110,9 @@ impl Updating<'_, IndexedDecider<'_>> {
         let drives = &self.set.drives;
         let end = task::after(drives.knobs.call);
         let mut drafts = Drafts::new(&self.set.bodies, self.scope, route);
+        let mut was_overtaken = false;
         for attempt in 1.. {
-            let explain = |error| if attempt > 1 { after_overtaken(error) } else { error };
+            let explain = move |error| if was_overtaken { after_overtaken(error) } else { error };
             let ended = self.until_resolved(route, &mut drafts).await;
             let (outcome, mut coordinator) = ended.map_err(explain)?;
             let is_last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
@@ -132,8 +133,13 @@ impl Updating<'_, IndexedDecider<'_>> {
                     let scope = Box::pin(coordinator.retry_scope(Failure::Overtaken)).await;
                     drafts.scope = scope.ok_or(StoreError::ConditionalConflict)?;
                     coordinator.settle();
+                    was_overtaken = true;
                     Box::pin(drafts.renew()).await.map_err(after_overtaken)?;
                     back_off(drives, attempt).await;
+                }
+                Err(Failure::Refused(Refusal::Crowded)) if !is_last => {
+                    let version = coordinator.machine.version();
+                    Box::pin(self.set.settle_crowded(drafts.scope, route, version)).await;
                 }
                 Err(Failure::Contended { .. } | Failure::Overtaken) => break,
                 Err(failure) => return Err(explain(coordinator.explain(failure))),

@@ -222,9 +222,13 @@ impl<'a> Writing<'a> {
             Failure::Unavailable { .. } if again && coordinator.needs_reshaping() => {
                 Ok(AttemptOutcome::Again(draft()))
             }
-            // Nothing was written. Other writers were ahead, or their entries are not settled yet.
-            Failure::Contended { .. } | Failure::Refused(Refusal::Crowded) if again => {
+            // Nothing was written. Other writers were ahead.
+            Failure::Contended { .. } if again => {
                 tokio::time::sleep(self.drives().knobs.settle_every).await;
+                Ok(AttemptOutcome::Again(draft()))
+            }
+            Failure::Refused(Refusal::Crowded) if again => {
+                self.set.settle_crowded(self.scope, self.route, version).await;
                 Ok(AttemptOutcome::Again(draft()))
             }
             Failure::Refused(_) if again && coordinator.is_outdated() => {

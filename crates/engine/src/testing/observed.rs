@@ -15,6 +15,8 @@ pub struct MemoryDrive {
     pub(super) path: String,
     /// Whether it ignores the optional fields of requests, as an older release does.
     pub is_old_release: bool,
+    /// Whether it drops Settles, as if their senders had died.
+    pub loses_settles: bool,
     /// The space for shards that it reports, if that is limited.
     pub size_bytes: Option<u64>,
     /// Accepts that succeeded.
@@ -40,6 +42,7 @@ impl MemoryDrive {
             drive: SimDrive::new(&identity, standing, clock),
             path,
             is_old_release: false,
+            loses_settles: false,
             size_bytes: None,
             accepts: 0,
             listed: 0,
@@ -53,6 +56,9 @@ impl MemoryDrive {
         self.drive.set_level(level);
         if self.is_old_release {
             drop_optional_fields(&mut request);
+        }
+        if self.loses_settles && matches!(request, DriveRequest::Settle(_)) {
+            return Ok(DriveReply::Done);
         }
         let mut reply = self.drive.call(request.clone())?;
         match (request, &mut reply) {
