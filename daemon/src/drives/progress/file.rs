@@ -85,10 +85,12 @@ fn read_text(disk: &dyn Disk) -> String {
 }
 
 fn line(record: &ProgressRecord) -> String {
+    let words = |Mark { progress, wall_micros }: &Mark| {
+        format!("{} {} {wall_micros}", progress.open_count, progress.batch)
+    };
     let text = match record {
-        ProgressRecord::Mark(drive, Mark { progress, wall_micros }) => {
-            format!("mark {drive} {} {} {wall_micros}", progress.open_count, progress.batch)
-        }
+        ProgressRecord::Mark(drive, mark) => format!("mark {drive} {}", words(mark)),
+        ProgressRecord::First(drive, mark) => format!("first {drive} {}", words(mark)),
         ProgressRecord::End(drive, end) => format!("end {drive} {} {}", end.open_count, end.batch),
     };
     format!("{text} {}\n", checksum(&text))
@@ -103,6 +105,7 @@ fn parse(line: &str) -> Option<ProgressRecord> {
     let progress = DriveProgress { open_count: number()?, batch: number()? };
     match kind {
         "mark" => Some(ProgressRecord::Mark(drive, Mark { progress, wall_micros: number()? })),
+        "first" => Some(ProgressRecord::First(drive, Mark { progress, wall_micros: number()? })),
         "end" => Some(ProgressRecord::End(drive, progress)),
         _ => None,
     }
@@ -117,7 +120,11 @@ mod tests {
         let version = |batch| {
             let progress = DriveProgress { open_count: 2, batch };
             let mark = Mark { progress, wall_micros: 7 };
-            [ProgressRecord::Mark(DriveId(1), mark), ProgressRecord::End(DriveId(2), progress)]
+            [
+                ProgressRecord::Mark(DriveId(1), mark),
+                ProgressRecord::End(DriveId(2), progress),
+                ProgressRecord::First(DriveId(2), mark),
+            ]
         };
         let versions = [version(199), version(200)];
         let [old, new] = versions.map(|records| records.iter().map(line).collect::<String>());

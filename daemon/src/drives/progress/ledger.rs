@@ -18,7 +18,8 @@ const ENDS_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Mark {
     pub progress: DriveProgress,
-    /// Distinguishes the mark from one with the same numbers after a snapshot was resumed.
+    /// Distinguishes the mark from one with the same numbers after a rollback. It does not fall
+    /// within an opening.
     pub wall_micros: u64,
 }
 
@@ -28,6 +29,8 @@ pub(super) enum ProgressRecord {
     Mark(DriveId, Mark),
     /// The last batch of an opening, as the next opening found it.
     End(DriveId, DriveProgress),
+    /// The first mark of an opening.
+    First(DriveId, Mark),
 }
 
 #[derive(Default)]
@@ -46,6 +49,8 @@ struct DriveRecords {
     heard: Option<Mark>,
     /// The last batches of earlier openings, by open count.
     ends: BTreeMap<u64, u64>,
+    /// The first marks of those openings and the current one, by open count.
+    firsts: BTreeMap<u64, Mark>,
     /// The open count under which the drive was found stale.
     stale_at: Option<u64>,
     /// Present while the drive serves at this node.
@@ -90,8 +95,12 @@ impl MarkLedger {
             if open.published.len() == PUBLISHED_MAX {
                 open.published.pop_front();
             }
-            let mark = Mark { progress: open.current, wall_micros };
+            let last_micros = open.published.back().map_or(0, |last| last.wall_micros);
+            let mark = Mark { progress: open.current, wall_micros: wall_micros.max(last_micros) };
             open.published.push_back(mark);
+            if open.published.len() == 1 {
+                records.add_first(mark);
+            }
             records.stored = Some(mark);
             records.heard = Some(mark);
             self.version += 1;
@@ -119,6 +128,7 @@ impl MarkLedger {
         match record {
             ProgressRecord::Mark(drive, mark) => self.store(drive, mark),
             ProgressRecord::End(drive, end) => self.drives.entry(drive).or_default().add_end(end),
+            ProgressRecord::First(drive, it) => self.drives.entry(drive).or_default().add_first(it),
         }
     }
 
@@ -162,6 +172,7 @@ impl MarkLedger {
             for (&open_count, &batch) in &records.ends {
                 all.push(ProgressRecord::End(*drive, DriveProgress { open_count, batch }));
             }
+            all.extend(records.firsts.values().map(|first| ProgressRecord::First(*drive, *first)));
         }
         all
     }
@@ -180,6 +191,14 @@ impl DriveRecords {
         }
     }
 
+    fn add_first(&mut self, mark: Mark) {
+        let first = self.firsts.entry(mark.progress.open_count).or_insert(mark);
+        first.wall_micros = first.wall_micros.min(mark.wall_micros);
+        if self.firsts.len() > ENDS_MAX + 1 {
+            self.firsts.pop_first();
+        }
+    }
+
     fn check(&mut self, mark: Mark) {
         self.heard = self.heard.max(Some(mark));
         let open_count = match (&self.open, self.ends.last_key_value()) {
@@ -189,20 +208,23 @@ impl DriveRecords {
         };
         let is_lost = match &self.open {
             Some(open) if mark.progress.open_count >= open_count => !open.has_published(mark),
-            _ => self.ended_before(mark.progress, open_count),
+            _ => self.lacked(mark, open_count),
         };
         if is_lost {
             self.stale_at = Some(open_count);
         }
     }
 
-    /// Whether an opening that led to `open_count` ended before it reached `progress`.
-    fn ended_before(&self, progress: DriveProgress, open_count: u64) -> bool {
+    /// Whether an opening that led to `open_count` began after `mark`, or ended before it.
+    fn lacked(&self, mark: Mark, open_count: u64) -> bool {
+        let progress = mark.progress;
+        let first = self.firsts.get(&progress.open_count);
+        let began_after = first.is_some_and(|first| mark.wall_micros < first.wall_micros);
         // An operator may have accepted the loss at a count that is skipped or unknown.
         let end_of =
             |count| self.ends.get(&count).filter(|batch| **batch != DriveProgress::SKIPPED);
         (progress.open_count..open_count).all(|count| end_of(count).is_some())
-            && end_of(progress.open_count).is_some_and(|end| *end < progress.batch)
+            && end_of(progress.open_count).is_some_and(|end| *end < progress.batch || began_after)
     }
 }
 
@@ -263,8 +285,11 @@ mod tests {
         let mut ledger = MarkLedger::default();
         let mut peer = MarkLedger::default();
         // The clock runs backwards, and more marks are published than are remembered.
-        let marks: Vec<_> = (1..=5_000).map(|batch| mark(1, batch, 9_000 - batch)).collect();
-        assert!(marks.iter().all(|mark| advance(&mut ledger, 0, *mark)));
+        let publish = |batch| {
+            assert!(advance(&mut ledger, 0, mark(1, batch, 9_000 - batch)));
+            ledger.published().next().unwrap().1
+        };
+        let marks: Vec<_> = (1..=5_000).map(publish).collect();
         let mut restarted = restart(&ledger);
         advance(&mut restarted, 5_000, mark(2, 5_000, 1));
         for mark in marks.iter().rev() {
@@ -286,6 +311,18 @@ mod tests {
         advance(&mut ledger, 31, mark(3, 40, 400));
         assert!(!is_stale_after(&mut ledger, mark(1, 10, 100)));
         assert!(is_stale_after(&mut ledger, mark(1, 11, 200)));
+    }
+
+    /// The drive was put back to a copy from before its second opening, and used that count again.
+    #[test]
+    fn a_restart_does_not_hide_a_rollback_that_has_overtaken_the_mark() {
+        let mut ledger = MarkLedger::default();
+        advance(&mut ledger, 10, mark(2, 11, 300));
+        advance(&mut ledger, 10, mark(2, 50, 400));
+        let mut ledger = restart(&ledger);
+        advance(&mut ledger, 51, mark(3, 52, 500));
+        assert!(!is_stale_after(&mut ledger, mark(2, 11, 300)));
+        assert!(is_stale_after(&mut ledger, mark(2, 20, 200)));
     }
 
     #[test]

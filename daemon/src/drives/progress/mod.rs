@@ -243,7 +243,7 @@ pub(crate) fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress)> {
     let opened = opened.map(|(drive, open_count)| (drive, DriveProgress { open_count, batch: 0 }));
     let marks = file::read(disk).into_iter().filter_map(|record| match record {
         ProgressRecord::Mark(drive, mark) => Some((drive, mark.progress)),
-        ProgressRecord::End(..) => None,
+        ProgressRecord::End(..) | ProgressRecord::First(..) => None,
     });
     opened.chain(marks).collect()
 }
