@@ -231,3 +231,50 @@ def test_a_stale_drive_is_rebuilt_once_the_others_are_healed(store):
     store.wait_rebuilt(2)
     store.kill(0)
     store.assert_intact(1)
+
+
+@pytest.mark.long("it rebuilds a drive twice")
+@shape(3, 1)
+def test_a_snapshot_from_before_a_rebuild_is_rebuilt_too(store):
+    store.snapshot(2, 2)
+    store.write_past_snapshots(2)
+    replaced = [store.column("drive")[2]]
+    store.adminctl("drive", "replace", "--yes", replaced[0])
+    store.wait_rebuilt(2)
+    replaced.append(store.column("drive")[2])
+    store.kill(2)
+    store.restore(2)
+    store.start(2)
+    store.wait_rebuilt(2)
+    assert store.column("drive")[2] not in replaced
+    store.kill(0)
+    store.assert_intact(2)
+
+
+@pytest.mark.long("it restarts the nodes three times")
+@shape(3, 1)
+def test_a_majority_that_was_rolled_back_is_noticed_after_it_wrote_and_restarted(store):
+    store.kill(0, 1, 2)
+    for path in store.paths[1:]:
+        run("cp", "-a", path, path.with_suffix(".old"))
+    store.start(0, 1, 2)
+    store.wait_healthy()
+    store.write_past_snapshots(1, 2)
+    identities = store.column("drive")
+    store.kill(0, 1, 2)
+    store.restore(1, 2)
+    store.start(1, 2)
+    wait_ready(store.daemons[1], store.ports[1])
+    s3 = store.s3(1)
+
+    def has_overtaken():
+        s3.put_object(Bucket="data", Key="other", Body=b"")
+        marks = [[marked_batch(store.paths[at], identities[drive]) for at in (0, drive)] for drive in (1, 2)]
+        return all(theirs < own for theirs, own in marks)
+
+    store.until("the batch numbers should pass those of the lost writes", has_overtaken)
+    store.kill(1, 2)
+    store.start(1, 2)
+    wait_ready(store.daemons[1], store.ports[1])
+    store.start(0)
+    store.until("both should be refused", lambda: all(STALE in it for it in store.column("detail")[1:]))

@@ -4,6 +4,7 @@
 //! ```text
 //! serves, its identity is gone or another's ----> closed
 //! does not serve, amnesic ----------------------> set aside and replaced, if the set can spare it
+//! a replaced drive, in its successor's place ---> the same
 //! bad sectors keep it closed for long ----------> the same, once all others of its set are whole
 //! does not serve, blank or remains -------------> the same for the drive that is missing, if one is
 //! its disk is not mounted, or closed to us -----> told, and looked at again: served as soon as it is there
@@ -176,7 +177,7 @@ impl ObservedState<'_> {
             FolderContents::Formatted { drive, cluster, .. } if *cluster == self.layout.cluster => {
                 match self.incarnations.place_of(self.layout, *drive) {
                     Some((last, _)) => self.member(seat, *drive, last),
-                    None => SeatAction::Explain(REPLACED.to_owned()),
+                    None => self.former_member(&seat.path),
                 }
             }
             FolderContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
@@ -247,6 +248,24 @@ impl ObservedState<'_> {
                 ))
             }
             _ => SeatAction::TakeOver(drive, last),
+        }
+    }
+
+    /// Decides about a drive that the cluster has given up. If it has taken the place of its
+    /// successor, the directory was put back to a snapshot from before the replacement.
+    fn former_member(&self, path: &str) -> SeatAction {
+        let was_here = |drive| {
+            let last = self.incarnations.place_of(self.layout, drive);
+            last.is_some_and(|(node, last)| node == self.me && last == path)
+        };
+        let has_peers =
+            |drive| self.layout.slot_of(drive).is_some_and(|(set, _)| set.drives.len() > 1);
+        match self.vacant(path, true) {
+            SeatAction::LookAround => SeatAction::LookAround,
+            action @ SeatAction::Replace { gone, .. } if was_here(gone) && has_peers(gone) => {
+                action
+            }
+            _ => SeatAction::Explain(REPLACED.to_owned()),
         }
     }
 

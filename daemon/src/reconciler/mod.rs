@@ -278,6 +278,12 @@ impl Reconciler {
             if !seat.is_busy {
                 self.judge_unread(at, &mut seat, layout).await;
             }
+            if let FolderContents::Formatted { drive, .. } = there.found
+                && layout.slot_of(drive).is_none()
+            {
+                // An object may still need the shards of a drive that was replaced.
+                seat.trouble = Trouble::Amnesic;
+            }
             let standing = match seat.drive.filter(|_| seat.serves) {
                 Some(drive) => self.standing(drive).await,
                 None => None,

@@ -143,7 +143,11 @@ fn what_is_done_about_a_seat() {
     assert!(explains(&world.put(0, 1, unmounted).act(&down), "nothing is mounted"));
     let amnesic = seat(Some(mine), false, Trouble::Amnesic);
     let stale = world.put(0, 1, formatted(DriveId(9))).act(&amnesic);
-    assert!(explains(&stale, "replaced while it was offline"), "{stale:?}");
+    assert_eq!(stale, replace(true), "a snapshot from before a rebuild");
+    let second = world.nodes[0].as_ref().expect("it is this node")[1].clone();
+    let beside = world.put(0, 2, formatted(mine)).act(&amnesic);
+    assert!(explains(&beside, "replaced while it was offline"), "{beside:?}");
+    world.put(0, 2, second);
     let foreign =
         FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     let foreign = world.put(0, 1, foreign).act(&down);
