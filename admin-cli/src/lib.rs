@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `accept` | continuing with drives that have lost writes |
 //! | `apply` | buckets and users from a provisioning file |
+//! | `backup` | the pause of background work while the drives are copied |
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
@@ -42,6 +43,7 @@
 
 mod accept;
 mod apply;
+mod backup;
 mod buckets;
 mod client;
 mod confirm;
@@ -175,6 +177,10 @@ enum AdminCommand {
     /// silent corruption (bit rot).
     #[command(subcommand)]
     Scrub(ScrubCommand),
+    /// Keep objects from being rewritten while you copy or snapshot the drives. See
+    /// docs/backup.md.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Inspect object versions that have too few intact shards to be restored. Their remaining
     /// shards are kept.
     #[command(subcommand)]
@@ -541,6 +547,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Drive(DriveCommand::Accept(args)) => {
             Box::pin(accept::run(client, &args, json)).await
         }
+        AdminCommand::Backup(command) => backup::run(client, &command).await,
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Site(command) => Box::pin(site::run(client, &command, json)).await,

@@ -532,3 +532,45 @@ def test_copies_are_accepted_on_other_nodes_than_their_own(form):
     nodes.start()
     nodes.wait_healthy()
     nodes.assert_contents(expected)
+
+
+@pytest.mark.long("it restarts each node")
+def test_objects_of_an_outage_are_not_reencoded_between_the_copies(form):
+    """INV-BACKUP-1. Half of the drives would have too few shards of either encoding."""
+    nodes = form(4, 4)
+    drive = nodes.ask("drive", "list")[0]["drive"]
+    nodes.admin("drive", "offline", drive)
+    expected = {}
+    for number in range(8):
+        expected |= nodes.put(f"narrow-{number}", 400_000)
+
+    def widths():
+        return {nodes.ask("object", "locate", "data", key)["data_shards"] for key in expected}
+
+    def heal_status():
+        return nodes.admin("heal", "status").stdout
+
+    assert "are paused until" in nodes.admin("backup", "start").stdout
+    nodes.admin("drive", "online", drive)
+    nodes.wait_healthy()
+    for node in nodes.all:
+        until("it should say why", lambda: "backup is in" in heal_status(), details=heal_status)
+        nodes.back_up(node)
+    assert widths() == {11}
+    assert nodes.admin("backup", "finish").returncode == 0
+    until("re-encoding should resume", lambda: widths() == {12}, details=heal_status)
+    assert "no backup is in progress" in nodes.admin("backup", "finish").stderr
+    nodes.stop()
+    nodes.restore()
+    nodes.start()
+    assert nodes.accept("--restored") == {}
+    nodes.assert_contents(expected)
+
+
+@pytest.mark.long("it waits for the time limit")
+def test_a_backup_that_outlasts_its_time_limit_does_not_finish_with_success(form):
+    nodes = form(1, 1)
+    assert "1 second to 90 days" in nodes.admin("backup", "start", "--limit", "1year").stderr
+    assert nodes.admin("backup", "start", "--limit", "1s").returncode == 0
+    late = nodes.admin("backup", "finish")
+    assert (late.returncode, "reached its time limit" in late.stderr) == (1, True)

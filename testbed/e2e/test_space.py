@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -154,3 +155,18 @@ def test_a_plan_counts_the_parity_and_records_of_small_objects(node):
     # Each of 8 data drives gets a fifth of an object and at least 300 bytes of records.
     assert plan["pools"][1]["final_bytes"] > 100 * 8 * (200 + 300)
     assert 100_000 <= plan["planned_bytes"] < 120_000
+
+
+@pytest.mark.long("it waits for a move that must not begin")
+def test_a_backup_pauses_a_move(node):
+    """INV-BACKUP-1."""
+    body = fill_first_pool(node, ("1...2", "3...4"), 1000, 20)
+    node.adminctl("backup", "start")
+    node.adminctl("pool", "decommission", 0, "--yes")
+    node.adminctl("pool", "resume")
+    time.sleep(5)
+    assert pool_status(node)["progress"]["versions_moved"] == 0
+    assert "a backup is in progress" in node.adminctl("pool", "status")
+    node.adminctl("backup", "finish")
+    until("the move should finish", lambda: not pool_status(node)["in_progress"], details=lambda: pool_status(node))
+    assert all(node.get(f"{at:05}") == body for at in range(20))

@@ -184,6 +184,8 @@ const PATHS: &[(&str, &str)] = &[
     ("pool/pause", "admin:Rebalance"),
     ("pool/resume", "admin:Rebalance"),
     ("pool/rate", "admin:Rebalance"),
+    ("backup/start", "admin:Rebalance"),
+    ("backup/finish", "admin:Rebalance"),
     ("site", "admin:ServerInfo"),
     ("site/switch", "admin:SiteReplicationOperation"),
     ("site/promote", "admin:SiteReplicationOperation"),

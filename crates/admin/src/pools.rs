@@ -43,6 +43,10 @@ pub enum MoveControl {
     AcceptLoss,
     /// Retires an emptied pool although its final scan found keys.
     Discard(String),
+    /// Pauses moves and re-encoding for a backup, for at most this long.
+    StartBackup(std::time::Duration),
+    /// Ends that pause.
+    FinishBackup,
 }
 
 /// The pools of a cluster. The daemon implements it, because it formats drives on other nodes.

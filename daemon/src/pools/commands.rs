@@ -86,6 +86,8 @@ impl PoolControl for PoolManager {
                 }
                 moves.accept_loss().await?
             }
+            MoveControl::StartBackup(limit) => moves.start_backup(limit).await?,
+            MoveControl::FinishBackup => moves.finish_backup().await?,
             MoveControl::Discard(name) => self.discard(&layout, find_pool(&layout, &name)?).await?,
         })
     }

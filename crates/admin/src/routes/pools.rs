@@ -11,8 +11,11 @@
 //! | `POST /_admin/v1/pool/abandon?pool=`, with `&set=` for one set | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/pause`, `/resume`, `/rate?bytes=` | one line of text |
 //! | `POST /_admin/v1/pool/accept-loss`, `/discard?pool=` | one line of text |
+//! | `POST /_admin/v1/backup/start?seconds=`, `/backup/finish` | one line of text |
 //!
 //! The requests that return a plan also take `dry-run=true` and `force=true`.
+
+use std::time::Duration;
 
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
@@ -29,7 +32,7 @@ use crate::{
 
 /// Whether a path is one of these.
 pub(super) fn serves(path: &str) -> bool {
-    path == "pools" || path.starts_with("pool/")
+    path == "pools" || path.starts_with("pool/") || path.starts_with("backup/")
 }
 
 /// Answers an authorized request.
@@ -86,6 +89,10 @@ fn control(request: &AdminRequest<'_>, path: &str) -> AdminResult<MoveControl> {
         "pool/pause" => MoveControl::Pause(true),
         "pool/resume" => MoveControl::Pause(false),
         "pool/rate" => MoveControl::Rate(super::number(request, "bytes")?),
+        "backup/start" => {
+            MoveControl::StartBackup(Duration::from_secs(super::number(request, "seconds")?))
+        }
+        "backup/finish" => MoveControl::FinishBackup,
         "pool/accept-loss" => MoveControl::AcceptLoss,
         "pool/discard" => MoveControl::Discard(request.required("pool")?.to_owned()),
         _ => return Err(not_implemented("this admin API path")),

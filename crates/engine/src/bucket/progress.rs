@@ -63,6 +63,9 @@ pub(crate) struct Progress {
     /// Those of them that did not serve at all. Each stops counting as lost when it serves again.
     #[prost(string, repeated, tag = "14")]
     pub(crate) stopped_drives: Vec<String>,
+    /// The time limit of the backup that was started and not finished, or 0. From level 5 on.
+    #[prost(uint64, tag = "15")]
+    pub(crate) backup_until_micros: u64,
 }
 
 /// What movers have done.
@@ -145,6 +148,15 @@ impl Progress {
             self.stopped_drives.clear();
             self.blockers.clear();
         }
+    }
+
+    /// Whether moves are paused, by an operator or for a backup.
+    pub(crate) const fn is_paused(&self, now_micros: u64) -> bool {
+        self.paused || self.is_backing_up(now_micros)
+    }
+
+    pub(crate) const fn is_backing_up(&self, now_micros: u64) -> bool {
+        now_micros < self.backup_until_micros
     }
 
     /// The leases of movers and workers that have not expired.

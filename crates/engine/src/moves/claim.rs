@@ -85,7 +85,7 @@ pub(super) fn is_available(
     let rests = |blocker: &Blocker| blocker.bucket == bucket && blocker.retry_micros > now_micros;
     let is_resting = progress.goal == goal && progress.blockers.iter().any(rests);
     // A pause leaves only the windows of dead movers to be closed.
-    let is_wanted = progress.goal <= goal && (!progress.paused || lease.is_some());
+    let is_wanted = progress.goal <= goal && (!progress.is_paused(now_micros) || lease.is_some());
     bucket.is_empty() || (is_wanted && !is_resting)
 }
 
@@ -253,7 +253,7 @@ impl<'a> MoveClaim<'a> {
         let node = self.moves.sets.local_name();
         let live = || progress.live_leases(now);
         let of_bucket = || live().filter(|lease| lease.bucket == self.bucket);
-        state.is_paused = progress.paused;
+        state.is_paused = progress.is_paused(now);
         state.accepted_loss = self.accepted_loss_in(progress);
         state.bucket_bytes_per_second = of_bucket().map(|lease| lease.bytes_per_second).sum();
         let per_lease = progress.rate_limit.div_ceil(live().count().max(1) as u64);

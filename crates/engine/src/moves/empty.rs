@@ -36,7 +36,7 @@ pub(super) async fn try_move(
         let window = frozen.window().expect("there is a window");
         if placed.ownership.range_count() > 1
             || subject.places_alike(moves, window.from, goal)
-            || read_progress(&moves.buckets).await?.paused
+            || read_progress(&moves.buckets).await?.is_paused(moves.sets.now_micros())
         {
             return Ok(false);
         }

@@ -4,6 +4,7 @@
 //! | module | holds |
 //! |---|---|
 //! | this one | what operators ask for, and each node's rounds over the buckets |
+//! | `backup` | the pause of moves and re-encoding while the drives are copied |
 //! | `claim` | a mover's lease, counters and orders |
 //! | `subject` | what is moved: a bucket, or the registry |
 //! | `mover` | the steps of a window |
@@ -23,6 +24,7 @@
 //! | `proof` | the scan of a drained pool |
 //! | `lost_sets` | giving up sets that are gone for good |
 
+pub(crate) mod backup;
 mod behind;
 mod claim;
 mod copy;
@@ -171,7 +173,7 @@ impl Moves {
         let goal = self.sets.layout().goal().0;
         let Some(progress) = self.unfinished(goal).await? else { return Ok(true) };
         loss::forget_returned_drives(self, &progress).await?;
-        if progress.paused && progress.leases.is_empty() {
+        if progress.is_paused(self.sets.now_micros()) && progress.leases.is_empty() {
             return Ok(false);
         }
         let mut left = self.finish_if_done(goal).await?;
@@ -303,6 +305,11 @@ impl Moves {
         let bytes_per_second = progress.leases.iter().map(|lease| lease.bytes_per_second).sum();
         let active =
             |MoverLease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
+        if progress.is_backing_up(now) && !left.is_empty() {
+            let bucket = left[0].0.clone();
+            let cause = backup::OBSTACLE.to_owned();
+            progress.blockers.insert(0, Blocker { bucket, cause, ..Blocker::default() });
+        }
         let blocker = |Blocker { bucket, key, cause, .. }| MoveBlocker { bucket, key, cause };
         Ok(MoveStatus {
             goal,

@@ -173,11 +173,12 @@ fn is_valid(task: &CopyTask, window: &MoveWindow) -> bool {
 pub(super) async fn assist(moves: &Moves) -> Result<(), StoreError> {
     let goal = moves.sets.layout().goal().0;
     let progress = moves.unfinished(goal).await?;
-    let Some(progress) = progress.filter(|it| it.goal == goal && !it.paused) else {
+    let now = moves.sets.now_micros();
+    let Some(progress) = progress.filter(|it| it.goal == goal && !it.is_paused(now)) else {
         return Ok(());
     };
     let mut leases = progress.leases;
-    leases.retain(|lease| lease.until_micros > moves.sets.now_micros());
+    leases.retain(|lease| lease.until_micros > now);
     leases.sort_by_cached_key(|_| moves.sets.seams.random.next_u64());
     leases.truncate(BUCKETS_POLLED);
     for lease in leases {

@@ -19,7 +19,7 @@ impl Moves {
         let layout = self.sets.layout();
         let progress = self.unfinished(layout.goal().0).await;
         let answers = match progress {
-            Ok(Some(progress)) if !progress.paused => {
+            Ok(Some(progress)) if !progress.is_paused(self.sets.now_micros()) => {
                 self.sets.ask_every_drive(&DriveRequest::Facts).await
             }
             _ => DriveResults::new(),

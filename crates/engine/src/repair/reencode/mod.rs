@@ -26,8 +26,10 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
+    bucket::progress::read_progress,
     drives::cork,
     error::StoreError,
+    moves::backup,
     multipart::Uploads,
     set::{
         Set,
@@ -66,6 +68,8 @@ pub(crate) struct Reencoder {
     versions: Semaphore,
     large_bodies: Semaphore,
     views: Mutex<BTreeMap<SetIndex, ReencodingView>>,
+    /// Whether a backup is in progress, and when that must be read again.
+    backup: Mutex<Option<(bool, Instant)>>,
 }
 
 /// What the drives of this node have counted in a set.
@@ -85,6 +89,7 @@ impl Reencoder {
             versions: Semaphore::new(VERSIONS_AT_ONCE),
             large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
             views: Mutex::default(),
+            backup: Mutex::default(),
         }
     }
 
@@ -144,7 +149,23 @@ impl Reencoder {
         if set.drives.members.now().set.rebuilding().next().is_some() {
             return Some("a drive is being rebuilt");
         }
+        if self.backup.lock().is_some_and(|(is_backing_up, _)| is_backing_up) {
+            return Some(backup::OBSTACLE);
+        }
         self.throttle.bounds().0.then_some("healing is paused; run `adminctl heal resume`")
+    }
+
+    /// Whether a backup is in progress, as of at most [`backup::CHECK_EVERY`] ago.
+    async fn is_backing_up(&self) -> Result<bool, StoreError> {
+        let known = self.backup.lock().filter(|(_, expiry)| !task::until(*expiry).is_zero());
+        if let Some((is_backing_up, _)) = known {
+            return Ok(is_backing_up);
+        }
+        let expiry = task::after(backup::CHECK_EVERY);
+        let progress = read_progress(&self.uploads.buckets).await?;
+        let is_backing_up = progress.is_backing_up(self.uploads.sets.now_micros());
+        *self.backup.lock() = Some((is_backing_up, expiry));
+        Ok(is_backing_up)
     }
 
     /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded.
@@ -260,6 +281,10 @@ impl ReencodeJob {
     async fn is_due(&mut self, reencoder: &Reencoder, set: &Set) -> bool {
         let count = reencoder.count(set, self.node).await.unwrap_or_default();
         let last = std::mem::replace(&mut self.last, count);
+        if count.versions > 0 && set.drives.health.down_count() == 0 {
+            // If this fails, so does each commit, which reports the cause.
+            let _ = reencoder.is_backing_up().await;
+        }
         let obstacle = reencoder.obstacle(set);
         self.healthy_passes = obstacle.map_or(self.healthy_passes.saturating_add(1), |_| 0);
         // Only while the healer makes progress, because some repairs may never succeed.

@@ -22,6 +22,7 @@ use crate::{
     bucket::LiveBucket,
     drives::question::Question,
     error::StoreError,
+    moves::backup,
     multipart::{
         UploadAt, UploadParts,
         staging::{draw_staging_id, staged_metadata},
@@ -268,6 +269,9 @@ impl NarrowVersion<'_> {
     /// read (INV-ENCODE-1, INV-ENCODE-2).
     async fn commit(self, old: &Entry, draft: Draft) -> Result<bool, StoreError> {
         self.pin(old).await?;
+        if self.reencoder.is_backing_up().await? {
+            return Err(deferred(backup::OBSTACLE));
+        }
         let client = self.reencoder.uploads.buckets.client_of(self.bucket);
         let metadata = without_note(&old.metadata);
         let draft = Draft { metadata, is_revision: true, ..draft }.of_client(client);

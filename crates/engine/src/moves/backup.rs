@@ -1,0 +1,107 @@
+//! Pauses moves and re-encoding while the drives are copied (INV-BACKUP-1).
+//!
+//! Both replace the shards of an object that no client has changed. If that happens between the
+//! copies of two nodes, the backup can have too few shards of either encoding.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_macros::dyn_async;
+use holdfast_types::{ClusterLevel, limits};
+
+use crate::{
+    bucket::progress::{Progress, edit_progress, read_progress},
+    error::StoreError,
+    task,
+};
+
+use super::Moves;
+
+/// The status of the work that waits.
+pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";
+
+/// A node commits a re-encoding only if it has seen within this time that there is no backup.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The time for all nodes to notice a backup, and to finish the commits that they have begun.
+const NOTICE: Duration = Duration::from_secs(3);
+
+/// The wait for movers after that. It is shorter than the timeout of `adminctl`.
+const MOVERS_WAIT: Duration = Duration::from_secs(20);
+
+/// A forgotten backup holds a decommission up for at most this long.
+const LIMIT_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
+
+impl Moves {
+    /// Starts a backup that ends by itself after `limit`, or extends the current one. Returns one
+    /// line for the operator once nothing rewrites objects any more.
+    ///
+    /// # Errors
+    /// When the registry's set has no write quorum, or a mover has not paused yet.
+    #[dyn_async]
+    pub async fn start_backup(&self, limit: Duration) -> Result<String, StoreError> {
+        if limit.is_zero() || limit > LIMIT_MAX {
+            let message = "the time limit of a backup must be from 1 second to 90 days".to_owned();
+            return Err(StoreError::InvalidArgument { message });
+        }
+        self.sets.require_level(ClusterLevel::INTEGRITY, "`adminctl backup`").await?;
+        // Nodes whose clocks are ahead must not resume before the limit.
+        let until =
+            self.sets.now_micros() + limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
+        let extend = |progress: &mut Progress| {
+            progress.backup_until_micros = progress.backup_until_micros.max(until);
+        };
+        let until = edit_progress(&self.buckets, extend).await?.backup_until_micros;
+        tokio::time::sleep(NOTICE).await;
+        self.wait_for_movers().await?;
+        let until = show_time(until - limits::CLOCK_SKEW_MICROS_MAX);
+        Ok(format!(
+            "moves and re-encoding are paused until {until}; copy the drives, and then run \
+             `adminctl backup finish`"
+        ))
+    }
+
+    /// Resumes moves and re-encoding. Returns one line for the operator.
+    ///
+    /// # Errors
+    /// When no backup was started or its time limit has passed, so the copies may be incomplete.
+    #[dyn_async]
+    pub async fn finish_backup(&self) -> Result<String, StoreError> {
+        let until = read_progress(&self.buckets).await?.backup_until_micros;
+        let now = self.sets.now_micros();
+        edit_progress(&self.buckets, |progress| progress.backup_until_micros = 0).await?;
+        let cause = match until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX) {
+            0 => "no backup is in progress".to_owned(),
+            limit if now < limit => return Ok("the backup is finished".to_owned()),
+            limit => format!("the backup reached its time limit at {}", show_time(limit)),
+        };
+        let message = format!(
+            "{cause}, so objects may have been rewritten between the copies; run `adminctl backup \
+             start --limit DURATION`, and copy the drives again"
+        );
+        Err(StoreError::InvalidRequest { message })
+    }
+
+    async fn wait_for_movers(&self) -> Result<(), StoreError> {
+        let end = task::after(MOVERS_WAIT);
+        loop {
+            let progress = read_progress(&self.buckets).await?;
+            let now = self.sets.now_micros();
+            let Some(busy) = progress.live_leases(now).find(|lease| !lease.is_idle) else {
+                return Ok(());
+            };
+            if task::until(end).is_zero() {
+                let message = format!(
+                    "{} is still finishing a step of a move between pools; run `adminctl backup \
+                     start` again before you copy the drives",
+                    busy.node
+                );
+                return Err(StoreError::InvalidRequest { message });
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+}
+
+fn show_time(micros: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_micros(micros)).to_string()
+}
