@@ -5,6 +5,7 @@ import shutil
 import time
 from pathlib import Path
 
+import boto3
 import pytest
 from botocore.exceptions import ClientError
 from destination_proxy import proxy_to
@@ -66,6 +67,9 @@ def assert_demoted(cluster, user):
     with pytest.raises(ClientError, match="AccessDenied"):
         read(client(cluster.endpoints[0], *user), "data", "key")
     assert not is_ready(port_of(cluster), "/data")
+    sts = boto3.Session(*user, region_name="us-east-1").client("sts", endpoint_url=cluster.endpoints[0])
+    with pytest.raises(ClientError, match="serves only root"):
+        sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="late")
 
 
 @pytest.mark.parametrize("kept", ["standby", pytest.param("primary", marks=pytest.mark.long)])
@@ -326,6 +330,16 @@ def test_a_removed_standby_passes_the_primary_check_only_after_a_promotion(sites
         assert "may pass it too" in b.adminctl("site", "promote", "--force").stdout
     assert is_primary(b)
     until("the former primary should step down", lambda: not is_primary(a))
+
+
+@pytest.mark.long("it needs a third cluster")
+def test_a_removed_standby_that_gets_its_own_standby_names_the_former_primary(sites):
+    """INV-SITE-9."""
+    sites.add()
+    sites.b.adminctl("site", "remove", "--yes")
+    with shared(1, 1) as third:
+        added = with_keys(sites.b, root_keys(third), "site", "add", third.endpoints[0])
+    assert "still passes /_health/primary" in added.stdout
 
 
 def test_a_standby_is_not_promoted_beside_a_removed_primary(sites):

@@ -146,10 +146,14 @@ impl TokenService {
             Err(error) => return Ok(refused(&error, request_id)),
         };
         activity.name(action);
-        let done = match action {
-            "GetCallerIdentity" => self.identity(caller, access_key).await,
-            "AssumeRoleWithLDAPIdentity" => self.assume_by_password(&field, facts, activity).await,
-            "AssumeRole" => self.assume((caller, access_key), &field, facts, activity).await,
+        let admitted = self.users.site.admit(caller.is_root()).await.map_err(s3_error);
+        let done = match (action, admitted) {
+            ("GetCallerIdentity", _) => self.identity(caller, access_key).await,
+            (_, Err(refusal)) => Err(refusal),
+            ("AssumeRoleWithLDAPIdentity", _) => {
+                self.assume_by_password(&field, facts, activity).await
+            }
+            ("AssumeRole", _) => self.assume((caller, access_key), &field, facts, activity).await,
             _ => self.assume_by_token(&field, facts, activity).await,
         };
         let judged = |why: &str| JudgementTexts {

@@ -22,7 +22,7 @@ use super::{
     history::SiteHistory,
     link::{self, LinkRequest, SitePeer},
     local::LocalSite,
-    losses, refused, worker, wrong_role,
+    losses, refused, rival, worker, wrong_role,
 };
 
 const ENDPOINTS_MAX: usize = 32;
@@ -100,6 +100,13 @@ pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> 
         let note = "the standby was paired before, so the versions that only it has go to a rescue \
                     bucket; see `adminctl site status` there";
         site.progress.add_notes(state.term, vec![note.to_owned()]).await?;
+    }
+    if let Some(url) = Box::pin(rival::find_former(site, &before)).await {
+        let note = format!(
+            "the former primary at {url} still passes /_health/primary, and so does this cluster \
+             now; keep only one of them in a load balancer"
+        );
+        site.progress.add_notes(state.term, vec![note]).await?;
     }
     check_way_back(site, &SitePeer::new(site, state).await?).await
 }

@@ -31,18 +31,26 @@ pub(super) async fn check_promotion(
         _ => return Ok(()),
     };
     let peer = SitePeer::new(site, state.clone()).await.ok();
-    let checks = urls.iter().map(|url| {
-        let check = Box::pin(is_rival(site, peer.as_ref(), url));
-        timeout(REPLY_TIMEOUT, check)
-    });
-    let Some(index) = join_all(checks).await.iter().position(|it| matches!(it, Ok(true))) else {
-        return Ok(());
-    };
+    let Some(url) = find(site, peer.as_ref(), urls).await else { return Ok(()) };
     Err(refused(format!(
-        "nothing was changed: the site at {} passes /_health/primary and is no longer linked with \
-         this one, so both would get clients; stop that site first, or {fix}",
-        urls[index]
+        "nothing was changed: the site at {url} passes /_health/primary and is no longer linked \
+         with this one, so both would get clients; stop that site first, or {fix}"
     )))
+}
+
+/// The URL of the primary that this site left as a standby, if it still takes clients.
+pub(super) async fn find_former<'a>(site: &LocalSite, state: &'a SiteState) -> Option<&'a String> {
+    let urls = state.left_unpromoted.then_some(&state.former.endpoints)?;
+    find(site, None, urls).await
+}
+
+async fn find<'a>(
+    site: &LocalSite,
+    peer: Option<&SitePeer>,
+    urls: &'a [String],
+) -> Option<&'a String> {
+    let checks = urls.iter().map(|url| timeout(REPLY_TIMEOUT, Box::pin(is_rival(site, peer, url))));
+    urls.get(join_all(checks).await.iter().position(|it| matches!(it, Ok(true)))?)
 }
 
 /// Exchanges the roles with the other site if this one is the primary, and the other responds soon.
