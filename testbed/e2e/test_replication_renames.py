@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 from destination_proxy import proxy_to
 from harness import until
 from replicated_objects import MIB
-from replication import root_keys, wait_replicated, with_keys
+from replication import replicate, root_keys, status, wait_replicated, with_keys
 from test_pools import stored
 from test_replication_last_copy import mirror, refuse
 
@@ -138,3 +138,62 @@ def test_a_standby_has_no_recovery_point_while_it_lacks_objects_that_moved_into_
     refuse(proxy)
     wait_replicated(primary)
     assert stored(standby.s3()) == OLD
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("proxy", ["standby"], indirect=True)
+@pytest.mark.parametrize("is_deleted_again", [False, True])
+def test_a_reused_key_and_a_recreated_bucket_do_not_wait_for_each_other(own_pair, proxy, is_deleted_again):
+    primary, standby = own_pair
+    s3 = primary.s3()
+    s3.create_bucket(Bucket="scratch")
+    wait_replicated(primary)
+    proxy.intercept = lambda request: setattr(request, "refusal", (503, "SlowDown"))
+    if not is_deleted_again:
+        s3.delete_object(Bucket="data", Key="a")
+    s3.put_object(Bucket="data", Key="a", Body=b"second")
+    s3.delete_bucket(Bucket="scratch")
+    s3.create_bucket(Bucket="scratch")
+    s3.put_object(Bucket="scratch", Key="new", Body=b"other" if is_deleted_again else OLD["a"])
+    if is_deleted_again:
+        s3.delete_object(Bucket="data", Key="a")
+        s3.put_object(Bucket="data", Key="a", Body=b"third")
+    refuse(proxy)
+    wait_replicated(primary)
+    assert stored(standby.s3()) == stored(s3)
+
+
+@pytest.mark.long
+def test_a_delete_waits_for_a_new_name_that_was_written_while_the_rule_was_disabled(own_pair):
+    """INV-FEED-5. The repair must not take the waiting delete for a loss either."""
+    source, destination = own_pair
+    s3 = source.s3()
+    bucket = own_pair.new_bucket()
+    where = {"Bucket": bucket, "Key": "old"}
+    version = s3.put_object(**where, Body=b"only copy")["VersionId"]
+
+    def set_rule(state):
+        config = s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
+        config["Rules"][0]["Status"] = state
+        s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=config)
+
+    def names():
+        return [it["Key"] for it in destination.s3().list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+    with proxy_to(destination.endpoints[0]) as proxy:
+        replicate(source, destination, bucket, endpoint=proxy.url)
+        wait_replicated(source, bucket)
+        set_rule("Disabled")
+        s3.copy_object(Bucket=bucket, Key="new", CopySource=f"{bucket}/old")
+        source.adminctl("jobs", "pace", "repair", 0)
+        refuse(proxy, "new")
+        set_rule("Enabled")
+        replicate(source, destination, bucket, "--no-deletes=false", endpoint=proxy.url)
+        s3.delete_object(**where, VersionId=version)
+        until("the status should say why", lambda: "repair" in status(source, bucket).get("blocking_write", ""))
+        source.adminctl("jobs", "pace", "repair", 100)
+        wait_retried(proxy, "new")
+        assert names() == ["old"]
+        refuse(proxy)
+        wait_replicated(source, bucket)
+        assert names() == ["new"]

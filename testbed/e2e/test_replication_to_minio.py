@@ -128,6 +128,31 @@ def test_locks_follow_the_source_and_a_lock_set_at_minio_keeps_its_version(sourc
     assert conflict["key"] == "theirs" and "legal hold" in conflict["error"]
 
 
+@pytest.mark.long("it waits for two repairs")
+def test_replicas_without_a_retention_get_the_default_of_the_bucket_at_minio(source, minio):
+    bucket = f"bucket-{next(bucket_numbers)}"
+    s3 = source.s3()
+    create_versioned(s3, bucket)
+    create_versioned(minio.s3, bucket, ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 3}}
+    config = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+    minio.s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=config)
+    add_destination(source, bucket, f"{minio.url}/{bucket}", (ACCESS_KEY, SECRET_KEY))
+    version = s3.put_object(Bucket=bucket, Key="small", Body=b"body")["VersionId"]
+    s3.put_object(Bucket=bucket, Key="large", Body=bytes(9 * MIB))
+    assert_arrives(source, minio, bucket)
+    set_tags(minio.s3, {"Bucket": bucket, "Key": "small"}, makes="a repair send its attributes")
+    source.adminctl("replicate", "verify", bucket, "--repair")
+    for key in ("small", "large"):
+        found = minio.s3.head_object(Bucket=bucket, Key=key)
+        left = found["ObjectLockRetainUntilDate"] - datetime.now(UTC)
+        assert (found["ObjectLockMode"], round(left / timedelta(hours=1))) == ("GOVERNANCE", 72)
+    s3.delete_object(Bucket=bucket, Key="small", VersionId=version)
+    wait_replicated(source, bucket)
+    assert [key for key, *_ in history(minio.s3, bucket)] == ["large", "small"]
+    source.adminctl("replicate", "verify", bucket)
+
+
 def test_two_way_replication_converges(source, minio):
     bucket = replicated(source, minio)
     sides = [source.s3(), minio.s3]

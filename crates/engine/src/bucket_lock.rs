@@ -43,6 +43,22 @@ impl BucketLock {
         let message = "Bucket is missing Object Lock Configuration";
         Self::of(texts).ok_or_else(|| StoreError::InvalidRequest { message: message.to_owned() })
     }
+
+    /// The default retention of a version that was created at this time.
+    #[must_use]
+    pub fn default_for(self, created_micros: u64) -> Option<Retention> {
+        let (mode, period) = self.default_retention?;
+        // Responses show milliseconds, and sending a date back must not shorten the retention.
+        let start_micros = created_micros - created_micros % 1000;
+        let days = period.days_from(start_micros / DAY_MICROS);
+        Some(Retention { mode, until_micros: start_micros + days * DAY_MICROS })
+    }
+
+    /// Whether [`Self::default_for`] can have returned `retention`, under any configuration.
+    #[must_use]
+    pub const fn may_be_default(retention: Retention, created_micros: u64) -> bool {
+        retention.until_micros % DAY_MICROS == (created_micros - created_micros % 1000) % DAY_MICROS
+    }
 }
 
 impl fmt::Display for BucketLock {
@@ -91,12 +107,7 @@ pub(crate) fn lock_of_new_version(
     if !asked.protects() && !texts.contains_key(OBJECT_LOCK) {
         return Ok(ObjectLock::default());
     }
-    let default = BucketLock::required(texts)?.default_retention.map(|(mode, period)| {
-        // Responses show milliseconds, and sending a date back must not shorten the retention.
-        let start_micros = now_micros - now_micros % 1000;
-        let days = period.days_from(start_micros / DAY_MICROS);
-        Retention { mode, until_micros: start_micros + days * DAY_MICROS }
-    });
+    let default = BucketLock::required(texts)?.default_for(now_micros);
     Ok(ObjectLock { retention: asked.retention.or(default), ..asked })
 }
 

@@ -1,5 +1,7 @@
 //! The changes that wait for a destination, and the interface of their sender.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, Entry, HybridTime, VersionId, codec::CodecError};
@@ -123,6 +125,15 @@ pub struct ChangeBacklog {
     pub is_lower_bound: bool,
     /// When the oldest was stored, in microseconds since the Unix epoch.
     pub oldest_micros: Option<u64>,
+}
+
+/// The unsent writes that a search for the oldest one leaves out.
+#[derive(Clone, Debug, Default)]
+pub struct IgnoredWrites {
+    /// Those to these buckets.
+    pub buckets: BTreeSet<String>,
+    /// Those whose version is gone, which otherwise last until all writes before that have arrived.
+    pub gone: bool,
 }
 
 impl VersionChange {

@@ -15,6 +15,7 @@ use holdfast_types::{
     seam::Clock,
 };
 
+use crate::error::StoreError;
 use crate::meta::ObjectMeta;
 
 use super::policy::ReplicationPolicy;
@@ -29,6 +30,10 @@ const LOG_EVERY_MICROS: u64 = 3_600_000_000;
 pub trait ReplicaProgress: Send + Sync + 'static {
     /// A time before which all entries have reached the destination; `None` if that is unknown.
     async fn complete_before(&self, destination: &str) -> Option<u64>;
+
+    /// The time up to which a repair has queued writes that stand for earlier ones, so that all
+    /// deletes must wait for them. It is `u64::MAX` while the repair may find more (INV-FEED-5).
+    async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError>;
 }
 
 /// The result of [`ReplicaProgress::complete_before`] for each destination of a bucket, in order.

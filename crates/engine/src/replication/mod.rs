@@ -22,8 +22,8 @@ pub use crate::{
 
 pub use self::{
     change::{
-        ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, LARGE_BODY_BYTES, LocalVersion,
-        SendOutcome, UNDATED_MICROS, VersionChange,
+        ChangeBacklog, ChangeKind, ChangeQueue, ChangeSink, IgnoredWrites, LARGE_BODY_BYTES,
+        LocalVersion, SendOutcome, UNDATED_MICROS, VersionChange,
     },
     config::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     expiry_guard::ReplicaProgress,

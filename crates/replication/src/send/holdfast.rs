@@ -16,7 +16,7 @@ use http::Method;
 
 use super::{
     body,
-    error::{SendResult, was_stored},
+    error::{SendError, SendResult, was_stored},
     headers, own_null, reused_keys,
     transfer::{ChangeTransfer, SourceState},
     upload,
@@ -43,7 +43,15 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         SourceState::Present(state) => Box::pin(send_state(transfer, &state, read_micros)).await,
         // Without a delete, the standby would keep an older `null` beyond the recovery point.
         SourceState::Absent if is_site && (is_removal || change.version.is_null()) => {
-            remove(transfer, read_micros).await
+            remove(transfer, read_micros).await?;
+            if change.kind != ChangeKind::Repair {
+                return Ok(());
+            }
+            // A repair's delete may have covered a new write by a node whose clock is behind.
+            match transfer.read_state().await? {
+                SourceState::Present(_) => Err(SendError::Outdated),
+                _ => Ok(()),
+            }
         }
         SourceState::Absent | SourceState::BucketGone => Ok(()),
     }

@@ -20,6 +20,7 @@ use super::{
     bandwidth::{BandwidthLimit, RateSource},
     counters::SendCounters,
     error::{SendError, SendResult},
+    minio_default::RemoteLock,
     reuse_scan::ReusedKeys,
 };
 
@@ -63,6 +64,7 @@ impl ServerBudget {
 
 pub(super) struct DestinationLink {
     pub(super) reused_keys: ReusedKeys,
+    pub(super) remote_lock: RemoteLock,
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
@@ -80,6 +82,7 @@ impl DestinationLink {
             bandwidth: BandwidthLimit::new(rate, clock.clone()),
             counters: Mutex::default(),
             reused_keys: ReusedKeys::default(),
+            remote_lock: RemoteLock::default(),
             client: Mutex::default(),
             clock,
             key_locks: Mutex::default(),

@@ -17,7 +17,7 @@ use super::{
     error::{SendError, SendResult, was_stored},
     headers::{self, is_later, text},
     minio_attributes::{self, as_replica, without_time},
-    own_null,
+    minio_default, own_null,
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
@@ -133,8 +133,9 @@ async fn put_object(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> Send
 
 async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     let meta = &state.meta;
+    let lock = Box::pin(minio_default::lock_of_replica(transfer, meta)).await?;
     let described = |call: S3Call| {
-        call.headers(minio_attributes::of_new_version(state, transfer.now_micros()))
+        call.headers(minio_attributes::of_new_version(meta, lock, transfer.now_micros()))
             .headers(headers::content(meta))
             .headers(headers::encryption(meta))
     };

@@ -10,7 +10,9 @@ use std::{
 };
 
 use holdfast_engine::{
+    ObjectMeta,
     attributes::encode_tags,
+    bucket_lock::BucketLock,
     replication::{ChangeKind, LocalVersion},
 };
 use holdfast_remote::s3::S3Call;
@@ -45,13 +47,12 @@ pub(super) fn without_time(call: S3Call) -> S3Call {
 }
 
 /// The headers that give a new version its tags and lock.
-pub(super) fn of_new_version(state: &LocalVersion, now_micros: u64) -> HeaderList {
-    let meta = &state.meta;
+pub(super) fn of_new_version(meta: &ObjectMeta, lock: ObjectLock, now_micros: u64) -> HeaderList {
     let mut list = vec![(replica::ETAG, meta.etag.clone())];
     if !meta.tags.is_empty() {
         list.push((TAGS, encode_tags(&meta.tags)));
     }
-    let lock = in_force(meta.lock, now_micros);
+    let lock = in_force(lock, now_micros);
     if let Some(retention) = lock.retention {
         list.push((MODE, retention.mode.name().to_owned()));
         list.push((UNTIL, date(retention.until_micros)));
@@ -71,7 +72,7 @@ pub(super) async fn update(
     let is_ours = |time: u64| time != 0 || transfer.change.kind == ChangeKind::Repair;
     let now = transfer.now_micros();
     let ours = in_force(meta.lock, now);
-    let theirs = in_force(lock_in(found), now);
+    let theirs = in_force(without_default(found, ours, meta.modified_micros), now);
     if is_ours(meta.times.tags) && !has_tags(found, &encode_tags(&meta.tags)) {
         Box::pin(put_tags(transfer, state, found)).await?;
     }
@@ -95,8 +96,23 @@ pub(super) async fn update(
 }
 
 /// Whether the response to a HEAD shows the parts of `lock` that are in force.
-pub(crate) fn has_lock_at_minio(found: &HeaderMap, lock: ObjectLock, now_micros: u64) -> bool {
-    in_force(lock_in(found), now_micros) == in_force(lock, now_micros)
+pub(crate) fn has_lock_at_minio(
+    found: &HeaderMap,
+    lock: ObjectLock,
+    created_micros: u64,
+    now_micros: u64,
+) -> bool {
+    let ours = in_force(lock, now_micros);
+    in_force(without_default(found, ours, created_micros), now_micros) == ours
+}
+
+/// The lock in a response, without a default retention that stands in for a missing one of `ours`.
+fn without_default(found: &HeaderMap, ours: ObjectLock, created_micros: u64) -> ObjectLock {
+    let mut theirs = lock_in(found);
+    if ours.retention.is_none() {
+        theirs.retention.take_if(|it| BucketLock::may_be_default(*it, created_micros));
+    }
+    theirs
 }
 
 /// MinIO lets a replica delete remove any version. This fails if it has a lock of its own.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `attempts` | one delivery: locks, limits, retries and the version's status |
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
+//! | `minio_default` | the default retention of a bucket at MinIO |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `reused_keys`, `reuse_scan` | the wait of a new object under a key with an unsent delete |
 //! | `spare_copy` | the temporary key that keeps an object while keys swap objects |
@@ -23,6 +24,7 @@ mod holdfast;
 mod link;
 mod minio;
 mod minio_attributes;
+mod minio_default;
 mod mirror;
 mod own_null;
 mod parts;

@@ -66,11 +66,16 @@ pub(super) async fn check(
     let Some(first) = scan.delete_after(key, 0) else { return Ok(()) };
     let next = scan.delete_after(key, change.time_micros);
     if scan.oldest_write_micros.is_some_and(|oldest| oldest <= next.unwrap_or(first)) {
-        return Err(SendError::KeyReused);
+        // As a write, it would hold back the deletion of a bucket that those writes may wait for.
+        let is_deleted = next.is_some() && change.gone_micros == 0;
+        return Err(if is_deleted { SendError::Gone } else { SendError::KeyReused });
     }
     let Some(replaced) = replaced else { return Ok(()) };
     let deleted_micros = next.unwrap_or(change.time_micros);
     for (write, other) in find_copies(&scan, transfer, replaced, deleted_micros).await? {
+        if Box::pin(is_in_later_bucket(transfer, &write, state)).await? {
+            continue;
+        }
         let never_waits = scan.delete_after(key_hash(&write), 0).is_none()
             || (transfer.destination.kind == DestinationKind::Site && !other.version.is_null());
         // Nothing waits for a change that is marked as gone, and it does not hold back deletes.
@@ -81,6 +86,20 @@ pub(super) async fn check(
         Box::pin(require_spare(transfer, &feed, &scan, spare)).await?;
     }
     Ok(())
+}
+
+/// Whether a standby may get the bucket of `write` only after `state`, because the bucket is newer.
+async fn is_in_later_bucket(
+    transfer: &ChangeTransfer<'_>,
+    write: &VersionChange,
+    state: &LocalVersion,
+) -> SendResult<bool> {
+    if transfer.destination.kind != DestinationKind::Site || write.bucket == transfer.change.bucket
+    {
+        return Ok(false);
+    }
+    let bucket = transfer.context.store.bucket(&write.bucket).await?;
+    Ok(bucket.created_micros > state.order.micros())
 }
 
 /// Fails unless the destination has `spare`, after queueing its removal.

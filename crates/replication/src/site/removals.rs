@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine::{StoreError, shared_settings::SITE_BUCKET};
+use holdfast_engine::{StoreError, replication::IgnoredWrites, shared_settings::SITE_BUCKET};
 use holdfast_services::site::SiteState;
 use holdfast_types::ClusterLevel;
 
@@ -51,12 +51,15 @@ pub(super) async fn find_due(
         }
     }
     // The writes to a recreated bucket wait for its deletion, so they delay only later deletions.
-    let mut ignored = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
-    let has_recreated = ignored.iter().any(|name| here.contains_key(name));
+    // A write that is gone stands for later ones, which may in turn wait for those.
+    let buckets = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
+    let has_recreated = buckets.iter().any(|name| here.contains_key(name));
+    let mut ignored = IgnoredWrites { buckets, gone: has_recreated };
     let mut arrived = 0;
     for (micros, name) in deleted {
         if arrived == 0 {
-            arrived = site.changes().written_before(&state.destination_id(), &ignored).await?;
+            arrived =
+                site.changes().written_before_except(&state.destination_id(), &ignored).await?;
         }
         if micros >= arrived {
             break;
@@ -66,7 +69,7 @@ pub(super) async fn find_due(
         }
         due.insert(name.clone());
         if here.contains_key(name) {
-            ignored.remove(name);
+            ignored.buckets.remove(name);
             arrived = 0;
         }
     }
@@ -82,7 +85,7 @@ async fn is_loss_announced(
     micros: u64,
 ) -> Result<bool, StoreError> {
     let id = state.destination_id();
-    if micros < site.changes().written_before(&id, &BTreeSet::new()).await? {
+    if micros < site.changes().written_before(&id).await? {
         return Ok(true);
     }
     // The worker has read this round's point already, and sends it after the buckets.

@@ -6,8 +6,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, replication::VersionChange};
 use holdfast_jobs::{JobError, JobRun, retry_outages};
+use holdfast_services::destinations::DestinationKind;
 use tokio::time::sleep;
 
 use super::{
@@ -53,7 +54,35 @@ pub(super) async fn confirm(
         }
         keys.extend(again);
     }
+    if keys.iter().any(ComparedKey::differs) && holds_deletes(pair).await? {
+        Box::pin(excuse_held_deletes(pair, &mut keys)).await?;
+    }
     Ok(keys)
+}
+
+/// Whether this job is a repair for which the deletes wait, so that it cannot wait for them.
+async fn holds_deletes(pair: &BucketPair) -> Result<bool, StoreError> {
+    let read = || Box::pin(pair.context.repair_horizon(&pair.destination.id));
+    Ok(pair.is_repair && retry_outages(read).await? == u64::MAX)
+}
+
+async fn excuse_held_deletes(
+    pair: &BucketPair,
+    keys: &mut [ComparedKey],
+) -> Result<(), StoreError> {
+    let is_mirror = pair.is(DestinationKind::Mirror);
+    let mut by_key: BTreeMap<_, _> =
+        keys.iter_mut().map(|it| (it.key.as_bytes(), &mut it.versions)).collect();
+    let mut excuse = |change: VersionChange| {
+        let is_held = change.bucket == pair.bucket && change.deleted_micros().is_some();
+        let Some(versions) = by_key.get_mut(&change.key[..]).filter(|_| is_held) else { return };
+        for version in versions.iter_mut().filter(|it| it.differs()) {
+            if is_mirror || version.id() == change.version {
+                version.verdict = VersionVerdict::Changing;
+            }
+        }
+    };
+    pair.context.feed.visit_waiting(&pair.destination.id, &mut excuse).await
 }
 
 fn excuse_changes(now: &mut ComparedKey, before: &ComparedKey) {
@@ -66,14 +95,19 @@ fn excuse_changes(now: &mut ComparedKey, before: &ComparedKey) {
     }
 }
 
-/// Waits until all changes up to now are sent. Returns `false` if the feed stalls before that.
+/// Waits until all changes up to now are sent, except for the deletes that wait for this job.
+/// Returns `false` if the feed stalls before that.
 pub(super) async fn wait_for_feed(pair: &BucketPair) -> Result<bool, StoreError> {
     let ComparisonContext { feed, clock, .. } = &*pair.context;
+    let id = &pair.destination.id;
     let goal = clock.wall_micros();
     let mut reached = 0;
     let mut idle_polls = 0;
     while idle_polls < STALLED_POLLS {
-        let delivered = retry_outages(|| feed.delivered_before(&pair.destination.id)).await?;
+        let delivered = match holds_deletes(pair).await? {
+            true => retry_outages(|| feed.written_before(id)).await?,
+            false => retry_outages(|| feed.delivered_before(id)).await?,
+        };
         if delivered >= goal {
             return Ok(true);
         }

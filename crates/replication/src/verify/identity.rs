@@ -207,6 +207,10 @@ impl ReplicaProgress for Verifier {
         let point = self.recovery_point(destination).await.micros()?;
         Some(point.saturating_sub(delay.as_micros() as u64))
     }
+
+    async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
+        self.context.repair_horizon(destination).await
+    }
 }
 
 impl BucketIdentity {

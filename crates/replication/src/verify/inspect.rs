@@ -214,12 +214,12 @@ impl VersionCheck<'_> {
     fn differing_header(&self, found: &HeaderMap) -> Option<&'static str> {
         let ListedObject { meta, attributes, .. } = &self.listed.object;
         let attributes = attributes.clone().unwrap_or_default();
+        let now = self.pair.context.clock.wall_micros();
         if self.pair.is(DestinationKind::Mirror) {
             if !is_copy_of(found, meta.size, &meta.etag, &attributes) {
                 return Some("origin: it is not a copy of the current version");
             }
-        } else if !has_lock_at_minio(found, attributes.lock, self.pair.context.clock.wall_micros())
-        {
+        } else if !has_lock_at_minio(found, attributes.lock, meta.modified_micros, now) {
             return Some("lock");
         }
         (!has_metadata(found, &attributes)).then_some("metadata")

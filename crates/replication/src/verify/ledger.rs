@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
 use serde::{Deserialize, Serialize};
 
-use super::pair::CONTENT;
+use super::{
+    pair::{CONTENT, UNMATCHED},
+    unmatched::Unmatched,
+};
 
 pub(super) const DOCUMENT: &str = "replication-repairs";
 pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
@@ -99,10 +102,8 @@ impl RepairRecord {
     /// This record as the successor of `old`.
     pub(super) fn following(&self, old: Option<&Self>, has_corrupt_copy: bool) -> Self {
         let has_copied = old.is_some_and(|old| {
-            let has_ended = old.job.has_ended() || old.complete_micros.is_some();
             let same_bucket = ["", self.job.argument(REMOTE_BUCKET_ID)];
-            same_bucket.contains(&old.job.argument(REMOTE_BUCKET_ID))
-                && ((has_ended && !old.scope.is_empty()) || old.job.argument(REPEATED) == "true")
+            same_bucket.contains(&old.job.argument(REMOTE_BUCKET_ID)) && old.has_copied()
         });
         let mut new = self.clone();
         // A continued job has passed some bodies already.
@@ -111,6 +112,27 @@ impl RepairRecord {
         }
         new.job.arguments.insert(REPEATED.to_owned(), has_copied.to_string());
         new
+    }
+
+    /// The time up to which deletes must wait for the writes of a repair, or `u64::MAX` until it
+    /// has ended. `is_current` says that the record has the present scope and losses.
+    ///
+    /// A first copy holds back nothing, because the destination has no object that it could lose.
+    pub(super) fn horizon(&self, is_current: bool) -> u64 {
+        let removes = self.job.argument(UNMATCHED) == Unmatched::Remove.name();
+        match self.complete_micros {
+            _ if !is_current && self.has_copied() => u64::MAX,
+            Some(complete) => complete,
+            None if self.job.has_ended() => self.job.updated_micros,
+            None if removes || self.has_copied() => u64::MAX,
+            None => 0,
+        }
+    }
+
+    /// Whether this repair or an earlier one has made a bucket's first copy.
+    fn has_copied(&self) -> bool {
+        let has_ended = self.job.has_ended() || self.complete_micros.is_some();
+        (has_ended && !self.scope.is_empty()) || self.job.argument(REPEATED) == "true"
     }
 
     fn listed_job<'a>(&self, jobs: &'a JobsView) -> Option<&'a JobView> {
@@ -142,6 +164,21 @@ mod tests {
         assert_eq!(record.next_step("", &jobs, WEEK_MICROS - 1), RepairStep::None);
         assert_eq!(record.next_step("", &jobs, WEEK_MICROS), RepairStep::Weekly);
         assert_eq!(record.next_step("other", &jobs, 0), RepairStep::First);
+    }
+
+    #[test]
+    fn deletes_wait_for_a_repair_unless_it_is_the_first_or_a_weekly_one() {
+        let first = RepairRecord { scope: "1".into(), ..RepairRecord::default() };
+        assert_eq!([first.horizon(true), first.horizon(false)], [0, 0]);
+        let weekly = RepairRecord { complete_micros: Some(7), ..first.clone() };
+        assert_eq!([weekly.horizon(true), weekly.horizon(false)], [7, u64::MAX]);
+        let mut repeated = first.following(Some(&weekly), false);
+        assert_eq!(repeated.horizon(true), u64::MAX);
+        repeated.job = JobView { state: JobState::Done, updated_micros: 9, ..repeated.job };
+        assert_eq!(repeated.horizon(true), 9);
+        let mut restored_standby = RepairRecord::default();
+        restored_standby.job.arguments.insert(UNMATCHED.into(), "remove".into());
+        assert_eq!(restored_standby.horizon(true), u64::MAX);
     }
 
     #[test]

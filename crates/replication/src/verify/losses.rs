@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_engine::{api::ListObjects, replication::VersionChange};
-use holdfast_jobs::{JobError, JobRun, JsonDocument};
+use holdfast_jobs::{JobError, JobRun};
 
 use super::{
     compare::{ComparedVersion, VersionVerdict},
@@ -23,7 +23,6 @@ const SAMPLE_KEYS: usize = 4;
 /// Returns whether they do.
 pub(super) async fn record_loss(
     pair: &BucketPair,
-    ledger: &JsonDocument<RepairLedger>,
     run: &JobRun,
     keys: &[ComparedKey],
 ) -> Result<bool, JobError> {
@@ -33,7 +32,7 @@ pub(super) async fn record_loss(
     };
     let has_corrupt_copy = keys.iter().any(|key| is_corrupt(pair, key));
     if has_corrupt_copy {
-        let known = Box::pin(ledger.read()).await?;
+        let known = Box::pin(pair.context.ledger.read()).await?;
         let mark = |ids: &mut CorruptDestinations| {
             ids.retain(|id| known.contains_key(id));
             ids.insert(pair.destination.id.clone());
@@ -47,7 +46,7 @@ pub(super) async fn record_loss(
                 record.complete_micros = None;
             }
         };
-        Box::pin(ledger.change(&withdraw)).await?;
+        Box::pin(pair.context.ledger.change(&withdraw)).await?;
     }
     Ok(has_loss)
 }
@@ -114,7 +113,6 @@ pub(super) async fn confirm_losses(
 /// Reads the corrupt copies among `keys` again after their repair, and counts those that remain.
 pub(super) async fn recheck_corrupt(
     pair: &BucketPair,
-    ledger: &JsonDocument<RepairLedger>,
     run: &mut JobRun,
     keys: &[ComparedKey],
 ) -> Result<(), JobError> {
@@ -126,7 +124,7 @@ pub(super) async fn recheck_corrupt(
     if suspects.is_empty() {
         return Ok(());
     }
-    record_loss(pair, ledger, run, keys).await?;
+    record_loss(pair, run, keys).await?;
     wait_for_feed(pair).await?;
     for compared in confirm(pair, run, compare_again(pair, &suspects).await?).await? {
         if is_corrupt(pair, &compared) {

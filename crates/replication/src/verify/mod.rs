@@ -44,7 +44,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_engine::{ChangeFeed, StoreError, replication::UNDATED_MICROS};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
-use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
+use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
 
 pub(crate) use self::verify_job::SiteCheck;
@@ -53,7 +53,6 @@ use self::{
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION, UNMATCHED},
     repair_job::RepairWork,
-    scope::DestinationScope,
     verify_job::VerifyWork,
 };
 use crate::send::Replicator;
@@ -90,7 +89,6 @@ impl RecoveryPoint {
 pub struct Verifier {
     jobs: Arc<Jobs>,
     context: Arc<ComparisonContext>,
-    ledger: Arc<JsonDocument<RepairLedger>>,
     identities: identity::KnownIdentities,
 }
 
@@ -107,17 +105,24 @@ impl Verifier {
     ) -> Arc<Self> {
         let store = jobs.store.clone();
         let clock = jobs.clock.clone();
-        let ledger = Arc::new(JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone()));
+        let ledger = JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone());
         let corrupt = JsonDocument::new(ledger::CORRUPT_DOCUMENT, store.clone(), clock.clone());
-        let context =
-            Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day, corrupt });
-        let verify =
-            Arc::new(VerifyWork { context: context.clone(), ledger: ledger.clone(), site_check });
-        let repair = RepairWork { context: context.clone(), ledger: ledger.clone() };
+        let context = Arc::new(ComparisonContext {
+            store,
+            clock,
+            feed,
+            registry,
+            replicator,
+            day,
+            ledger,
+            corrupt,
+        });
+        let verify = Arc::new(VerifyWork { context: context.clone(), site_check });
+        let repair = RepairWork { context: context.clone() };
         jobs.register(VERIFY, verify);
         jobs.register(REPAIR, Arc::new(repair));
         let identities = identity::KnownIdentities::new(&jobs);
-        let verifier = Arc::new(Self { jobs, context, ledger, identities });
+        let verifier = Arc::new(Self { jobs, context, identities });
         verifier.context.feed.set_progress(Arc::<Self>::downgrade(&verifier));
         verifier
     }
@@ -191,14 +196,15 @@ impl Verifier {
         arguments: &[(&str, &str)],
     ) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
-        let scope = self.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
+        let scope =
+            self.context.scope_of(&destination).await?.map(|it| it.revision).unwrap_or_default();
         let mut job = self.draft(REPAIR, &destination, content);
         job.arguments.extend(arguments.iter().map(|&(name, value)| (name.into(), value.into())));
         job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
         let record = RepairRecord { scope, losses, job, complete_micros: None };
         loop {
-            let ledger = self.ledger.read().await?;
+            let ledger = self.context.ledger.read().await?;
             if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
                 return Ok(job);
             }
@@ -218,7 +224,7 @@ impl Verifier {
         let insert = |ledger: &mut RepairLedger| {
             ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
         };
-        Box::pin(self.ledger.change(&insert)).await.map(drop)
+        Box::pin(self.context.ledger.change(&insert)).await.map(drop)
     }
 
     /// Makes the recovery point unknown until all changes up to now have arrived. Returns whether
@@ -235,7 +241,7 @@ impl Verifier {
                 *complete = now.max(*complete);
             }
         };
-        Box::pin(self.ledger.change(&postpone)).await?;
+        Box::pin(self.context.ledger.change(&postpone)).await?;
         Ok(was_unknown)
     }
 
@@ -261,7 +267,7 @@ impl Verifier {
     /// When the cluster's documents cannot be read.
     #[dyn_async]
     pub async fn last_repair(&self, id: &str) -> Result<Option<JobView>, StoreError> {
-        let ledger = self.ledger.read().await?;
+        let ledger = self.context.ledger.read().await?;
         let Some(record) = ledger.get(id) else { return Ok(None) };
         Ok(Some(record.latest_job(&self.jobs.list().await?).clone()))
     }
@@ -275,12 +281,12 @@ impl Verifier {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
         let destination = self.context.destination(id).await?;
         // The repair must have ended before the scan, and its scope must still apply after it.
-        let ledger = self.ledger.read().await?;
+        let ledger = self.context.ledger.read().await?;
         let delivered = self.context.feed.delivered_before(id).await?;
         if delivered == UNDATED_MICROS {
             return unknown("changes from a time when the clock was ahead have not arrived yet");
         }
-        let scope = self.scope_of(&destination).await?;
+        let scope = self.context.scope_of(&destination).await?;
         if let Some(why) = scope.as_ref().and_then(|it| it.idle_reason) {
             return unknown(why);
         }
@@ -317,18 +323,6 @@ impl Verifier {
         }
     }
 
-    /// `None` for a site, whose scope never changes.
-    async fn scope_of(
-        &self,
-        destination: &RemoteDestination,
-    ) -> Result<Option<DestinationScope>, StoreError> {
-        if destination.kind == DestinationKind::Site {
-            return Ok(None);
-        }
-        let settings = self.context.store.newest_settings(&destination.bucket).await?;
-        Ok(Some(DestinationScope::of(destination, &settings, self.context.day)))
-    }
-
     fn draft(&self, kind: &str, destination: &RemoteDestination, content: bool) -> JobView {
         let url = destination.url();
         let content = content.to_string();
@@ -355,7 +349,7 @@ impl Verifier {
                 ledger.insert(id.to_owned(), new.clone());
             }
         };
-        if self.ledger.change(&replace).await?.get(id) != Some(new) {
+        if self.context.ledger.change(&replace).await?.get(id) != Some(new) {
             return Ok(None);
         }
         if let Some(old) = old {
@@ -378,12 +372,12 @@ impl Verifier {
                 registry.get(id).is_some() || now < record.job.updated_micros + ORPHAN_MICROS_MAX
             });
         };
-        let ledger = self.ledger.change(&forget_removed).await?;
+        let ledger = self.context.ledger.change(&forget_removed).await?;
         let jobs = self.jobs.list().await?;
         let losses = self.context.feed.losses();
         for destination in registry.all() {
             let old = ledger.get(&destination.id);
-            let scope = match self.scope_of(&destination).await {
+            let scope = match self.context.scope_of(&destination).await {
                 Ok(Some(scope)) => scope.revision,
                 // A site asks for its first repair itself, once all buckets send their changes.
                 Ok(None) if old.is_some() => String::new(),

@@ -13,7 +13,7 @@ use holdfast_services::destinations::{DestinationKind, DestinationRegistry, Remo
 use holdfast_types::{VersionId, seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 
-use super::scope::DestinationScope;
+use super::{ledger::RepairLedger, scope::DestinationScope};
 use crate::{client::object_call, mirror_state::MirrorSource, send::Replicator};
 
 /// The arguments of a job: the destination's ID, and whether bodies are compared.
@@ -40,6 +40,7 @@ pub(super) struct ComparisonContext {
     pub(super) registry: Arc<DestinationRegistry>,
     pub(super) replicator: Arc<Replicator>,
     pub(super) day: Duration,
+    pub(super) ledger: JsonDocument<RepairLedger>,
     /// The ledger's `CorruptDestinations`.
     pub(super) corrupt: JsonDocument<BTreeSet<String>>,
 }
@@ -49,6 +50,32 @@ impl ComparisonContext {
         self.registry.find(id).await?.ok_or_else(|| StoreError::InvalidArgument {
             message: format!("replication destination {id} was removed"),
         })
+    }
+
+    /// `None` for a site, whose scope never changes.
+    pub(super) async fn scope_of(
+        &self,
+        destination: &RemoteDestination,
+    ) -> Result<Option<DestinationScope>, StoreError> {
+        if destination.kind == DestinationKind::Site {
+            return Ok(None);
+        }
+        let settings = self.store.newest_settings(&destination.bucket).await?;
+        Ok(Some(DestinationScope::of(destination, &settings, self.day)))
+    }
+
+    /// See `ReplicaProgress::repair_horizon`.
+    pub(super) async fn repair_horizon(&self, id: &str) -> Result<u64, StoreError> {
+        let Some(destination) = self.registry.find(id).await? else { return Ok(0) };
+        let revision = match self.scope_of(&destination).await {
+            // No repair will send anything.
+            Err(StoreError::NoSuchBucket { .. }) => return Ok(0),
+            Ok(Some(scope)) if scope.idle_reason.is_some() => return Ok(0),
+            scope => scope?.map(|it| it.revision).unwrap_or_default(),
+        };
+        let ledger = self.ledger.read().await?;
+        let losses = self.feed.losses();
+        Ok(ledger.get(id).map_or(0, |it| it.horizon(it.scope == revision && it.losses >= losses)))
     }
 }
 

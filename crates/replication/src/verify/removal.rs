@@ -5,19 +5,14 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_engine::replication::{
-    ChangeKind, ChangeQueue, ChangeSink as _, SendOutcome, VersionChange,
-};
+use holdfast_engine::replication::{ChangeKind, VersionChange};
 use holdfast_jobs::JobError;
 use holdfast_services::destinations::DestinationKind;
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::{HybridTime, view::JobView};
 use http::Method;
 
-use super::{
-    pair::{BucketPair, ComparisonContext},
-    remote_version::RemoteCopy,
-};
+use super::{pair::ComparisonContext, remote_version::RemoteCopy};
 use crate::mirror_state::CopyOrigin;
 
 /// The argument of a repair with the digests of the findings that the operator has confirmed.
@@ -80,28 +75,12 @@ pub(super) async fn plan_removal(
         }
     }
     if listed.id.is_null() && pair.is(DestinationKind::Site) {
+        // The order of a standby's `null` is not listed, so the delete covers all up to now.
         removal.kind = change.kind;
-        Box::pin(remove_null(pair, &removal)).await?;
+        removal.order = removal.order.max(HybridTime::from_micros(change.time_micros));
+        removal.gone_micros = change.time_micros;
     }
     Ok(RemovalPlan::Queue(Box::new(removal)))
-}
-
-/// The order of a standby's `null` is not listed, so the delete covers all up to now. That may
-/// include a write by a node whose clock is behind, so `change` must send the key's state again.
-async fn remove_null(pair: &BucketPair, change: &VersionChange) -> Result<(), JobError> {
-    let removal = VersionChange {
-        order: change.order.max(HybridTime::from_micros(change.time_micros)),
-        gone_micros: change.time_micros,
-        ..change.clone()
-    };
-    match pair.context.replicator.send(&pair.destination.id, &removal, ChangeQueue::Small).await {
-        SendOutcome::Done | SendOutcome::TooLarge => Ok(()),
-        _ => Err(JobError::Other(format!(
-            "cannot remove {}/{} from the destination; see `adminctl replicate status`",
-            pair.bucket,
-            String::from_utf8_lossy(&change.key)
-        ))),
-    }
 }
 
 fn digest(finding: &str) -> String {

@@ -7,7 +7,7 @@ use holdfast_engine::{
     StoreError,
     replication::{ChangeKind, ChangeSink as _, VersionChange},
 };
-use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
+use holdfast_jobs::{JobError, JobRun, JobWork};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     HybridTime,
@@ -30,7 +30,6 @@ const PROBE_EVERY: Duration = Duration::from_secs(20);
 
 pub(super) struct RepairWork {
     pub(super) context: Arc<ComparisonContext>,
-    pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
 }
 
 #[dyn_async]
@@ -52,7 +51,8 @@ impl JobWork for RepairWork {
         let now = self.context.clock.wall_micros();
         let done = JobView { state: JobState::Done, updated_micros: now, ..run.job.clone() };
         let id = done.argument(DESTINATION);
-        let is_current = self.ledger.read().await?.get(id).is_some_and(|it| it.job.id == done.id);
+        let is_current =
+            self.context.ledger.read().await?.get(id).is_some_and(|it| it.job.id == done.id);
         let is_intact = is_current && done.argument(CONTENT) == "true" && done.count(CORRUPT) == 0;
         let clear = |ids: &mut CorruptDestinations| ids.retain(|it| !is_intact || it != id);
         let has_corrupt_copy = self.context.corrupt.change(&clear).await?.contains(id);
@@ -65,7 +65,7 @@ impl JobWork for RepairWork {
                 }
             }
         };
-        self.ledger.change(&complete).await?;
+        self.context.ledger.change(&complete).await?;
         Ok(())
     }
 }
@@ -82,7 +82,7 @@ impl RepairWork {
         }
         let unmatched = UnmatchedRepair::new(&pair, &run.job);
         // The weekly repair must not undo the destination's lifecycle rules.
-        let ledger = self.ledger.read().await?;
+        let ledger = self.context.ledger.read().await?;
         let is_weekly = ledger
             .get(&pair.destination.id)
             .is_some_and(|it| it.job.id == run.job.id && it.complete_micros.is_some());
@@ -92,7 +92,7 @@ impl RepairWork {
             let keys = compare_batch(&pair, batch).await?;
             if has_recovery_point {
                 let lost = Box::pin(confirm_losses(&pair, run, &keys)).await?;
-                has_recovery_point = !record_loss(&pair, &self.ledger, run, &lost).await?;
+                has_recovery_point = !record_loss(&pair, run, &lost).await?;
             }
             let blank = VersionChange {
                 bucket: bucket.to_owned(),
@@ -109,7 +109,7 @@ impl RepairWork {
             if !changes.is_empty() {
                 feed.enqueue(&pair.destination.id, changes).await?;
             }
-            Box::pin(recheck_corrupt(&pair, &self.ledger, run, &keys)).await?;
+            Box::pin(recheck_corrupt(&pair, run, &keys)).await?;
             Box::pin(fetch_lost_bodies(&pair, run, &keys)).await;
             Box::pin(unmatched.resolve(run, keys, &blank)).await?;
             run.advance(&listing.position).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_engine::StoreError;
-use holdfast_jobs::{JobError, JobRun, JobWork, JsonDocument};
+use holdfast_jobs::{JobError, JobRun, JobWork};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::DestinationKind;
 use sha2::{Digest as _, Sha256};
@@ -13,7 +13,6 @@ use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
     confirm::{SETTLE_TIME, confirm},
     inspect::{ComparedKey, compare_batch},
-    ledger::RepairLedger,
     listing::PairListing,
     losses::record_loss,
     pair::{BucketPair, ComparisonContext},
@@ -36,7 +35,6 @@ pub(crate) trait SiteCheck: Send + Sync + 'static {
 
 pub(super) struct VerifyWork {
     pub(super) context: Arc<ComparisonContext>,
-    pub(super) ledger: Arc<JsonDocument<RepairLedger>>,
     pub(super) site_check: Box<dyn SiteCheck>,
 }
 
@@ -61,7 +59,7 @@ impl JobWork for VerifyWork {
             let mut keys = compare_batch(&pair, batch).await?;
             if run.job.count(DIFFERENCES) < CONFIRMED_MAX {
                 keys = Box::pin(confirm(&pair, run, keys)).await?;
-                record_loss(&pair, &self.ledger, run, &keys).await?;
+                record_loss(&pair, run, &keys).await?;
             }
             for ComparedKey { key, versions } in &keys {
                 for version in versions {

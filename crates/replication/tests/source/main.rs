@@ -39,6 +39,7 @@ struct ScriptedSink {
     /// Whether it is probed, as a standby is.
     is_site: AtomicBool,
     complete_micros: Mutex<Option<u64>>,
+    repair_micros: Mutex<u64>,
     calls: Mutex<Vec<(String, VersionChange, SendOutcome)>>,
 }
 
@@ -94,6 +95,10 @@ impl ChangeSink for ScriptedSink {
 impl ReplicaProgress for ScriptedSink {
     async fn complete_before(&self, _: &str) -> Option<u64> {
         *self.complete_micros.lock()
+    }
+
+    async fn repair_horizon(&self, _: &str) -> Result<u64, holdfast_engine::StoreError> {
+        Ok(*self.repair_micros.lock())
     }
 }
 

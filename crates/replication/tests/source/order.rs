@@ -40,6 +40,21 @@ async fn a_delete_waits_for_a_transfer_from_a_node_whose_clock_is_ahead() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_delete_waits_for_a_repair_and_the_writes_that_it_finds_later() {
+    let mut source = SourceCluster::new(ONE_RULE).await;
+    let set_horizon = |source: &SourceCluster, micros| {
+        source.sinks.iter().for_each(|sink| *sink.repair_micros.lock() = micros);
+    };
+    set_horizon(&source, u64::MAX);
+    source.delete("old").await;
+    assert_eq!(source.sent_keys(100).await.len(), 0);
+    source.enqueue_ahead("large", 0).await;
+    set_horizon(&source, source.cluster.clock.wall_micros());
+    assert_eq!(source.sent_keys(800).await, ["large"]);
+    assert_eq!(source.sent_keys(200).await, ["old"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_delete_does_not_wait_for_a_steady_stream_of_later_writes() {
     let source = SourceCluster::new(ONE_RULE).await;
     source.put("new").await;

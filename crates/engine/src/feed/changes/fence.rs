@@ -3,12 +3,17 @@
 //! A rename is a write and then a delete, in any two sets. If the new name was deleted too before
 //! it was sent, its content may be in any write up to that moment. Such a write is a *gap*: it
 //! counts as unsent until all writes before the gap's end have arrived.
+//!
+//! The feed lacks the writes that only a repair finds, such as those under a disabled rule. All
+//! deletes wait until that repair has ended and its writes have arrived.
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
     ops::RangeInclusive,
-    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -25,6 +30,7 @@ use crate::{
         format::CLAIM_TIME_BASE,
         records::{FeedRecord, RecordRange},
     },
+    replication::{ExpiryGuard, IgnoredWrites},
     set::{Set, sets::Sets},
 };
 
@@ -45,6 +51,7 @@ const PAGE_RECORDS: usize = 256;
 /// The scans for one destination's unsent writes, which all waiting deletes of a lane share.
 pub(super) struct DeleteFence {
     destination: String,
+    guard: Arc<ExpiryGuard>,
     scans_begun: AtomicU64,
     scanning: tokio::sync::Mutex<()>,
     last: Mutex<WriteScan>,
@@ -70,9 +77,10 @@ struct UnsentWrites {
 }
 
 impl DeleteFence {
-    pub(super) fn new(destination: &str) -> Self {
+    pub(super) fn new(destination: &str, guard: Arc<ExpiryGuard>) -> Self {
         Self {
             destination: destination.to_owned(),
+            guard,
             scans_begun: AtomicU64::new(0),
             scanning: tokio::sync::Mutex::default(),
             last: Mutex::default(),
@@ -127,7 +135,7 @@ impl DeleteFence {
         let number = self.scans_begun.fetch_add(1, SeqCst) + 1;
         let began_micros = sets.now_micros();
         let start = clock.monotonic_micros();
-        let found = Box::pin(unsent_span(sets, &self.destination, &BTreeSet::new())).await;
+        let found = Box::pin(self.read_span(sets)).await;
         let end = clock.monotonic_micros();
         let (span, pause) = match found {
             Ok(span) => (span, (end - start) * PAUSE_FACTOR),
@@ -146,13 +154,27 @@ impl DeleteFence {
         *self.last.lock() = scan;
         scan
     }
+
+    /// As [`unsent_span`], but it covers all times while a repair's writes are unsent.
+    async fn read_span(&self, sets: &Sets) -> Result<(u64, u64), StoreError> {
+        let repaired = match self.guard.progress.get().and_then(Weak::upgrade) {
+            Some(progress) => progress.repair_horizon(&self.destination).await?,
+            None => 0,
+        };
+        if repaired == u64::MAX {
+            return Ok((0, u64::MAX));
+        }
+        let (oldest, newest) =
+            unsent_span(sets, &self.destination, &IgnoredWrites::default()).await?;
+        Ok((if oldest <= repaired { 0 } else { oldest }, newest))
+    }
 }
 
-/// The times of the oldest and the newest unsent write, leaving out those to `ignored` buckets.
+/// The times of the oldest and the newest unsent write, leaving out the `ignored` ones.
 pub(super) async fn unsent_span(
     sets: &Sets,
     destination: &str,
-    ignored: &BTreeSet<String>,
+    ignored: &IgnoredWrites,
 ) -> Result<(u64, u64), StoreError> {
     if planted(Bug::DeleteOvertakesWrite) {
         return Ok((u64::MAX, 0));
@@ -174,7 +196,7 @@ pub(super) async fn unsent_span(
 async fn find_writes_in(
     set: &Set,
     range: RecordRange,
-    ignored: &BTreeSet<String>,
+    ignored: &IgnoredWrites,
 ) -> Result<UnsentWrites, StoreError> {
     let mut found = UnsentWrites::default();
     let mut next = Some(range);
@@ -193,16 +215,19 @@ impl UnsentWrites {
     fn add(
         &mut self,
         record: &FeedRecord,
-        ignored: &BTreeSet<String>,
+        ignored: &IgnoredWrites,
         now_micros: u64,
     ) -> Result<(), StoreError> {
         let stored = record.name.stored_micros;
         let time = if stored > now_micros + CLOCK_SKEW_MICROS_MAX { 0 } else { stored };
         let changes = changes_in(record)?;
         let gone = changes.iter().map(|change| change.gone_micros).max().unwrap_or(0);
-        if changes.iter().any(|it| it.deleted_micros().is_none() && !ignored.contains(&it.bucket)) {
+        if changes
+            .iter()
+            .any(|it| it.deleted_micros().is_none() && !ignored.buckets.contains(&it.bucket))
+        {
             self.times.push(time);
-        } else if gone > 0 {
+        } else if gone > 0 && !ignored.gone {
             let overlapped = self.gaps.pop_if(|last| last.contains(&time));
             let (start, end) = overlapped.map_or((time, time), RangeInclusive::into_inner);
             self.gaps.push(start..=end.max(gone));

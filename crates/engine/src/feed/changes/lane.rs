@@ -22,7 +22,7 @@ use crate::{
         format::RecordName,
         records::{FeedRecord, all_of, remove, replace, store},
     },
-    replication::{ChangeKind, ChangeQueue, ChangeSink, SendOutcome, VersionChange},
+    replication::{ChangeKind, ChangeQueue, ChangeSink, ExpiryGuard, SendOutcome, VersionChange},
     set::sets::Sets,
     task,
 };
@@ -54,6 +54,7 @@ const IDLE_MICROS_MAX: u64 = 600_000_000;
 pub(in crate::feed) struct ChangeLanes {
     pub(super) sets: Weak<Sets>,
     pub(super) sink: Arc<dyn ChangeSink>,
+    guard: Arc<ExpiryGuard>,
     /// By target, each with the time of its last use.
     lanes: Mutex<BTreeMap<String, (Arc<ChangeLane>, u64)>>,
 }
@@ -95,8 +96,12 @@ pub(super) struct ChangeRecord {
 }
 
 impl ChangeLanes {
-    pub(super) fn new(sets: &Arc<Sets>, sink: Arc<dyn ChangeSink>) -> Self {
-        Self { sets: Arc::downgrade(sets), sink, lanes: Mutex::default() }
+    pub(super) fn new(
+        sets: &Arc<Sets>,
+        sink: Arc<dyn ChangeSink>,
+        guard: Arc<ExpiryGuard>,
+    ) -> Self {
+        Self { sets: Arc::downgrade(sets), sink, guard, lanes: Mutex::default() }
     }
 
     /// `None` for the target of notifications.
@@ -110,7 +115,7 @@ impl ChangeLanes {
         lanes.retain(|_, (lane, used_micros)| {
             Arc::strong_count(lane) > 1 || now_micros < *used_micros + IDLE_MICROS_MAX
         });
-        let lane = Arc::new(ChangeLane::new(self.sink.clone(), queue, destination));
+        let lane = Arc::new(ChangeLane::new(self, queue, destination));
         lanes.insert(target.to_owned(), (lane.clone(), now_micros));
         Some(lane)
     }
@@ -154,7 +159,8 @@ impl ChangeRecord {
 }
 
 impl ChangeLane {
-    fn new(sink: Arc<dyn ChangeSink>, queue: ChangeQueue, destination: &str) -> Self {
+    fn new(lanes: &ChangeLanes, queue: ChangeQueue, destination: &str) -> Self {
+        let sink = lanes.sink.clone();
         // A new small change spends most of its time waiting until its status can be stored.
         let (new, backlog) = match queue {
             ChangeQueue::Small => (512, 256),
@@ -166,7 +172,7 @@ impl ChangeLane {
             destination: destination.to_owned(),
             queue,
             waiting: Arc::new(Semaphore::new(WAITING_WINDOWS * new)),
-            fence: DeleteFence::new(destination),
+            fence: DeleteFence::new(destination, lanes.guard.clone()),
             fenced: Semaphore::new(WAITING_WINDOWS * new),
             new_window: Arc::new(Semaphore::new(new)),
             backlog_window: Arc::new(Semaphore::new(backlog)),

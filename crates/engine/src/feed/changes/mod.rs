@@ -34,8 +34,8 @@ use tokio::sync::Notify;
 use crate::{
     error::{StoreError, damaged},
     replication::{
-        ChangeBacklog, ChangeQueue, ChangeSink, ExpiryGuard, ReplicaProgress, UNDATED_MICROS,
-        VersionChange,
+        ChangeBacklog, ChangeQueue, ChangeSink, ExpiryGuard, IgnoredWrites, ReplicaProgress,
+        UNDATED_MICROS, VersionChange,
     },
     set::{Set, sets::Sets},
     task,
@@ -73,7 +73,7 @@ impl ChangeFeed {
     /// # Panics
     /// When it is called twice.
     pub fn start(&self, sink: Arc<dyn ChangeSink>) {
-        let lanes = Arc::new(ChangeLanes::new(&self.sets, sink));
+        let lanes = Arc::new(ChangeLanes::new(&self.sets, sink, self.expiry.clone()));
         assert!(self.lanes.set(lanes.clone()).is_ok(), "the feed is started once");
         if self.sets.seams.local.is_some() {
             self.sets.start_in_every_set(move |set| {
@@ -82,7 +82,8 @@ impl ChangeFeed {
         }
     }
 
-    /// Lets lifecycle rules delete the versions that have reached their destinations.
+    /// Lets lifecycle rules delete the versions that have reached their destinations, and makes
+    /// deletes wait for repairs.
     pub fn set_progress(&self, progress: Weak<dyn ReplicaProgress>) {
         self.expiry.progress.get_or_init(|| progress);
     }
@@ -158,15 +159,24 @@ impl ChangeFeed {
         Ok(before)
     }
 
-    /// As [`Self::delivered_before`], but without deletes and the writes to `ignored` buckets.
+    /// As [`Self::delivered_before`], but without deletes.
     ///
     /// # Errors
     /// When a set has no read quorum.
     #[dyn_async]
-    pub async fn written_before(
+    pub async fn written_before(&self, destination: &str) -> Result<u64, StoreError> {
+        self.written_before_except(destination, &IgnoredWrites::default()).await
+    }
+
+    /// As [`Self::written_before`], but without the `ignored` writes.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn written_before_except(
         &self,
         destination: &str,
-        ignored: &BTreeSet<String>,
+        ignored: &IgnoredWrites,
     ) -> Result<u64, StoreError> {
         let start = self.sets.now_micros();
         Ok(fence::unsent_span(&self.sets, destination, ignored).await?.0.min(start))
