@@ -266,6 +266,8 @@ def test_an_upgrade_keeps_revocations(node, comment):
     for text in (TEAM + comment, edited):
         node.restart_with(text)
         assert node.apply(text, "--dry-run") == drift
+        if comment and text != edited:
+            until("status should report it", lambda: "were skipped" in node.adminctl("status", "problems").stdout)
 
 
 @pytest.mark.long("it restarts the nodes of a cluster; the Rust tests cover more sequences")

@@ -21,6 +21,9 @@ use crate::{
 
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
+/// The pause between comparisons with a file that was only partly applied.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+
 /// How long provisioning may delay a node of a cluster that is in use. It is longer than the lease
 /// of a node that died while it applied the file.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -42,6 +45,7 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         remaining: settings,
         progress,
         mistakes: Vec::new(),
+        partly_applied: None,
         is_retry: false,
     });
     drop(watched.wait_for(|it| it.is_in_use.is_some()).await);
@@ -74,6 +78,8 @@ struct Provisioner {
     progress: watch::Sender<ProvisionProgress>,
     /// The invalid parts, if the cluster is in use.
     mistakes: Vec<String>,
+    /// A file whose edits may have been skipped, for as long as the cluster differs from it.
+    partly_applied: Option<Manifest>,
     is_retry: bool,
 }
 
@@ -90,7 +96,7 @@ impl Worker for Provisioner {
     }
 
     fn pause(&self) -> Duration {
-        RETRY_EVERY
+        if self.partly_applied.is_some() { COMPARE_EVERY } else { RETRY_EVERY }
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
@@ -104,20 +110,37 @@ impl Worker for Provisioner {
             };
             self.progress.send_modify(|it| it.outcome = Some(outcome));
         }
-        match self.mistakes.is_empty() {
+        let mut problems = self.mistakes.clone();
+        problems.extend(self.skipped_edits().await.map_err(WorkerError::Failed)?);
+        match problems.is_empty() {
             true => Ok(()),
-            false => Err(WorkerError::Blocked(self.mistakes.join("; "))),
+            false => Err(WorkerError::Blocked(problems.join("; "))),
         }
     }
 
     fn is_finished(&self) -> bool {
-        self.has_ended() && self.mistakes.is_empty()
+        self.has_ended() && self.mistakes.is_empty() && self.partly_applied.is_none()
     }
 }
 
 impl Provisioner {
     fn has_ended(&self) -> bool {
         self.progress.borrow().outcome.is_some()
+    }
+
+    async fn skipped_edits(&mut self) -> Result<Option<String>, String> {
+        let Some(manifest) = &self.partly_applied else { return Ok(None) };
+        let differences = provision::differences(&self.admin, manifest).await?;
+        let Some(first) = differences.first() else {
+            self.partly_applied = None;
+            return Ok(None);
+        };
+        Ok(Some(format!(
+            "the previous provisioning file is not recorded, so edits such as `{first}` were \
+             skipped ({} in all); review them with `adminctl apply --dry-run`, and apply the file \
+             or restart the node",
+            differences.len()
+        )))
     }
 
     async fn apply(&mut self) -> Result<(), StepError> {
@@ -135,8 +158,8 @@ impl Provisioner {
             tracing::info!("provisioning is skipped, because this site is read-only");
             return Ok(());
         }
-        if let Some((path, manifest)) = &self.remaining.file
-            && let Err(why) = self.apply_file(path, manifest).await?
+        if let Some((path, manifest)) = self.remaining.file.clone()
+            && let Err(why) = self.apply_file(&path, &manifest).await?
         {
             let cause = format!("cannot apply the provisioning file {path}: {why}");
             self.fail(cause, "nothing in it was applied; correct the file and restart the node")?;
@@ -155,7 +178,7 @@ impl Provisioner {
 
     /// The inner error is the mistake in the file.
     async fn apply_file(
-        &self,
+        &mut self,
         path: &str,
         read: &Result<Manifest, String>,
     ) -> Result<Result<(), String>, StepError> {
@@ -166,6 +189,10 @@ impl Provisioner {
         let apply = provision::apply_at_startup(&self.admin, manifest, self.node.clone());
         match self.attempt(apply).await? {
             Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),
+            Ok(ProvisionOutcome::PartlyApplied) => {
+                tracing::info!("applied the provisioning file {path}");
+                self.partly_applied = Some(manifest.clone());
+            }
             Ok(ProvisionOutcome::Unchanged) => {
                 tracing::info!(
                     "{path} was applied before; to apply it again, run `adminctl apply`"

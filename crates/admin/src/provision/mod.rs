@@ -35,6 +35,8 @@ use crate::{operations::Admin, users::refusal};
 pub enum ProvisionOutcome {
     /// It applied the changes in the file.
     Applied,
+    /// The previous file's entries are unknown, so edits of this one may have been skipped.
+    PartlyApplied,
     /// The file has the entries that were applied last.
     Unchanged,
     /// The cluster has applied a newer file.
@@ -125,7 +127,11 @@ pub async fn apply_at_startup(
         lost = ledger.renew(lease) => Err(lost.into()),
     };
     ledger.release(lease).await;
-    applied.map(|()| ProvisionOutcome::Applied)
+    applied?;
+    Ok(match history.is_complete() {
+        true => ProvisionOutcome::Applied,
+        false => ProvisionOutcome::PartlyApplied,
+    })
 }
 
 async fn apply_edits(
@@ -148,6 +154,24 @@ async fn apply_edits(
 
 /// Logs where the cluster still differs from the file.
 async fn log_kept(admin: &Admin, manifest: &Manifest) {
+    let kept = differences(admin, manifest).await.unwrap_or_else(|why| {
+        tracing::warn!("cannot compare the cluster with the provisioning file: {why}");
+        Vec::new()
+    });
+    for difference in kept {
+        tracing::warn!(
+            "provisioning skipped `{difference}` to keep the cluster's own state; update the \
+             file, or enforce it with `adminctl apply`"
+        );
+    }
+}
+
+/// What `adminctl apply` would change or refuse.
+///
+/// # Errors
+/// When the cluster is unavailable.
+#[dyn_async]
+pub async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, String> {
     let mut buckets = Vec::new();
     let mut kept = Vec::new();
     for bucket in &manifest.buckets {
@@ -163,18 +187,10 @@ async fn log_kept(admin: &Admin, manifest: &Manifest) {
         match differences {
             Ok(differences) => kept.extend(differences.iter().map(ToString::to_string)),
             Err(ProvisionError::Invalid(error)) => kept.push(error.to_string()),
-            Err(ProvisionError::Interrupted(error)) => {
-                let why = error.message();
-                tracing::warn!("cannot compare the cluster with the provisioning file: {why}");
-            }
+            Err(ProvisionError::Interrupted(error)) => return Err(error.message().to_owned()),
         }
     }
-    for difference in kept {
-        tracing::warn!(
-            "provisioning skipped `{difference}` to keep the cluster's own state; update the \
-             file, or enforce it with `adminctl apply`"
-        );
-    }
+    Ok(kept)
 }
 
 /// Makes the next [`apply_at_startup`] a first application, after an import.
