@@ -3,9 +3,10 @@
 import json
 import shutil
 import time
+from urllib.parse import urlsplit
 
 import pytest
-from harness import run, until
+from harness import is_ready, run, shared, until
 from identity_provider import Provider
 from ldap_server import BASE, GROUPS, PACKAGE, PASSWORD, PEOPLE, Slapd
 from test_ldap import Node
@@ -83,6 +84,30 @@ def test_the_newest_token_decides(node, provider):
     sign_in(30, "readonly")
     sign_in(10, "readonly")
     assert outcomes(node, [*both, sign_in(20, "readwrite")]) == ["AccessDenied"] * 3
+
+
+def test_a_token_of_the_same_second_does_not_undo_a_demotion(node, provider):
+    now = int(time.time())
+    wide, narrow = (provider.token(sub="uma", iat=now, policy=name) for name in ("readwrite", "readonly"))
+    both = with_key(node, credentials(node.url, wide))
+    credentials(node.url, narrow)
+    assert outcomes(node, [credentials(node.url, wide), *both]) == ["AccessDenied"] * 3
+
+
+@pytest.mark.long("it needs a cluster")
+def test_a_known_user_signs_in_without_a_write_quorum(provider):
+    def token(age, policy):
+        return provider.token(sub="val", iat=int(time.time()) - age, policy=policy)
+
+    env = {"HOLDFAST_OPENID_CONFIG_URL": provider.url, "HOLDFAST_OPENID_CLIENT_ID": "store"}
+    with shared(2, 1, env=env) as cluster:
+        url = cluster.endpoints[0]
+        cluster.s3().create_bucket(Bucket="data")
+        credentials(url, token(20, "readwrite"))
+        cluster.fault("kill-node", 2)
+        until("writes should stop", lambda: not is_ready(urlsplit(url).port))
+        assert "<SessionToken>" in call_sts(url, token(10, "readwrite"))
+        assert "<SessionToken>" not in call_sts(url, token(0, "readonly"))
 
 
 def test_a_wider_token_does_not_widen_a_session(node, provider):

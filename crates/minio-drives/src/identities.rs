@@ -4,7 +4,9 @@ use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Map, Value, json};
+use sha2::Sha512;
 
 use crate::{MinioDrives, MinioError, MinioKeyWalk, SYSTEM_BUCKET};
 
@@ -87,7 +89,11 @@ fn export_access_key(stored: Value) -> Option<Value> {
     let mut key = stored["credentials"].as_object()?.clone();
     let token = key.remove("sessionToken")?;
     let payload = URL_SAFE_NO_PAD.decode(token.as_str()?.split('.').nth(1)?).ok()?;
-    let claims: Value = serde_json::from_slice(&payload).ok()?;
+    let mut claims: Value = serde_json::from_slice(&payload).ok()?;
+    if !is_signed_with(token.as_str()?, key.get("secretKey")?.as_str()?) {
+        // The import disables such a key.
+        claims.as_object_mut()?.insert("holdfastUnverified".to_owned(), true.into());
+    }
     if let Some(policy) = claims["sessionPolicy"].as_str().filter(|policy| !policy.is_empty()) {
         let policy = serde_json::from_slice(&STANDARD.decode(policy).ok()?).ok()?;
         key.insert("sessionPolicy".to_owned(), policy);
@@ -96,4 +102,32 @@ fn export_access_key(stored: Value) -> Option<Value> {
     key.insert("parent".to_owned(), parent);
     key.insert("claims".to_owned(), claims);
     Some(Value::Object(key))
+}
+
+/// Old releases signed with the root password instead of the key's own secret.
+fn is_signed_with(token: &str, secret: &str) -> bool {
+    let Some((signed, signature)) = token.rsplit_once('.') else { return false };
+    let mac = Hmac::<Sha512>::new_from_slice(secret.as_bytes()).expect("any key length is valid");
+    let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
+    mac.chain_update(signed).verify_slice(&signature).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_whose_own_secret_did_not_sign_its_claims_is_marked() {
+        for (signer, mark) in [("own secret", Value::Null), ("root password", Value::Bool(true))] {
+            let signed = format!("e30.{}", URL_SAFE_NO_PAD.encode(r#"{"parent":"ann"}"#));
+            let mac = Hmac::<Sha512>::new_from_slice(signer.as_bytes()).unwrap();
+            let signature =
+                URL_SAFE_NO_PAD.encode(mac.chain_update(&signed).finalize().into_bytes());
+            let token = format!("{signed}.{signature}");
+            let key =
+                json!({"secretKey": "own secret", "sessionToken": token, "parentUser": "ann"});
+            let exported = export_access_key(json!({ "credentials": key })).unwrap();
+            assert_eq!(exported["claims"]["holdfastUnverified"], mark);
+        }
+    }
 }

@@ -26,11 +26,57 @@ pub trait LdapDirectory: Send + Sync + 'static {
 }
 
 impl Users {
+    /// As [`Self::record_sign_in`] for an OpenID token. `token` is `None` for a workload, whose
+    /// tokens all have the same policies. The directory is written only if the permissions change.
+    #[dyn_async]
+    pub async fn record_token(
+        &self,
+        name: &str,
+        mut user: ExternalUser,
+        token: Option<&str>,
+        keep_micros: u64,
+    ) -> Result<Arc<Directory>, StoreError> {
+        let is_newest = match token.filter(|_| user.token_micros > 0 && self.has_extended_records())
+        {
+            Some(token) => Box::pin(self.token_order.add(name, &user, token)).await,
+            None => Ok(true),
+        };
+        let directory = self.newest().await?;
+        let known = directory.external().of_client(name, user.client());
+        let is_same = known.is_some_and(|known| known.grants_same(&user));
+        // Ending a user's sessions must also revoke a token from a clock that is ahead.
+        let is_ahead = token.is_some() && user.token_micros > self.clock.wall_micros();
+        if let Some(known) = known.filter(|_| is_newest == Ok(false) || (is_same && !is_ahead)) {
+            user = known.clone();
+        }
+        let recorded = match is_newest {
+            Ok(_) => self.record_sign_in_after(directory.clone(), name, user, keep_micros).await,
+            Err(error) => Err(error),
+        };
+        match recorded {
+            // Reads go on without a write quorum, and so do sign-ins that change nothing.
+            Err(StoreError::BelowQuorum { .. }) if is_same => Ok(directory),
+            recorded => recorded,
+        }
+    }
+
     /// Makes sure that a user's record is at least as new as this sign-in, and is kept until
     /// `keep_micros`. Returns a directory in which that is so.
     #[dyn_async]
     pub async fn record_sign_in(
         &self,
+        name: &str,
+        user: ExternalUser,
+        keep_micros: u64,
+    ) -> Result<Arc<Directory>, StoreError> {
+        // Another node may just have stored a promotion that this sign-in takes back.
+        self.record_sign_in_after(self.newest().await?, name, user, keep_micros).await
+    }
+
+    /// `directory` was read after the sign-in began.
+    async fn record_sign_in_after(
+        &self,
+        directory: Arc<Directory>,
         name: &str,
         user: ExternalUser,
         keep_micros: u64,
@@ -47,8 +93,6 @@ impl Users {
                 && external.sessions_end_micros(name) >= keep_micros
                 && external.is_current(name, &user)
         };
-        // Another node may just have stored a promotion that this sign-in takes back.
-        let directory = self.newest().await?;
         if is_recorded(&directory) {
             return Ok(directory);
         }

@@ -6,6 +6,7 @@
 //! | [`users`] | [`Users`], the directory of users |
 //! | `caller`, `credentials` | the owner of an access key; root's keys and the cluster's secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
+//! | `token_order` | the newest token of each OpenID user |
 //! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
 //! | [`destinations`] | the servers that buckets are replicated to |
@@ -25,6 +26,7 @@ mod refresh;
 mod services;
 pub mod settings_cache;
 pub mod site;
+mod token_order;
 pub mod usage;
 pub mod users;
 

@@ -28,6 +28,7 @@ use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
     site::{SiteDocument, parse_link_key},
+    token_order::TokenOrder,
 };
 
 /// The name of the document.
@@ -70,8 +71,9 @@ pub struct Users {
     secrets: ClusterSecrets,
     keys: OnceCell<SealingKeys>,
     store: Arc<dyn ObjectStore>,
-    clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
+    pub(crate) token_order: TokenOrder,
     document: CachedDocument<Arc<Directory>>,
     /// Sign-ins write in turn, so that a burst does not use up their attempts.
     pub(crate) sign_in_turn: Mutex<()>,
@@ -93,6 +95,7 @@ impl Users {
         let site = SiteDocument::new(store.clone(), clock.clone(), random.clone());
         Arc::new(Self {
             site,
+            token_order: TokenOrder::new(&store, clock.clone()),
             root,
             secrets,
             keys,

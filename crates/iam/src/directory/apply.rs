@@ -124,11 +124,7 @@ impl DirectoryEdit<'_> {
         if let Parent::Federated(name) = &parent {
             external_changes::end_sessions(self.directory, name, self.now);
         }
-        // No session is left that was issued so long ago.
-        let oldest = self.now.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
-        let marks = &mut self.directory.sessions_since;
-        marks.retain(|_, since| *since >= oldest);
-        let since = marks.entry(parent).or_default();
+        let since = self.directory.sessions_since.entry(parent).or_default();
         *since = before_micros.max(*since);
         Ok(taking(true))
     }

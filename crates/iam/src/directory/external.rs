@@ -137,6 +137,12 @@ impl ExternalUser {
             == (other.is_active, &other.policies, &other.claims, &other.groups)
     }
 
+    /// Whether it has no policy and no group that `other` lacks.
+    pub(super) fn is_within(&self, other: &Self) -> bool {
+        self.policies.iter().all(|policy| other.policies.contains(policy))
+            && self.groups.iter().all(|group| other.groups.contains(group))
+    }
+
     /// The values of a condition key.
     pub(super) fn values(&self, key: &str) -> Option<Vec<String>> {
         let claim = groups_claim(&self.claims);

@@ -102,3 +102,29 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
     let since = directory.sessions_since.entry(Parent::Federated(name.into())).or_default();
     *since = (latest + CLOCK_SKEW_MICROS).max(*since + 1);
 }
+
+/// See [`Directory::keep_local_sign_ins`]. Without a record, a session has its own token's policies.
+pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) {
+    for (name, record) in local.external.records.iter().filter(|_| local.external.is_extended) {
+        let parent = Parent::Federated(name.clone());
+        if !parent.is_openid() || directory.sessions_since(&parent) > local.sessions_since(&parent)
+        {
+            continue;
+        }
+        for user in record.clients() {
+            let sent = directory.external.of_client(name, user.client());
+            if sent
+                .is_some_and(|sent| user.token_micros <= sent.token_micros || !user.is_within(sent))
+            {
+                continue;
+            }
+            let keys_follow = directory.external.user(name).cloned();
+            let external = Arc::make_mut(&mut directory.external);
+            external.is_extended = true;
+            external.put(name, user.clone(), record.sessions_end_micros);
+            if let Some(other) = keys_follow.filter(|it| it.client() != user.client()) {
+                external.put(name, other, 0);
+            }
+        }
+    }
+}

@@ -165,6 +165,11 @@ impl Directory {
             dialect,
         };
         let changed = edit.apply(change)?;
+        if changed.takes_rights {
+            // No session is left that was issued so long ago.
+            let oldest = now_micros.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
+            next.sessions_since.retain(|_, since| *since >= oldest);
+        }
         room::check_change(self, &next, changed.takes_rights && !edits_key)?;
         *self = next;
         Ok(changed)
@@ -227,6 +232,12 @@ impl Directory {
     pub fn set_client_of_keys(&mut self, name: &str, session: &ExternalUser) {
         let newest = self.external.of_client(name, session.client()).unwrap_or(session).clone();
         Arc::make_mut(&mut self.external).put(name, newest, 0);
+    }
+
+    /// Prepares the primary site's directory to replace `local` at a standby. OpenID users keep
+    /// the demotions that only the standby has seen.
+    pub fn keep_local_sign_ins(&mut self, local: &Self) {
+        external_changes::keep_local_sign_ins(self, local);
     }
 
     /// Stores external users in the format of cluster level 5 from now on.

@@ -172,3 +172,32 @@ fn a_full_directory_accepts_revocations() {
     }
     assert_eq!(["eve-key", "zoe-key"].map(|key| caller(&directory, key, NOW)), [None, None]);
 }
+
+#[test]
+fn a_standby_keeps_the_demotions_that_only_it_has_seen() {
+    let with_token = |name: &str, seconds, policies: &[&str]| {
+        let mut directory = with_external_users();
+        directory.extend_external();
+        let mut user = ExternalUser::of_openid(&strings(policies), &Default::default());
+        user.token_micros = seconds * SECOND;
+        directory.put_external(&[(name.to_owned(), user)], NOW + SECOND, NOW).expect("stored");
+        directory
+    };
+    let primary = with_token("idp/eve", 5, &["pictures", "spare"]);
+    for (seconds, policies, expected) in [
+        (6, ["spare"], "idp/eve: spare"),
+        (4, ["spare"], "idp/eve: pictures spare"),
+        (6, ["readwrite"], "idp/eve: pictures spare"),
+    ] {
+        let mut received = primary.clone();
+        received.keep_local_sign_ins(&with_token("idp/eve", seconds, &policies));
+        assert_eq!(caller(&received, "eve-key", NOW).as_deref(), Some(expected));
+    }
+    let mut received = primary.clone();
+    received.keep_local_sign_ins(&with_token("idp/only-here", 6, &[]));
+    assert!(received.external().user("idp/only-here").is_some());
+    let mut removed = primary.clone();
+    removed.change(Change::RemoveUser { user: "idp/eve".to_owned() }, NOW).expect("removed");
+    removed.keep_local_sign_ins(&primary);
+    assert!(removed.external().user("idp/eve").is_none());
+}

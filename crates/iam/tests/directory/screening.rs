@@ -1,7 +1,7 @@
 //! An import withholds the access that MinIO refused.
 
 use holdfast_iam::directory::{
-    Directory,
+    Directory, ExternalUser,
     exchange::{EntryOutcome, ExportFiles, Import, ImportUpdate},
 };
 use serde_json::{Value, json};
@@ -88,4 +88,49 @@ fn an_sso_key_follows_a_demotion_at_the_source_and_never_becomes_roots() {
         assert_eq!(import_twice(&mut directory, files), ["key"]);
         assert_eq!(caller(&directory, "key", NOW), Some(format!("idp/eve: {policy}")));
     }
+}
+
+#[test]
+fn a_token_from_before_the_last_sign_in_at_the_source_changes_nothing() {
+    let claims = json!({"iss": "https://idp/", "sub": "eve", "aud": "store", "iat": 1});
+    let files = archive(&json!({
+        "stsuser_mappings": {"hash": {"policy": "readonly", "updatedAt": "1970-01-01T00:00:50.5Z"}},
+        "svcaccts": {"key": {"parent": "hash", "claims": claims, "secretKey": "a secret"}},
+    }));
+    let mut directory = cluster();
+    directory.extend_external();
+    import_twice(&mut directory, files);
+    for (seconds, policy) in [(49, "readonly"), (50, "readwrite")] {
+        let claims = [(ExternalUser::CLIENT_CLAIM.to_owned(), "store".to_owned())].into();
+        let mut user = ExternalUser::of_openid(&strings(&["readwrite"]), &claims);
+        user.token_micros = seconds * SECOND;
+        directory.put_external(&[("idp/eve".to_owned(), user)], 0, NOW).expect("stored");
+        assert_eq!(caller(&directory, "key", NOW), Some(format!("idp/eve: {policy}")));
+    }
+}
+
+#[test]
+fn a_policy_that_sso_tokens_name_must_keep_its_name() {
+    let mut files = archive(&json!({
+        "stsuser_mappings": {"hash": {"policy": "readwrite,no/books,denial,readonly"}},
+    }));
+    files.policies.insert("readwrite".to_owned(), serde_json::from_str(NO_BOOKS).expect("JSON"));
+    let report = cluster().import(&Import { files, roots: Vec::new() }, NOW).expect("imported");
+    let names = report.iter().filter_map(|entry| match &entry.outcome {
+        EntryOutcome::Failed(why) if why.contains("SSO") => Some(&entry.name),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(names), ["no/books", "readwrite"]);
+}
+
+#[test]
+fn a_key_that_a_root_password_signed_arrives_disabled() {
+    let key = |claims| json!({"parent": "ann", "claims": claims, "secretKey": "a secret"});
+    let files = archive(&json!({
+        "users": {"ann": {"secretKey": "a secret key"}},
+        "svcaccts": {"new": key(json!({})), "old": key(json!({"holdfastUnverified": true}))},
+    }));
+    let mut directory = cluster();
+    assert_eq!(import_twice(&mut directory, files), ["old"]);
+    assert_eq!(["new", "old"].map(|name| caller(&directory, name, NOW).is_some()), [true, false]);
 }

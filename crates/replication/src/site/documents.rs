@@ -28,20 +28,25 @@ pub(super) async fn read(
     })
 }
 
-/// A document under other keys. One that was never written becomes an empty one.
+/// A document under other keys. One that was never written becomes an empty one. `local` has the
+/// standby's own users, if it is about to replace them.
 pub(super) fn reencrypt(
     site: &LocalSite,
     name: &str,
     stored: Option<&[u8]>,
     from: &SealingKeys,
     to: &SealingKeys,
+    local: Option<&Directory>,
 ) -> Result<Vec<u8>, StoreError> {
     let random = &mut |buffer: &mut [u8]| fill(&*site.random, buffer);
     match name {
         users::DOCUMENT => {
             let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
             let directory = directory.map_err(|error| refused(error.to_string()))?;
-            let directory = directory.unwrap_or_else(|| Directory::new(&[]));
+            let mut directory = directory.unwrap_or_else(|| Directory::new(&[]));
+            if let Some(local) = local {
+                directory.keep_local_sign_ins(local);
+            }
             if directory.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
                 let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
                 return Err(refused(why));

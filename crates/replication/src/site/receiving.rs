@@ -174,7 +174,12 @@ async fn put_document(
 ) -> Result<(), StoreError> {
     let sent = hex::decode(content_hex).map_err(|error| refused(error.to_string()))?;
     let own_keys = site.services.users.keys().await?;
-    let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys)?;
+    // Users that cannot be decrypted any more must be replaced too.
+    let local = match name == users::DOCUMENT && !state.awaits_users {
+        true => site.services.users.newest().await.ok(),
+        false => None,
+    };
+    let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys, local.as_deref())?;
     if !site.store.replace_document(&name, expected, content.into()).await? {
         return Err(refused(format!("the document {name} changed concurrently")));
     }

@@ -50,7 +50,7 @@ async fn send_document(
     let expected = peer.call(site, Standby(request)).await?;
     let (revision, stored) = documents::read(site, name).await?;
     let own_keys = site.services.users.keys().await?;
-    let content = documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys)?;
+    let content = documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys, None)?;
     let content_hex = hex::encode(content);
     let update = DocumentUpdate { name: name.to_owned(), expected, revision, content_hex };
     peer.call(site, Standby(StandbyRequest::PutDocument(update))).await

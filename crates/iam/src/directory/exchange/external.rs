@@ -13,10 +13,13 @@ const USER: &str = "ldapUser";
 const INACTIVE: &str = "holdfastInactive";
 const ENTRY_ID: &str = "holdfastId";
 const OPENID: &str = "holdfastOpenId";
+const TOKEN_TIME: &str = "holdfastTokenMicros";
 
 pub(super) fn describe_owner(key: &mut ExportedKey, owner: &ExternalUser) {
     let Some(user) = owner.to_ldap() else {
         key.claims.insert(OPENID.to_owned(), json!([owner.policies, owner.all_claims()]));
+        let time = (owner.token_micros > 0).then_some(owner.token_micros);
+        key.claims.extend(time.map(|micros| (TOKEN_TIME.to_owned(), json!(micros))));
         return;
     };
     key.parent = user.dn.to_string();
@@ -32,7 +35,9 @@ pub(super) fn owner_of(key: &ExportedKey) -> Option<(String, ExternalUser)> {
     let Some(dn) = DistinguishedName::parse(&key.parent) else {
         let stored = key.claims.get(OPENID).filter(|_| key.parent.contains('/'))?;
         let (policies, claims) = serde_json::from_value(stored.clone()).ok()?;
-        return Some((key.parent.clone(), ExternalUser::new(true, policies, claims)));
+        let mut user = ExternalUser::new(true, policies, claims);
+        user.token_micros = key.claims.get(TOKEN_TIME).and_then(Value::as_u64).unwrap_or_default();
+        return Some((key.parent.clone(), user));
     };
     // Old keys lack the login name. The next refresh finds it.
     let username = key.claims.get(USERNAME).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -21,6 +21,9 @@ use crate::directory::Directory;
 const MINIO_POLICIES: [&str; 5] =
     ["consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"];
 
+/// `holdfast-minio-drives` gives this claim to a key whose own secret did not sign its claims.
+const UNVERIFIED_CLAIM: &str = "holdfastUnverified";
+
 /// An archive, and the list of what was taken out of it.
 pub(super) struct ScreenedFiles {
     pub(super) files: ExportFiles,
@@ -32,6 +35,7 @@ impl ScreenedFiles {
         let mut screened = Self { files: files.clone(), withheld: Vec::new() };
         if files.is_of_minio() {
             screened.drop_deleted_policies();
+            screened.disable_unverified_keys(files);
             screened.screen_ldap();
             screened.disable_members_of_disabled_groups(files);
             openid::convert_keys(&mut screened, directory, now);
@@ -57,6 +61,16 @@ impl ScreenedFiles {
                     mapping.policy = kept.join(",");
                 }
             }
+        }
+    }
+
+    fn disable_unverified_keys(&mut self, original: &ExportFiles) {
+        let why = "an old MinIO signed it with the root password, so MinIO refuses it after a \
+                   change of that password or an upgrade";
+        for (name, _) in
+            original.keys.iter().filter(|(_, it)| it.claims.contains_key(UNVERIFIED_CLAIM))
+        {
+            self.disable_key(name, why);
         }
     }
 

@@ -136,7 +136,12 @@ fn record_of(key: &ExportedKey, mapping: &Mapping) -> ExternalUser {
     let names = mapping.names().filter(|_| !key.claims.contains_key("roleArn"));
     let mut policies: Vec<String> = names.map(str::to_owned).collect();
     policies.sort_unstable();
-    ExternalUser::of_openid(&policies, &claims)
+    let mut user = ExternalUser::of_openid(&policies, &claims);
+    // A token from before the last sign-in to MinIO must not replace its policies.
+    if key.claims.contains_key("iat") {
+        user.token_micros = mapping.updated_at.0 / 1_000_000 * 1_000_000;
+    }
+    user
 }
 
 /// The values of a claim, one in each line.
