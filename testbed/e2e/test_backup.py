@@ -571,6 +571,7 @@ def test_objects_of_an_outage_are_not_reencoded_between_the_copies(form):
 def test_a_backup_that_outlasts_its_time_limit_does_not_finish_with_success(form):
     nodes = form(1, 1)
     assert "1 second to 90 days" in nodes.admin("backup", "start", "--limit", "1year").stderr
-    assert nodes.admin("backup", "start", "--limit", "1s").returncode == 0
-    late = nodes.admin("backup", "finish")
-    assert (late.returncode, "reached its time limit" in late.stderr) == (1, True)
+    for command in ("finish", "start"):
+        assert nodes.admin("backup", "start", "--limit", "1s").returncode == 0
+        late = nodes.admin("backup", command)
+        assert (late.returncode, "reached its time limit" in late.stderr) == (1, True)

@@ -164,7 +164,8 @@ def test_a_reused_key_and_a_recreated_bucket_do_not_wait_for_each_other(own_pair
 
 
 @pytest.mark.long
-def test_a_delete_waits_for_a_new_name_that_was_written_while_the_rule_was_disabled(own_pair):
+@pytest.mark.parametrize("unblocks", [False, True])
+def test_a_delete_waits_for_a_new_name_that_was_written_while_the_rule_was_disabled(own_pair, unblocks):
     """INV-FEED-5. The repair must not take the waiting delete for a loss either."""
     source, destination = own_pair
     s3 = source.s3()
@@ -191,9 +192,12 @@ def test_a_delete_waits_for_a_new_name_that_was_written_while_the_rule_was_disab
         replicate(source, destination, bucket, "--no-deletes=false", endpoint=proxy.url)
         s3.delete_object(**where, VersionId=version)
         until("the status should say why", lambda: "repair" in status(source, bucket).get("blocking_write", ""))
+        if unblocks:
+            source.adminctl("replicate", "unblock", status(source, bucket)["id"], f"{bucket}/")
+            until("the delete should pass", lambda: names() == [])
         source.adminctl("jobs", "pace", "repair", 100)
         wait_retried(proxy, "new")
-        assert names() == ["old"]
+        assert names() == ([] if unblocks else ["old"])
         refuse(proxy)
         wait_replicated(source, bucket)
         assert names() == ["new"]

@@ -153,6 +153,21 @@ def test_replicas_without_a_retention_get_the_default_of_the_bucket_at_minio(sou
     source.adminctl("replicate", "verify", bucket)
 
 
+@pytest.mark.long("CI removes a retention that was set by a request")
+def test_the_removal_of_a_default_retention_of_the_source_reaches_minio(source, minio):
+    bucket = replicated(source, minio, ObjectLockEnabledForBucket=True)
+    s3 = source.s3()
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 3}}
+    s3.put_object_lock_configuration(
+        Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+    )
+    s3.put_object(Bucket=bucket, Key="k", Body=b"body")
+    wait_replicated(source, bucket)
+    s3.put_object_retention(Bucket=bucket, Key="k", Retention={}, BypassGovernanceRetention=True)
+    wait_replicated(source, bucket)
+    assert "ObjectLockMode" not in minio.s3.head_object(Bucket=bucket, Key="k")
+
+
 def test_two_way_replication_converges(source, minio):
     bucket = replicated(source, minio)
     sides = [source.s3(), minio.s3]

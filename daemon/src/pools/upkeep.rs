@@ -201,6 +201,9 @@ impl PoolUpkeep {
         if retiring.is_empty() || status.paused || !has_moved(layout, &status) {
             return Ok(());
         }
+        if self.manager.engine.moves.is_backing_up().await? {
+            return Ok(());
+        }
         let to = registry_goal(layout, &retiring);
         // This also undoes a move of the registry that was interrupted and then cancelled.
         self.manager.engine.moves.move_registry(to).await?;

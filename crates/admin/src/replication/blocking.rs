@@ -1,6 +1,5 @@
 //! The write that holds back a destination's deletes (INV-FEED-5), and the operator's way past it.
 
-use holdfast_engine::replication::ReplicaProgress as _;
 use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::{
@@ -18,9 +17,12 @@ const SLOW_SECONDS: u64 = 300;
 /// cannot be read is reported with the recovery point.
 pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<String> {
     if view.waiting > 0 && waits_for_repair(admin, view).await {
-        return Some(
-            "deletes wait until the repair has ended; see `adminctl jobs list`".to_owned(),
-        );
+        let bucket = if view.bucket.is_empty() { "BUCKET" } else { &view.bucket };
+        return Some(format!(
+            "deletes wait until the repair has ended (`adminctl jobs list`); if it never can, run \
+             `adminctl replicate unblock {} {bucket}/`",
+            view.id
+        ));
     }
     let is_failing = !view.error.is_empty() || !view.failing_keys.is_empty();
     if view.waiting == 0 || !(is_failing || view.oldest_seconds >= SLOW_SECONDS) {
@@ -38,8 +40,8 @@ pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<St
 }
 
 async fn waits_for_repair(admin: &Admin, view: &DestinationView) -> bool {
-    let Ok(verifier) = admin.verifier() else { return false };
-    view.recovery_point_micros.is_none() && verifier.repair_horizon(&view.id).await == Ok(u64::MAX)
+    let Ok(feed) = changes(admin) else { return false };
+    view.recovery_point_micros.is_none() && feed.repair_horizon(&view.id).await == Ok(u64::MAX)
 }
 
 /// Lets deletes pass those of the present versions under `path` that fail.

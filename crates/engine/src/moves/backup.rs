@@ -36,7 +36,8 @@ impl Moves {
     /// line for the operator once nothing rewrites objects any more.
     ///
     /// # Errors
-    /// When the registry's set has no write quorum, or a mover has not paused yet.
+    /// When the registry's set has no write quorum, a mover has not paused yet, or the current
+    /// backup has reached its limit. That backup is then ended.
     #[dyn_async]
     pub async fn start_backup(&self, limit: Duration) -> Result<String, StoreError> {
         if limit.is_zero() || limit > LIMIT_MAX {
@@ -47,6 +48,12 @@ impl Moves {
         // Nodes whose clocks are ahead must not resume before the limit.
         let until =
             self.sets.now_micros() + limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
+        let earlier = read_progress(&self.buckets).await?;
+        let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;
+        if earlier.backup_until_micros > 0 && !earlier.is_backing_up(latest_clock) {
+            // The copies so far must not pass as part of an extended backup.
+            return self.finish_backup().await;
+        }
         let extend = |progress: &mut Progress| {
             progress.backup_until_micros = progress.backup_until_micros.max(until);
         };
@@ -72,13 +79,22 @@ impl Moves {
         let cause = match until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX) {
             0 => "no backup is in progress".to_owned(),
             limit if now < limit => return Ok("the backup is finished".to_owned()),
-            limit => format!("the backup reached its time limit at {}", show_time(limit)),
+            limit => format!("the last backup reached its time limit at {}", show_time(limit)),
         };
         let message = format!(
             "{cause}, so objects may have been rewritten between the copies; run `adminctl backup \
-             start --limit DURATION`, and copy the drives again"
+             start --limit DURATION`, and copy all drives again"
         );
         Err(StoreError::InvalidRequest { message })
+    }
+
+    /// Whether a backup is in progress.
+    ///
+    /// # Errors
+    /// When the registry's set has no read quorum.
+    #[dyn_async]
+    pub async fn is_backing_up(&self) -> Result<bool, StoreError> {
+        Ok(read_progress(&self.buckets).await?.is_backing_up(self.sets.now_micros()))
     }
 
     async fn wait_for_movers(&self) -> Result<(), StoreError> {

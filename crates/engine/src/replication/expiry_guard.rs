@@ -61,6 +61,14 @@ impl ExpiryGuard {
         Self { progress: OnceLock::new(), clock, cached, logged_period: AtomicU64::new(0) }
     }
 
+    /// See [`ReplicaProgress::repair_horizon`].
+    pub(crate) async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
+        match self.progress.get().and_then(Weak::upgrade) {
+            Some(progress) => progress.repair_horizon(destination).await,
+            None => Ok(0),
+        }
+    }
+
     pub(crate) async fn check<'a>(
         &'a self,
         bucket: &'a str,

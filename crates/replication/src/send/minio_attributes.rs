@@ -23,6 +23,7 @@ use http::{HeaderMap, Method};
 use super::{
     error::{SendError, SendResult},
     headers::{self, HeaderList, document, leaf, text},
+    minio_default::gets_default,
     transfer::ChangeTransfer,
 };
 
@@ -72,7 +73,7 @@ pub(super) async fn update(
     let is_ours = |time: u64| time != 0 || transfer.change.kind == ChangeKind::Repair;
     let now = transfer.now_micros();
     let ours = in_force(meta.lock, now);
-    let theirs = in_force(without_default(found, ours, meta.modified_micros), now);
+    let theirs = in_force(without_default(found, Some(meta)), now);
     if is_ours(meta.times.tags) && !has_tags(found, &encode_tags(&meta.tags)) {
         Box::pin(put_tags(transfer, state, found)).await?;
     }
@@ -95,22 +96,22 @@ pub(super) async fn update(
     Ok(())
 }
 
-/// Whether the response to a HEAD shows the parts of `lock` that are in force.
+/// Whether the response to a HEAD shows the parts of `lock` that are in force. With the version's
+/// `record`, the bucket's default retention is no difference.
 pub(crate) fn has_lock_at_minio(
     found: &HeaderMap,
     lock: ObjectLock,
-    created_micros: u64,
+    record: Option<&ObjectMeta>,
     now_micros: u64,
 ) -> bool {
-    let ours = in_force(lock, now_micros);
-    in_force(without_default(found, ours, created_micros), now_micros) == ours
+    in_force(without_default(found, record), now_micros) == in_force(lock, now_micros)
 }
 
-/// The lock in a response, without a default retention that stands in for a missing one of `ours`.
-fn without_default(found: &HeaderMap, ours: ObjectLock, created_micros: u64) -> ObjectLock {
+/// The lock in a response, without a default retention that the sender gave the replica.
+fn without_default(found: &HeaderMap, record: Option<&ObjectMeta>) -> ObjectLock {
     let mut theirs = lock_in(found);
-    if ours.retention.is_none() {
-        theirs.retention.take_if(|it| BucketLock::may_be_default(*it, created_micros));
+    if let Some(meta) = record.filter(|meta| gets_default(meta)) {
+        theirs.retention.take_if(|it| BucketLock::may_be_default(*it, meta.modified_micros));
     }
     theirs
 }

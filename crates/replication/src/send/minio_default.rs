@@ -22,12 +22,17 @@ const CACHED_MICROS: u64 = 10_000_000;
 #[derive(Default)]
 pub(super) struct RemoteLock(Mutex<(BucketLock, u64)>);
 
+/// Whether a version has never had a retention. A client's removal of one applies to the replica.
+pub(super) const fn gets_default(meta: &ObjectMeta) -> bool {
+    meta.lock.retention.is_none() && meta.times.retention == 0
+}
+
 /// The lock of the replica of a new version.
 pub(super) async fn lock_of_replica(
     transfer: &ChangeTransfer<'_>,
     meta: &ObjectMeta,
 ) -> SendResult<ObjectLock> {
-    if meta.lock.retention.is_some() {
+    if !gets_default(meta) {
         return Ok(meta.lock);
     }
     let clock = &transfer.context.clock;

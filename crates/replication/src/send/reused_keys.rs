@@ -71,9 +71,16 @@ pub(super) async fn check(
         return Err(if is_deleted { SendError::Gone } else { SendError::KeyReused });
     }
     let Some(replaced) = replaced else { return Ok(()) };
+    // A repair may find the new name. At a standby, its writes can wait for this one.
+    if transfer.destination.kind == DestinationKind::Mirror {
+        let repaired = feed.repair_horizon(id).await?;
+        if repaired == u64::MAX || scan.oldest_write_micros.is_some_and(|it| it <= repaired) {
+            return Err(SendError::KeyReused);
+        }
+    }
     let deleted_micros = next.unwrap_or(change.time_micros);
     for (write, other) in find_copies(&scan, transfer, replaced, deleted_micros).await? {
-        if Box::pin(is_in_later_bucket(transfer, &write, state)).await? {
+        if Box::pin(is_in_recreated_bucket(transfer, &write, state)).await? {
             continue;
         }
         let never_waits = scan.delete_after(key_hash(&write), 0).is_none()
@@ -88,8 +95,9 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Whether a standby may get the bucket of `write` only after `state`, because the bucket is newer.
-async fn is_in_later_bucket(
+/// Whether a standby may get the bucket of `write` only after `state`, because a bucket was
+/// deleted after `state` and before that one was created.
+async fn is_in_recreated_bucket(
     transfer: &ChangeTransfer<'_>,
     write: &VersionChange,
     state: &LocalVersion,
@@ -99,7 +107,8 @@ async fn is_in_later_bucket(
         return Ok(false);
     }
     let bucket = transfer.context.store.bucket(&write.bucket).await?;
-    Ok(bucket.created_micros > state.order.micros())
+    let between = state.order.micros()..=bucket.created_micros;
+    Ok(!between.is_empty() && transfer.context.registry.site().has_deletion_in(between).await?)
 }
 
 /// Fails unless the destination has `spare`, after queueing its removal.

@@ -55,13 +55,16 @@ pub(super) async fn find_due(
     let buckets = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
     let has_recreated = buckets.iter().any(|name| here.contains_key(name));
     let mut ignored = IgnoredWrites { buckets, gone: has_recreated };
+    // A repair also sends to recreated buckets, so their deletion cannot wait for it.
+    let waits_for_repair = !deleted.is_empty() && !has_recreated;
+    let repaired = if waits_for_repair { Box::pin(repair_horizon(site, state)).await? } else { 0 };
     let mut arrived = 0;
     for (micros, name) in deleted {
         if arrived == 0 {
             arrived =
                 site.changes().written_before_except(&state.destination_id(), &ignored).await?;
         }
-        if micros >= arrived {
+        if micros.max(repaired) >= arrived {
             break;
         }
         if has_recreated && !Box::pin(is_loss_announced(site, state, micros)).await? {
@@ -74,6 +77,16 @@ pub(super) async fn find_due(
         }
     }
     Ok(due)
+}
+
+/// The time up to which the writes of a repair come first. The repair of a standby that has just
+/// reported a loss starts only after this round.
+async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, StoreError> {
+    let history = losses::current(site, state).await?;
+    if history.peer.loss.as_ref().is_some_and(|loss| loss.position > history.resynced) {
+        return Ok(u64::MAX);
+    }
+    site.changes().repair_horizon(&state.destination_id()).await
 }
 
 /// Objects may have been moved out of a bucket that was deleted at `micros`, and from there into a

@@ -192,7 +192,7 @@ impl VersionCheck<'_> {
             if is_mirror && is_bare_directory(found, self.key.as_bytes(), original.size) {
                 return Ok(());
             }
-            if let Some(name) = self.differing_header(found) {
+            if let Some(name) = self.differing_header(found).await? {
                 version.verdict = VersionVerdict::Different(name);
                 return Ok(());
             }
@@ -211,18 +211,25 @@ impl VersionCheck<'_> {
     }
 
     /// Compares what MinIO and mirrors do not list.
-    fn differing_header(&self, found: &HeaderMap) -> Option<&'static str> {
-        let ListedObject { meta, attributes, .. } = &self.listed.object;
+    async fn differing_header(
+        &self,
+        found: &HeaderMap,
+    ) -> Result<Option<&'static str>, StoreError> {
+        let ListedObject { key, version, meta, attributes, .. } = &self.listed.object;
         let attributes = attributes.clone().unwrap_or_default();
-        let now = self.pair.context.clock.wall_micros();
+        let BucketPair { context, bucket, .. } = self.pair;
+        let now = context.clock.wall_micros();
         if self.pair.is(DestinationKind::Mirror) {
             if !is_copy_of(found, meta.size, &meta.etag, &attributes) {
-                return Some("origin: it is not a copy of the current version");
+                return Ok(Some("origin: it is not a copy of the current version"));
             }
-        } else if !has_lock_at_minio(found, attributes.lock, meta.modified_micros, now) {
-            return Some("lock");
+        } else if !has_lock_at_minio(found, attributes.lock, None, now) {
+            let (_, state) = context.store.version_state(bucket, key, Some(*version)).await?;
+            if !has_lock_at_minio(found, attributes.lock, state.as_ref().map(|it| &it.meta), now) {
+                return Ok(Some("lock"));
+            }
         }
-        (!has_metadata(found, &attributes)).then_some("metadata")
+        Ok((!has_metadata(found, &attributes)).then_some("metadata"))
     }
 
     /// `None` if the version has tags, and the server does not support any.

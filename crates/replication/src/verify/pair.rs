@@ -74,8 +74,13 @@ impl ComparisonContext {
             scope => scope?.map(|it| it.revision).unwrap_or_default(),
         };
         let ledger = self.ledger.read().await?;
-        let losses = self.feed.losses();
-        Ok(ledger.get(id).map_or(0, |it| it.horizon(it.scope == revision && it.losses >= losses)))
+        let Some(record) = ledger.get(id) else { return Ok(0) };
+        let is_current = record.scope == revision && record.losses >= self.feed.losses();
+        let is_waived = destination.unblocked.iter().any(|(path, micros)| {
+            path.split_once('/').is_some_and(|(_, prefix)| prefix.is_empty())
+                && *micros > record.job.started_micros
+        });
+        Ok(if is_current && is_waived { 0 } else { record.horizon(is_current) })
     }
 }
 

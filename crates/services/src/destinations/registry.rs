@@ -72,6 +72,12 @@ impl DestinationRegistry {
         destination.kind == super::DestinationKind::Site && self.users.site.holds_sender()
     }
 
+    /// The cluster's role in a pair of sites.
+    #[must_use]
+    pub fn site(&self) -> &crate::site::SiteDocument {
+        &self.users.site
+    }
+
     /// This node's copies of all destinations, by ID.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<RemoteDestination>> {

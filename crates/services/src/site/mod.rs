@@ -5,6 +5,7 @@ mod state;
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -279,6 +280,15 @@ impl SiteDocument {
             self.deletions.change(&record).await?;
         }
         store.delete_bucket(name).await
+    }
+
+    /// Whether a client deleted any bucket in this period.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn has_deletion_in(&self, micros: RangeInclusive<u64>) -> Result<bool, StoreError> {
+        Ok(self.deletions.read().await?.iter().any(|(_, time)| micros.contains(time)))
     }
 
     /// When a client deleted the bucket with this [`SITE_BUCKET`], if one did.

@@ -11,7 +11,7 @@ use std::{
     cmp::Reverse,
     ops::RangeInclusive,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -157,10 +157,7 @@ impl DeleteFence {
 
     /// As [`unsent_span`], but it covers all times while a repair's writes are unsent.
     async fn read_span(&self, sets: &Sets) -> Result<(u64, u64), StoreError> {
-        let repaired = match self.guard.progress.get().and_then(Weak::upgrade) {
-            Some(progress) => progress.repair_horizon(&self.destination).await?,
-            None => 0,
-        };
+        let repaired = self.guard.repair_horizon(&self.destination).await?;
         if repaired == u64::MAX {
             return Ok((0, u64::MAX));
         }

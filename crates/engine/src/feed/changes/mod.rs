@@ -88,6 +88,15 @@ impl ChangeFeed {
         self.expiry.progress.get_or_init(|| progress);
     }
 
+    /// See [`ReplicaProgress::repair_horizon`].
+    ///
+    /// # Errors
+    /// When the state of the repairs cannot be read.
+    #[dyn_async]
+    pub async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
+        self.expiry.repair_horizon(destination).await
+    }
+
     /// The number of nodes that share the sending; at least 1.
     #[must_use]
     pub fn live_nodes(&self) -> usize {
