@@ -3,6 +3,7 @@
 import json
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import pytest
@@ -92,6 +93,20 @@ def test_a_token_of_the_same_second_does_not_undo_a_demotion(node, provider):
     both = with_key(node, credentials(node.url, wide))
     credentials(node.url, narrow)
     assert outcomes(node, [credentials(node.url, wide), *both]) == ["AccessDenied"] * 3
+
+
+@pytest.mark.long("it repeats a race")
+def test_an_older_token_does_not_win_against_a_concurrent_newer_one(node, provider):
+    now = int(time.time())
+    for user in range(12):
+        first, wide, narrow = (
+            provider.token(sub=f"racer{user}", iat=now - age, policy=policy)
+            for age, policy in [(60, "readonly"), (40, "readwrite"), (20, "readonly")]
+        )
+        credentials(node.url, first)
+        with ThreadPoolExecutor(2) as threads:
+            sessions = list(threads.map(lambda token: credentials(node.url, token), [wide, narrow]))
+        assert outcomes(node, sessions) == ["AccessDenied"] * 2
 
 
 @pytest.mark.long("it needs a cluster")

@@ -263,11 +263,16 @@ def test_an_upgrade_keeps_revocations(node, comment):
     drift = node.apply(TEAM, "--dry-run")
     edited = TEAM.replace("users:", "users:\n- {accessKey: eve, secretKey: from-the-file}")
     node.binary = BIN / "holdfastd"
+
+    def reports_skipped():
+        return "were skipped" in node.adminctl("status", "problems").stdout
+
     for text in (TEAM + comment, edited):
         node.restart_with(text)
         assert node.apply(text, "--dry-run") == drift
-        if comment and text != edited:
-            until("status should report it", lambda: "were skipped" in node.adminctl("status", "problems").stdout)
+        until("status should say if edits were skipped", lambda: reports_skipped() == bool(comment))
+    node.apply(edited)
+    until("the command should end that", lambda: not reports_skipped())
 
 
 @pytest.mark.long("it restarts the nodes of a cluster; the Rust tests cover more sequences")

@@ -76,7 +76,8 @@ impl UsersPass<'_> {
         let Some(drives) = self.source.drives() else {
             return Ok(self.source.get(EXPORT_PATH, &[]).await?);
         };
-        let identities = MinioIdentities::read(drives).map_err(unreadable)?;
+        let password = self.destination.permanent_keys().map_or("", |keys| &keys.secret_key);
+        let identities = MinioIdentities::read(drives, password).map_err(unreadable)?;
         let mut is_complete = true;
         for error in &identities.leftovers {
             let subject = FindingSubject::default();

@@ -11,14 +11,14 @@ use sha2::Sha512;
 use crate::{MinioDrives, MinioError, MinioKeyWalk, SYSTEM_BUCKET};
 
 /// Each file of the export, the directory and suffix of its entries, and their conversion.
-const FILES: [(&str, &str, &str, fn(Value) -> Option<Value>); 7] = [
+const FILES: [(&str, &str, &str, fn(Value, &str) -> Option<Value>); 7] = [
     ("policies", "policies", "/policy.json", export_policy),
     ("users", "users", "/identity.json", export_user),
-    ("groups", "groups", "/members.json", Some),
+    ("groups", "groups", "/members.json", |stored, _| Some(stored)),
     ("svcaccts", "service-accounts", "/identity.json", export_access_key),
-    ("user_mappings", "policydb/users", ".json", Some),
-    ("group_mappings", "policydb/groups", ".json", Some),
-    ("stsuser_mappings", "policydb/sts-users", ".json", Some),
+    ("user_mappings", "policydb/users", ".json", |stored, _| Some(stored)),
+    ("group_mappings", "policydb/groups", ".json", |stored, _| Some(stored)),
+    ("stsuser_mappings", "policydb/sts-users", ".json", |stored, _| Some(stored)),
 ];
 
 /// The access key with which replicated sites call each other.
@@ -34,11 +34,11 @@ pub struct MinioIdentities {
 }
 
 impl MinioIdentities {
-    /// Reads all entries except temporary credentials.
+    /// Reads all entries except temporary credentials. `root_password` may be MinIO's.
     ///
     /// # Errors
     /// If any entry cannot be read, because it may be a policy that limits the others.
-    pub fn read(drives: &MinioDrives) -> Result<Self, MinioError> {
+    pub fn read(drives: &MinioDrives, root_password: &str) -> Result<Self, MinioError> {
         let mut identities = Self::default();
         for (file, directory, suffix, convert) in FILES {
             let prefix = format!("config/iam/{directory}/");
@@ -56,7 +56,7 @@ impl MinioIdentities {
                     MinioError::Unsupported("MinIO has encrypted its users".to_owned()).at(&key)
                 })?;
                 let name = key.strip_prefix(&prefix).and_then(|name| name.strip_suffix(suffix));
-                let entry = name.zip(convert(json));
+                let entry = name.zip(convert(json, root_password));
                 let (name, entry) = entry.ok_or_else(|| MinioError::malformed("entry").at(&key))?;
                 if name != SITE_REPLICATOR {
                     entries.insert(name.to_owned(), entry);
@@ -70,11 +70,11 @@ impl MinioIdentities {
 }
 
 /// The document is stored either alone or with its dates.
-fn export_policy(stored: Value) -> Option<Value> {
+fn export_policy(stored: Value, _: &str) -> Option<Value> {
     stored.get("Policy").cloned().or(Some(stored))
 }
 
-fn export_user(stored: Value) -> Option<Value> {
+fn export_user(stored: Value, _: &str) -> Option<Value> {
     let credentials = &stored["credentials"];
     let status = match credentials["status"].as_str()? {
         "on" => "enabled",
@@ -85,12 +85,13 @@ fn export_user(stored: Value) -> Option<Value> {
 }
 
 /// The key's claims and its own policy are only in its session token, which is a JWT.
-fn export_access_key(stored: Value) -> Option<Value> {
+fn export_access_key(stored: Value, root_password: &str) -> Option<Value> {
     let mut key = stored["credentials"].as_object()?.clone();
     let token = key.remove("sessionToken")?;
     let payload = URL_SAFE_NO_PAD.decode(token.as_str()?.split('.').nth(1)?).ok()?;
     let mut claims: Value = serde_json::from_slice(&payload).ok()?;
-    if !is_signed_with(token.as_str()?, key.get("secretKey")?.as_str()?) {
+    let secrets = [key.get("secretKey")?.as_str()?, root_password];
+    if !secrets.iter().any(|secret| token.as_str().is_some_and(|it| is_signed_with(it, secret))) {
         // The import disables such a key.
         claims.as_object_mut()?.insert("holdfastUnverified".to_owned(), true.into());
     }
@@ -117,8 +118,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_whose_own_secret_did_not_sign_its_claims_is_marked() {
-        for (signer, mark) in [("own secret", Value::Null), ("root password", Value::Bool(true))] {
+    fn a_key_that_an_earlier_root_password_signed_is_marked() {
+        for (signer, mark) in [
+            ("own secret", Value::Null),
+            ("root password", Value::Null),
+            ("earlier password", Value::Bool(true)),
+        ] {
             let signed = format!("e30.{}", URL_SAFE_NO_PAD.encode(r#"{"parent":"ann"}"#));
             let mac = Hmac::<Sha512>::new_from_slice(signer.as_bytes()).unwrap();
             let signature =
@@ -126,7 +131,8 @@ mod tests {
             let token = format!("{signed}.{signature}");
             let key =
                 json!({"secretKey": "own secret", "sessionToken": token, "parentUser": "ann"});
-            let exported = export_access_key(json!({ "credentials": key })).unwrap();
+            let exported =
+                export_access_key(json!({ "credentials": key }), "root password").unwrap();
             assert_eq!(exported["claims"]["holdfastUnverified"], mark);
         }
     }

@@ -57,6 +57,8 @@ pub struct ProvisionHistory {
     is_complete: Option<bool>,
     /// Whether an import has replaced users and settings since `current`.
     is_imported: bool,
+    /// Whether edits may have been skipped, because the earlier fields were unknown.
+    pub has_skipped_edits: bool,
 }
 
 impl ProvisionHistory {
@@ -108,6 +110,7 @@ impl ProvisionHistory {
 
     /// Records that the changes of a file were applied at startup.
     pub fn record_applied(&mut self, file: &StartupFile) {
+        self.has_skipped_edits |= !self.is_complete();
         self.applied.retain(|digest| *digest != file.version.digest);
         self.insert_digest(self.applied.len(), &file.version.digest);
         self.make_current(file);
@@ -116,6 +119,7 @@ impl ProvisionHistory {
 
     /// Records an `adminctl apply`.
     pub fn record_manual(&mut self, manifest: &Manifest) {
+        self.has_skipped_edits = false;
         self.is_complete = Some(self.is_complete());
         if !self.applied.contains(&manifest.digest) {
             self.insert_digest(self.applied.len(), &manifest.digest);

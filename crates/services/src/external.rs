@@ -6,7 +6,10 @@ use holdfast_engine::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
 use holdfast_macros::dyn_async;
 
-use crate::users::{REVOCATION_DELAY, Users, UsersError};
+use crate::{
+    token_order::TokenRank,
+    users::{REVOCATION_DELAY, Users, UsersError},
+};
 
 /// A record outlasts a session by a week, so that most sign-ins write nothing.
 const RECORD_RESERVE_MICROS: u64 = 7 * 86_400 * 1_000_000;
@@ -26,30 +29,40 @@ pub trait LdapDirectory: Send + Sync + 'static {
 }
 
 impl Users {
-    /// As [`Self::record_sign_in`] for an OpenID token. `token` is `None` for a workload, whose
-    /// tokens all have the same policies. The directory is written only if the permissions change.
+    /// As [`Self::record_sign_in`] for an OpenID token. The tokens of a workload need no order,
+    /// because all have the same policies. The directory is written only if the permissions change.
     #[dyn_async]
     pub async fn record_token(
         &self,
         name: &str,
         mut user: ExternalUser,
-        token: Option<&str>,
+        is_workload: bool,
         keep_micros: u64,
     ) -> Result<Arc<Directory>, StoreError> {
-        let is_newest = match token.filter(|_| user.token_micros > 0 && self.has_extended_records())
-        {
-            Some(token) => Box::pin(self.token_order.add(name, &user, token)).await,
-            None => Ok(true),
+        let rank = match !is_workload && user.token_micros > 0 && self.has_extended_records() {
+            true => Box::pin(self.token_order.add(name, &user)).await,
+            false => Ok(TokenRank::Newest { changed_micros: 0 }),
         };
         let directory = self.newest().await?;
         let known = directory.external().of_client(name, user.client());
         let is_same = known.is_some_and(|known| known.grants_same(&user));
         // Ending a user's sessions must also revoke a token from a clock that is ahead.
-        let is_ahead = token.is_some() && user.token_micros > self.clock.wall_micros();
-        if let Some(known) = known.filter(|_| is_newest == Ok(false) || (is_same && !is_ahead)) {
-            user = known.clone();
+        let is_ahead = !is_workload && user.token_micros > self.clock.wall_micros();
+        // A record that is written to keep it longer gets the new time too.
+        let is_kept = directory.external().sessions_end_micros(name) >= keep_micros;
+        match (&rank, known) {
+            (Ok(TokenRank::Older), Some(known)) => user = known.clone(),
+            (&Ok(TokenRank::Newest { changed_micros }), Some(known))
+                if is_same && is_kept && !is_ahead && known.token_micros >= changed_micros =>
+            {
+                return Ok(directory);
+            }
+            (&Ok(TokenRank::Newest { changed_micros }), _) => {
+                user.token_micros = user.token_micros.max(changed_micros);
+            }
+            _ => {}
         }
-        let recorded = match is_newest {
+        let recorded = match rank {
             Ok(_) => self.record_sign_in_after(directory.clone(), name, user, keep_micros).await,
             Err(error) => Err(error),
         };

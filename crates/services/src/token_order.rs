@@ -15,12 +15,12 @@ use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The first byte of a user's hash selects the document. With 20,000 users, each has about 7 kB.
+/// The first byte of a user's hash selects the document. With 20,000 users, each has about 10 kB.
 static NAMES: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..=u8::MAX).map(|byte| format!("sign-ins-{byte:02x}")).collect());
 
-/// The tokens of one second that are remembered for a user.
-const TOKENS_MAX: usize = 16;
+/// Further grants of one second count as older ones.
+const GRANTS_MAX: usize = 16;
 
 /// By the hash of a user's name and client.
 type NewestTokens = BTreeMap<String, NewestToken>;
@@ -29,8 +29,21 @@ type NewestTokens = BTreeMap<String, NewestToken>;
 #[serde(default)]
 struct NewestToken {
     issued_micros: u64,
-    /// The hashes of the tokens with that time, in the order of their first use.
-    tokens: Vec<String>,
+    /// The hashes of what the tokens with that time have granted, in the order of their first use.
+    grants: Vec<String>,
+    /// The time of the last token that granted something else than the one before. Each further
+    /// grant of a second is a microsecond later.
+    changed_micros: u64,
+}
+
+/// The position of a token among those that its user has presented.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TokenRank {
+    Older,
+    /// The user's record must have at least this time, or an older sign-in could still replace it.
+    Newest {
+        changed_micros: u64,
+    },
 }
 
 pub(crate) struct TokenOrder {
@@ -44,36 +57,73 @@ impl TokenOrder {
         Self { documents: NAMES.iter().map(open).collect(), clock }
     }
 
-    /// Records a token, and returns whether it is the newest that the user has presented.
+    /// Records the token from which `user` was made.
     pub(crate) async fn add(
         &self,
         name: &str,
         user: &ExternalUser,
-        token: &str,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<TokenRank, StoreError> {
         let hash = Sha256::digest(format!("{name}\n{}", user.client().unwrap_or_default()));
         let key = hex::encode(&hash[..16]);
-        let token = hex::encode(&Sha256::digest(token)[..8]);
+        let grant = hex::encode(&Sha256::digest(user.grant_text())[..8]);
         // The user's record is kept for as long.
         let oldest =
             self.clock.wall_micros().saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
         let add = |all: &mut NewestTokens| {
             all.retain(|_, newest| newest.issued_micros >= oldest);
-            all.entry(key.clone()).or_default().add(user.token_micros, &token);
+            all.entry(key.clone()).or_default().add(user.token_micros, &grant);
         };
         let all = self.documents[usize::from(hash[0])].change(&add).await?;
-        Ok(all.get(&key).is_some_and(|newest| newest.tokens.last() == Some(&token)))
+        Ok(all.get(&key).map_or(TokenRank::Older, |newest| newest.rank(&grant)))
     }
 }
 
 impl NewestToken {
-    fn add(&mut self, issued_micros: u64, token: &str) {
+    fn add(&mut self, issued_micros: u64, grant: &str) {
         if issued_micros > self.issued_micros {
-            *self = Self { issued_micros, tokens: Vec::new() };
+            let is_same = self.rank(grant) != TokenRank::Older;
+            let changed_micros = if is_same { self.changed_micros } else { issued_micros };
+            *self = Self { issued_micros, grants: vec![grant.to_owned()], changed_micros };
+        } else if issued_micros == self.issued_micros
+            && self.grants.len() < GRANTS_MAX
+            && !self.grants.iter().any(|known| known == grant)
+        {
+            self.changed_micros = issued_micros + self.grants.len() as u64;
+            self.grants.push(grant.to_owned());
         }
-        if issued_micros == self.issued_micros && !self.tokens.iter().any(|known| known == token) {
-            self.tokens.push(token.to_owned());
-            self.tokens.drain(..self.tokens.len().saturating_sub(TOKENS_MAX));
+    }
+
+    /// An older token that grants the same as the newest one is as good.
+    fn rank(&self, grant: &str) -> TokenRank {
+        match self.grants.last().is_some_and(|last| last == grant) {
+            true => TokenRank::Newest { changed_micros: self.changed_micros },
+            false => TokenRank::Older,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_that_was_replaced_returns_only_with_a_later_token() {
+        let since = |changed_micros| TokenRank::Newest { changed_micros };
+        let mut newest = NewestToken::default();
+        for (issued, grant, rank) in [
+            (100, "wide", since(100)),
+            (200, "wide", since(100)),
+            (200, "narrow", since(201)),
+            (200, "wide", TokenRank::Older),
+            (150, "wider", TokenRank::Older),
+            (300, "narrow", since(201)),
+            (400, "wide", since(400)),
+        ] {
+            newest.add(issued, grant);
+            assert_eq!(newest.rank(grant), rank, "{grant} at {issued}");
+        }
+        (0..2 * GRANTS_MAX).for_each(|number| newest.add(400, &number.to_string()));
+        newest.add(400, "wide");
+        assert_eq!(newest.rank("wide"), TokenRank::Older);
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         remaining: settings,
         progress,
         mistakes: Vec::new(),
-        partly_applied: None,
+        unconfirmed: None,
         is_retry: false,
     });
     drop(watched.wait_for(|it| it.is_in_use.is_some()).await);
@@ -78,8 +78,8 @@ struct Provisioner {
     progress: watch::Sender<ProvisionProgress>,
     /// The invalid parts, if the cluster is in use.
     mistakes: Vec<String>,
-    /// A file whose edits may have been skipped, for as long as the cluster differs from it.
-    partly_applied: Option<Manifest>,
+    /// The applied file, until it is known that none of its edits was skipped.
+    unconfirmed: Option<Manifest>,
     is_retry: bool,
 }
 
@@ -96,7 +96,7 @@ impl Worker for Provisioner {
     }
 
     fn pause(&self) -> Duration {
-        if self.partly_applied.is_some() { COMPARE_EVERY } else { RETRY_EVERY }
+        if self.has_ended() && self.unconfirmed.is_some() { COMPARE_EVERY } else { RETRY_EVERY }
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
@@ -119,7 +119,7 @@ impl Worker for Provisioner {
     }
 
     fn is_finished(&self) -> bool {
-        self.has_ended() && self.mistakes.is_empty() && self.partly_applied.is_none()
+        self.has_ended() && self.mistakes.is_empty() && self.unconfirmed.is_none()
     }
 }
 
@@ -129,16 +129,16 @@ impl Provisioner {
     }
 
     async fn skipped_edits(&mut self) -> Result<Option<String>, String> {
-        let Some(manifest) = &self.partly_applied else { return Ok(None) };
-        let differences = provision::differences(&self.admin, manifest).await?;
+        let Some(manifest) = &self.unconfirmed else { return Ok(None) };
+        let differences = provision::skipped_edits(&self.admin, manifest).await?;
         let Some(first) = differences.first() else {
-            self.partly_applied = None;
+            self.unconfirmed = None;
             return Ok(None);
         };
         Ok(Some(format!(
             "the previous provisioning file is not recorded, so edits such as `{first}` were \
-             skipped ({} in all); review them with `adminctl apply --dry-run`, and apply the file \
-             or restart the node",
+             skipped ({} in all); review them with `adminctl apply --dry-run`, and then correct \
+             the file or apply it",
             differences.len()
         )))
     }
@@ -189,10 +189,6 @@ impl Provisioner {
         let apply = provision::apply_at_startup(&self.admin, manifest, self.node.clone());
         match self.attempt(apply).await? {
             Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),
-            Ok(ProvisionOutcome::PartlyApplied) => {
-                tracing::info!("applied the provisioning file {path}");
-                self.partly_applied = Some(manifest.clone());
-            }
             Ok(ProvisionOutcome::Unchanged) => {
                 tracing::info!(
                     "{path} was applied before; to apply it again, run `adminctl apply`"
@@ -203,9 +199,11 @@ impl Provisioner {
                     "{path} was applied before, and the cluster has a newer version; update the \
                      file, or go back to it with `adminctl apply`"
                 );
+                return Ok(Ok(()));
             }
             Err(error) => return Ok(Err(error.to_string())),
         }
+        self.unconfirmed = Some(manifest.clone());
         Ok(Ok(()))
     }
 

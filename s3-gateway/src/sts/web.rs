@@ -147,29 +147,22 @@ impl TokenService {
             token.ok_or_else(|| invalid("MissingParameter", "WebIdentityToken is missing"))?;
         // SDKs send a token file as it is, with its final newline.
         let access_token = field("WebIdentityAccessToken").map(str::trim);
-        let token = token.trim();
-        let said = provider.verify(token, access_token).await;
+        let said = provider.verify(token.trim(), access_token).await;
         if let Err(WebIdentityError::NoPolicies { user, client, issued, .. }) = &said {
             let claims = BTreeMap::from([(ExternalUser::CLIENT_CLAIM.to_owned(), client.clone())]);
             let said = WebClaims { claims, issued: *issued, ..WebClaims::default() };
-            self.record_token(user, token, &said, 0).await?;
+            self.record_token(user, &said, 0).await?;
         }
         let mut said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
         said.claims.insert(ExternalUser::CLIENT_CLAIM.to_owned(), said.audience.clone());
         let user = format!("{}/{}", said.provider, said.subject);
-        self.record_token(&user, token, &said, duration(field)?).await?;
+        self.record_token(&user, &said, duration(field)?).await?;
         self.check_policies(&said.policies).await?;
         Ok((user, said))
     }
 
     /// Records a token for a session of `seconds`, or refuses it if it is revoked.
-    async fn record_token(
-        &self,
-        name: &str,
-        token: &str,
-        said: &WebClaims,
-        seconds: u64,
-    ) -> S3Result<()> {
+    async fn record_token(&self, name: &str, said: &WebClaims, seconds: u64) -> S3Result<()> {
         let mut user = ExternalUser::of_openid(&said.policies, &said.claims);
         user.token_micros = said.issued * 1_000_000;
         let directory = self.users.directory().await.map_err(s3_error)?;
@@ -180,8 +173,7 @@ impl TokenService {
         // were dropped before it expires.
         let keep_seconds = if is_workload { seconds } else { *limits::SESSION_SECONDS.end() };
         let keep_micros = self.clock.wall_micros() + keep_seconds * 1_000_000;
-        let token = (!is_workload).then_some(token);
-        let recorded = self.users.record_token(name, user, token, keep_micros).await;
+        let recorded = self.users.record_token(name, user, is_workload, keep_micros).await;
         let directory = recorded.map_err(s3_error)?;
         check_not_revoked(&directory, name, said)?;
         check_admitted(&directory, name)

@@ -106,6 +106,10 @@ impl ProvisionLedger<'_> {
         self.update(change).await.map(drop)
     }
 
+    pub(super) async fn history(&self) -> AdminResult<ProvisionHistory> {
+        Ok(self.read().await?.1.history)
+    }
+
     pub(super) async fn reencrypt(&self) -> AdminResult<()> {
         self.update(|content| content.has_old_key).await.map(drop)
     }

@@ -35,8 +35,6 @@ use crate::{operations::Admin, users::refusal};
 pub enum ProvisionOutcome {
     /// It applied the changes in the file.
     Applied,
-    /// The previous file's entries are unknown, so edits of this one may have been skipped.
-    PartlyApplied,
     /// The file has the entries that were applied last.
     Unchanged,
     /// The cluster has applied a newer file.
@@ -127,11 +125,7 @@ pub async fn apply_at_startup(
         lost = ledger.renew(lease) => Err(lost.into()),
     };
     ledger.release(lease).await;
-    applied?;
-    Ok(match history.is_complete() {
-        true => ProvisionOutcome::Applied,
-        false => ProvisionOutcome::PartlyApplied,
-    })
+    applied.map(|()| ProvisionOutcome::Applied)
 }
 
 async fn apply_edits(
@@ -166,12 +160,28 @@ async fn log_kept(admin: &Admin, manifest: &Manifest) {
     }
 }
 
-/// What `adminctl apply` would change or refuse.
+/// The differences from the current file, if a start could not tell its edits from an
+/// administrator's changes. They count until none is left, or `adminctl apply` has run.
 ///
 /// # Errors
 /// When the cluster is unavailable.
 #[dyn_async]
-pub async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, String> {
+pub async fn skipped_edits(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, String> {
+    let ledger = ProvisionLedger(admin);
+    let history = ledger.history().await.map_err(|error| error.message().to_owned())?;
+    if !history.has_skipped_edits {
+        return Ok(Vec::new());
+    }
+    let differences = differences(admin, manifest).await?;
+    if differences.is_empty() {
+        let cleared = ledger.record(|history| history.has_skipped_edits = false).await;
+        cleared.map_err(|error| error.message().to_owned())?;
+    }
+    Ok(differences)
+}
+
+/// What `adminctl apply` would change or refuse.
+async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, String> {
     let mut buckets = Vec::new();
     let mut kept = Vec::new();
     for bucket in &manifest.buckets {

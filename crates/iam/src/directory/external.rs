@@ -137,10 +137,10 @@ impl ExternalUser {
             == (other.is_active, &other.policies, &other.claims, &other.groups)
     }
 
-    /// Whether it has no policy and no group that `other` lacks.
-    pub(super) fn is_within(&self, other: &Self) -> bool {
-        self.policies.iter().all(|policy| other.policies.contains(policy))
-            && self.groups.iter().all(|group| other.groups.contains(group))
+    /// The policies and claims as one text, which stays the same across releases.
+    #[must_use]
+    pub fn grant_text(&self) -> String {
+        serde_json::json!([self.policies, self.all_claims()]).to_string()
     }
 
     /// The values of a condition key.

@@ -107,21 +107,25 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
 pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) {
     for (name, record) in local.external.records.iter().filter(|_| local.external.is_extended) {
         let parent = Parent::Federated(name.clone());
-        if !parent.is_openid() || directory.sessions_since(&parent) > local.sessions_since(&parent)
-        {
+        let is_removed = directory.external.user(name).is_none()
+            && directory.sessions_since(&parent) > local.sessions_since(&parent);
+        if !parent.is_openid() || is_removed {
             continue;
         }
         for user in record.clients() {
-            let sent = directory.external.of_client(name, user.client());
-            if sent
-                .is_some_and(|sent| user.token_micros <= sent.token_micros || !user.is_within(sent))
-            {
-                continue;
+            let mut kept = user.clone();
+            match directory.external.of_client(name, user.client()) {
+                Some(sent) if sent.token_micros >= user.token_micros || sent.grants_same(user) => {
+                    continue;
+                }
+                // The primary may have seen a later token that changed nothing there.
+                Some(_) => kept.policies.clear(),
+                None => {}
             }
             let keys_follow = directory.external.user(name).cloned();
             let external = Arc::make_mut(&mut directory.external);
             external.is_extended = true;
-            external.put(name, user.clone(), record.sessions_end_micros);
+            external.put(name, kept, record.sessions_end_micros);
             if let Some(other) = keys_follow.filter(|it| it.client() != user.client()) {
                 external.put(name, other, 0);
             }

@@ -234,8 +234,8 @@ impl Directory {
         Arc::make_mut(&mut self.external).put(name, newest, 0);
     }
 
-    /// Prepares the primary site's directory to replace `local` at a standby. OpenID users keep
-    /// the demotions that only the standby has seen.
+    /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user
+    /// who has brought a different, later token there has no policies until the next sign-in.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
     }

@@ -174,7 +174,7 @@ fn a_full_directory_accepts_revocations() {
 }
 
 #[test]
-fn a_standby_keeps_the_demotions_that_only_it_has_seen() {
+fn the_primary_does_not_undo_a_demotion_that_only_the_standby_has_seen() {
     let with_token = |name: &str, seconds, policies: &[&str]| {
         let mut directory = with_external_users();
         directory.extend_external();
@@ -185,12 +185,12 @@ fn a_standby_keeps_the_demotions_that_only_it_has_seen() {
     };
     let primary = with_token("idp/eve", 5, &["pictures", "spare"]);
     for (seconds, policies, expected) in [
-        (6, ["spare"], "idp/eve: spare"),
-        (4, ["spare"], "idp/eve: pictures spare"),
-        (6, ["readwrite"], "idp/eve: pictures spare"),
+        (6, &["spare"][..], "idp/eve: "),
+        (4, &["spare"], "idp/eve: pictures spare"),
+        (6, &["pictures", "spare"], "idp/eve: pictures spare"),
     ] {
         let mut received = primary.clone();
-        received.keep_local_sign_ins(&with_token("idp/eve", seconds, &policies));
+        received.keep_local_sign_ins(&with_token("idp/eve", seconds, policies));
         assert_eq!(caller(&received, "eve-key", NOW).as_deref(), Some(expected));
     }
     let mut received = primary.clone();

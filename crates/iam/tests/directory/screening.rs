@@ -112,9 +112,14 @@ fn a_token_from_before_the_last_sign_in_at_the_source_changes_nothing() {
 #[test]
 fn a_policy_that_sso_tokens_name_must_keep_its_name() {
     let mut files = archive(&json!({
-        "stsuser_mappings": {"hash": {"policy": "readwrite,no/books,denial,readonly"}},
+        "stsuser_mappings": {"hash": {"policy": "readwrite,no/books,denial,consoleAdmin"}},
     }));
     files.policies.insert("readwrite".to_owned(), serde_json::from_str(NO_BOOKS).expect("JSON"));
+    let without_kms = json!({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Action": ["admin:*"]},
+        {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]},
+    ]});
+    files.policies.insert("consoleAdmin".to_owned(), without_kms);
     let report = cluster().import(&Import { files, roots: Vec::new() }, NOW).expect("imported");
     let names = report.iter().filter_map(|entry| match &entry.outcome {
         EntryOutcome::Failed(why) if why.contains("SSO") => Some(&entry.name),

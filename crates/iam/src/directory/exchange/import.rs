@@ -4,6 +4,7 @@
 //! he had: a user is the same when he has the same secret key, and only then gets his policies, groups and keys. A policy
 //! whose name is taken by another one comes in under a name of its own, and whoever had it there has that one.
 
+mod token_policies;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,38 +64,11 @@ pub(in crate::directory) fn import(
                 .withheld
                 .retain(|it| it.kind != ImportedKind::User || users.contains(&it.name));
             report.append(&mut screened.withheld);
-            report.extend(misnamed_by_tokens(&import.files, &policies));
+            report.extend(token_policies::check(&import.files, &policies, edit.directory));
             return report;
         }
         edit.directory.clone_from(&before);
     }
-}
-
-/// The policies that SSO tokens have named at the source, and that have another name here or none.
-/// The provider would go on naming them, and its users could get more than before.
-fn misnamed_by_tokens(
-    files: &ExportFiles,
-    here: &BTreeMap<String, Option<String>>,
-) -> Vec<Imported> {
-    let of_sso = files
-        .federated_policies
-        .iter()
-        .filter(|(user, _)| DistinguishedName::parse(user).is_none());
-    let named: BTreeSet<&str> = of_sso.flat_map(|(_, mapping)| mapping.names()).collect();
-    let problem = |name: &str| {
-        let effect = match here.get(name)? {
-            Some(same) if same == name => return None,
-            Some(_) => "would get Holdfast's own policy of that name",
-            None => "would be accepted without it",
-        };
-        let why = format!(
-            "SSO tokens name this policy, and {effect}; give it another name at the source and at \
-             the identity provider, and remove the old one"
-        );
-        let outcome = EntryOutcome::Failed(why);
-        Some(Imported { kind: ImportedKind::Policy, name: name.to_owned(), outcome })
-    };
-    named.into_iter().filter_map(problem).collect()
 }
 
 fn import_entries<'a, 'b>(

@@ -21,7 +21,7 @@ use crate::directory::Directory;
 const MINIO_POLICIES: [&str; 5] =
     ["consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"];
 
-/// `holdfast-minio-drives` gives this claim to a key whose own secret did not sign its claims.
+/// `holdfast-minio-drives` gives this claim to a key whose claims have an unknown signature.
 const UNVERIFIED_CLAIM: &str = "holdfastUnverified";
 
 /// An archive, and the list of what was taken out of it.
@@ -65,8 +65,8 @@ impl ScreenedFiles {
     }
 
     fn disable_unverified_keys(&mut self, original: &ExportFiles) {
-        let why = "an old MinIO signed it with the root password, so MinIO refuses it after a \
-                   change of that password or an upgrade";
+        let why = "an old MinIO signed it with another root password than that of this import, and \
+                   refuses it if that password has changed";
         for (name, _) in
             original.keys.iter().filter(|(_, it)| it.claims.contains_key(UNVERIFIED_CLAIM))
         {
