@@ -175,6 +175,10 @@ impl Resolve {
             return self.end(Tail::default(), Ok(None));
         };
         if !has_remains(&round.answers, version, None) {
+            // The drive that has the remains may always be among the last to reply.
+            if !round.waiting.is_empty() && matches!(self.reach, Reach::Sweep(_)) {
+                return self.wait(round, ballot, Step::Wait);
+            }
             return self.end(Tail::default(), Ok(None));
         }
         if may_wait {

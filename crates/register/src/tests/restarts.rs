@@ -60,3 +60,17 @@ fn a_write_that_may_have_been_read_and_replaced_is_not_repeated() {
         assert!(matches!(with_condition(holdings), Step::Done(Err(Failure::Unknown { .. }))));
     }
 }
+
+/// INV-REG-8. A power cut left a write on one drive. As a record of the feed, it held back all
+/// deletes for as long as the other drives replied first.
+#[test]
+fn a_sweep_seals_a_lost_write_on_the_slowest_drive() {
+    let reach = Reach::Sweep(OperationId(9));
+    let mut machine = Resolve::new(Drives::all_up(4), Target::Version(NULL), reach);
+    machine.start();
+    machine.on_ballot(ballot(30));
+    for drive in 0..3 {
+        assert!(matches!(machine.on_reply(Round(1), drive, Reply::View(view(&[]))), Step::Wait));
+    }
+    assert!(is_accept(&machine.on_reply(Round(1), 3, Reply::View(view(&[(1, 10)])))));
+}
