@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, XmlElement};
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use http::{Method, header::ETAG};
+use http::{
+    HeaderValue, Method,
+    header::{ETAG, SERVER},
+};
 
 use crate::client::{is_listed, object_call};
 
@@ -93,12 +96,19 @@ async fn probe_key_handling(
     let key = [directory, PROBE_KEY].concat();
     let response = client.exchange(&get(&key), CallBody::Whole(Bytes::new())).await?;
     let status = response.status();
+    let server = response.headers().get(SERVER).map(HeaderValue::as_bytes);
+    let is_seaweedfs = server.is_some_and(|name| name.starts_with(b"SeaweedFS"));
     let body = client.read_whole(response.into_body()).await?;
     let error = XmlElement::parse(&body).unwrap_or_default();
     let is_unchanged = ["", destination.remote_key(&key).as_str()].contains(&error.text_of("Key"));
     let refusal = client.refused(status, &body);
     match error.text_of("Code") {
-        "NoSuchKey" if !is_unchanged => Ok(KeyHandling::CleansPaths),
+        "NoSuchKey" if !is_unchanged || is_seaweedfs => Ok(KeyHandling::CleansPaths),
+        "NoSuchKey"
+            if !is_at_root && Box::pin(cleans_paths_at_root(client, destination)).await? =>
+        {
+            Ok(KeyHandling::CleansPaths)
+        }
         "NoSuchKey" if lists_bucket => Ok(KeyHandling::DropsLeadingSlashes),
         "NoSuchKey" => Ok(KeyHandling::Exact),
         // This is how AWS hides a missing object from a key that may list only a prefix.
@@ -106,4 +116,22 @@ async fn probe_key_handling(
         _ if is_key_refusal(&refusal) => Ok(KeyHandling::Minio),
         _ => Err(refusal),
     }
+}
+
+/// SeaweedFS shows its way of reading keys only for a leading slash, and a proxy may hide its name.
+/// A key that is limited to a prefix is refused here, which shows nothing.
+async fn cleans_paths_at_root(
+    client: &PooledClient,
+    destination: &RemoteDestination,
+) -> Result<bool, CallError> {
+    let whole = RemoteDestination { remote_prefix: String::new(), ..destination.clone() };
+    let get = object_call(&whole, Method::GET, &destination.bucket, PROBE_KEY);
+    let response = client.exchange(&get, CallBody::Whole(Bytes::new())).await?;
+    let status = response.status();
+    let body = client.read_whole(response.into_body()).await?;
+    let refusal = client.refused(status, &body);
+    if refusal.is_transient() {
+        return Err(refusal);
+    }
+    Ok(XmlElement::parse(&body).unwrap_or_default().text_of("Key") == &PROBE_KEY[1..])
 }
