@@ -55,6 +55,18 @@ async fn a_delete_waits_for_a_repair_and_the_writes_that_it_finds_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_large_change_does_not_hide_a_write_of_the_same_version() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    let write = VersionChange { key: "k".into(), size: 9 << 20, ..VersionChange::default() };
+    let gone_micros = source.cluster.clock.wall_micros();
+    for change in [VersionChange { gone_micros, ..write.clone() }, write] {
+        source.feed().enqueue("rule", vec![change]).await.expect("the cluster is healthy");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(source.sent_keys(100).await, ["k", "k"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_delete_does_not_wait_for_a_steady_stream_of_later_writes() {
     let source = SourceCluster::new(ONE_RULE).await;
     source.put("new").await;

@@ -204,8 +204,11 @@ impl ChangeLane {
             .inspect_err(|error| tracing::error!(%error, "cannot read a record of the feed"))
             .ok()?;
         let id = match (self.queue, changes.first()) {
-            // A repair may queue a body that is being sent. Both records then have one ID.
-            (ChangeQueue::Large, Some(VersionChange { key, version, .. })) => {
+            // A repair may queue a body that is being sent. Both records then have one ID. A record
+            // that waits like a delete must not share it, or it would keep that write from its turn.
+            (ChangeQueue::Large, Some(change @ VersionChange { key, version, .. }))
+                if change.deleted_micros().is_none() =>
+            {
                 xxh3_64_with_seed(key, (version.0 ^ (version.0 >> 64)) as u64)
             }
             _ => stored.name.nonce,
