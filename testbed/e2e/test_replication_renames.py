@@ -94,6 +94,23 @@ def test_swapped_objects_both_stay_at_the_destination(own_pair, proxy, size):
     assert stored(destination) == old | {"a": old["b"], "b": old["a"]}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("proxy", ["standby"], indirect=True)
+def test_a_reused_key_is_not_replaced_while_its_object_cannot_be_looked_up(own_pair, proxy):
+    source, destination = (cluster.s3() for cluster in own_pair)
+    refuse(proxy, "a", "b", "temporary")
+    rename(source, ("a", "temporary"), ("b", "a"), ("temporary", "b"))
+
+    def fail_lookups(request):
+        if request.key == "b" or (request.key, request.method) == ("a", "HEAD"):
+            request.refusal = (500, "InternalError")
+
+    proxy.intercept = fail_lookups
+    goal = len(proxy.requests_for("a")) + 8
+    until("it should be retried", lambda: len(proxy.requests_for("a")) >= goal or stored(destination) != OLD)
+    assert stored(destination) == OLD
+
+
 @pytest.mark.parametrize("proxy", ["standby"], indirect=True)
 def test_a_write_of_a_key_that_is_not_reused_is_one_request(own_pair, proxy):
     """The sender falls back to a HEAD while its feed is slow, as it can be on a busy machine."""

@@ -38,8 +38,16 @@ pub(super) async fn check_standby(
         return Ok(());
     }
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
-        // It may have an object. If the write is refused too, its response says why.
-        Err(error) if error.status().is_some() => Some(HeaderMap::new()),
+        // It has an object that cannot be read, such as one with SSE-C.
+        Err(error) if matches!(error.status(), Some(400 | 403)) => Some(HeaderMap::new()),
+        Err(error) if error.status().is_some() => {
+            let scan = link
+                .reused_keys
+                .scan_for(&feed, &*context.clock, &destination.id, change, state)
+                .await?;
+            // If the write of a key that is not reused is refused too, its response says why.
+            return scan.delete_after(key_hash(change), 0).map_or(Ok(()), |_| Err(error));
+        }
         found => found?,
     };
     check(transfer, state, found.as_ref()).await
