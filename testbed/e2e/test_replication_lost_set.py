@@ -106,5 +106,11 @@ def test_a_waiting_write_of_a_lost_object_deletes_nothing_at_a_mirror(start, fol
         left = stored(s3)
         assert len(left) < len(objects) <= status()["waiting"]
         refuse(proxy)
-        until("the backlog should be sent", lambda: status()["waiting"] == 0, details=status)
+
+        def is_sent():
+            # The writes whose objects are gone would wait for the paused repair.
+            admin("replicate", "unblock", status()["id"], "data/")
+            return status()["waiting"] == 0
+
+        until("the backlog should be sent", is_sent, details=status)
         assert stored(mirror.s3()) == objects | left

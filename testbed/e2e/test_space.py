@@ -93,11 +93,7 @@ def test_objects_that_the_previous_release_left_are_reencoded(old, make):
     for number in (1, 2, 3):
         test_upgrade.restart(cluster, number, BIN / "holdfastd")
     wait_for_usual_size(cluster, size)
-    after = seen_by_clients(cluster.s3(3))
-    # That release listed times in whole seconds.
-    for row in (row for rows in after if isinstance(rows, list) for row in rows):
-        row["LastModified"] = row["LastModified"].replace(microsecond=0)
-    assert after == before
+    assert seen_by_clients(cluster.s3(3)) == before
 
 
 def pool_status(node):

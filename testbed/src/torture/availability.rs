@@ -15,6 +15,12 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
+/// The same when the key was handed over to another pool before the writer could find out.
+const HANDED_OVER: &str = "the key moved to another pool during the write";
+
+/// The error of a write that only the drives accepted that had missed the deletion of its bucket.
+const BUCKET_GONE: &str = "the bucket changed while it was written to: bucket";
+
 /// The errors of a write that was decided under older settings of its bucket or site.
 const SETTINGS_CHANGED: [&str; 2] = [
     "the bucket's settings changed during the write",
@@ -187,7 +193,10 @@ impl Availability {
             {
                 Some("exception: changed settings")
             }
-            Purpose::BucketRace if self.concurrent(request).next().is_some() => {
+            Purpose::BucketRace
+                if self.concurrent(request).next().is_some()
+                    || (message.contains(BUCKET_GONE) && self.recent_restarts(request) > 0) =>
+            {
                 Some("exception: bucket race")
             }
             Purpose::NewVersion | Purpose::NullVersion
@@ -196,7 +205,8 @@ impl Availability {
                 Some("exception: overtaken version")
             }
             Purpose::OtherWrite | Purpose::NullVersion
-                if message.contains(UNDETERMINED) && self.lacked_memory(request) =>
+                if (message.contains(UNDETERMINED) || message.contains(HANDED_OVER))
+                    && self.lacked_memory(request) =>
             {
                 Some("exception: undetermined overwrite")
             }
