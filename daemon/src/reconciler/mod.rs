@@ -278,12 +278,7 @@ impl Reconciler {
             if !seat.is_busy {
                 self.judge_unread(at, &mut seat, layout).await;
             }
-            if let FolderContents::Formatted { drive, .. } = there.found
-                && layout.slot_of(drive).is_none()
-            {
-                // An object may still need the shards of a drive that was replaced.
-                seat.trouble = Trouble::Amnesic;
-            }
+            mark_replaced(&mut seat, there, layout);
             let standing = match seat.drive.filter(|_| seat.serves) {
                 Some(drive) => self.standing(drive).await,
                 None => None,
@@ -469,5 +464,15 @@ impl Reconciler {
         let folders = self.folders.clone();
         let done = holdfast_blocking::spawn(move || work(&folders)).await;
         done.expect("looking at folders does not panic")
+    }
+}
+
+/// Treats a drive that the layout has replaced like one that lost writes, because an object may
+/// still need its shards.
+fn mark_replaced(seat: &mut SeatReport, there: &SurveyedFolder, layout: &Layout) {
+    if let FolderContents::Formatted { drive, .. } = there.found
+        && layout.slot_of(drive).is_none()
+    {
+        seat.trouble = Trouble::Amnesic;
     }
 }

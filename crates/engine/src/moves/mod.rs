@@ -40,7 +40,7 @@ mod pass;
 mod plan;
 mod proof;
 mod sharing;
-mod space;
+pub(crate) mod space;
 mod subject;
 mod tasks;
 
@@ -142,7 +142,7 @@ impl Moves {
                 // At once for a new goal, so that a full set refuses no more writes.
                 let _ = tokio::time::timeout(SPACE_EVERY, changes.changed()).await;
                 let Some(moves) = moves.upgrade() else { return };
-                moves.measure_space().await;
+                space::measure(&moves).await;
             }
         });
         if self.sets.seams.local.is_none() {

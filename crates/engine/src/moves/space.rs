@@ -13,28 +13,26 @@ use super::Moves;
 /// The rate limit is ignored while a source has less than one part in this many of its space free.
 const URGENT_FREE_DIVISOR: u64 = 20;
 
-impl Moves {
-    /// Tells each set how many bytes it can take until the next call, if data is leaving it.
-    pub(crate) async fn measure_space(&self) {
-        let layout = self.sets.layout();
-        let progress = self.unfinished(layout.goal().0).await;
-        let answers = match progress {
-            Ok(Some(progress)) if !progress.is_paused(self.sets.now_micros()) => {
-                self.sets.ask_every_drive(&DriveRequest::Facts).await
-            }
-            _ => DriveResults::new(),
-        };
-        let since = self.reached.load(Relaxed);
-        let mut is_urgent = false;
-        for set in self.sets.all() {
-            let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set, since));
-            let data_shards = u64::from(set.quorum().data());
-            set.drives.set_room(limiting.map(|facts| facts.free_bytes * data_shards));
-            is_urgent |= limiting
-                .is_some_and(|facts| facts.free_bytes < facts.capacity_bytes / URGENT_FREE_DIVISOR);
+/// Tells each set how many bytes it can take until the next call, if data is leaving it.
+pub(crate) async fn measure(moves: &Moves) {
+    let layout = moves.sets.layout();
+    let progress = moves.unfinished(layout.goal().0).await;
+    let answers = match progress {
+        Ok(Some(progress)) if !progress.is_paused(moves.sets.now_micros()) => {
+            moves.sets.ask_every_drive(&DriveRequest::Facts).await
         }
-        self.is_urgent.store(is_urgent, Relaxed);
+        _ => DriveResults::new(),
+    };
+    let since = moves.reached.load(Relaxed);
+    let mut is_urgent = false;
+    for set in moves.sets.all() {
+        let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set, since));
+        let data_shards = u64::from(set.quorum().data());
+        set.drives.set_room(limiting.map(|facts| facts.free_bytes * data_shards));
+        is_urgent |= limiting
+            .is_some_and(|facts| facts.free_bytes < facts.capacity_bytes / URGENT_FREE_DIVISOR);
     }
+    moves.is_urgent.store(is_urgent, Relaxed);
 }
 
 /// Whether the goal gives the set's pool a smaller share than some map from `since` on.

@@ -103,7 +103,7 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
     *since = (latest + CLOCK_SKEW_MICROS).max(*since + 1);
 }
 
-/// See [`Directory::keep_local_sign_ins`]. Without a record, a session has its own token's policies.
+/// See [`Directory::keep_local_sign_ins`]. Without a record, a session has its token's policies.
 pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) {
     for (name, record) in local.external.records.iter().filter(|_| local.external.is_extended) {
         let parent = Parent::Federated(name.clone());

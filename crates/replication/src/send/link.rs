@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine::replication::{ChangeQueue, LARGE_BODY_BYTES};
+use holdfast_engine::{
+    bucket_lock::BucketLock,
+    replication::{ChangeQueue, LARGE_BODY_BYTES},
+};
 use holdfast_remote::s3::PooledClient;
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::seam::Clock;
@@ -20,7 +23,6 @@ use super::{
     bandwidth::{BandwidthLimit, RateSource},
     counters::SendCounters,
     error::{SendError, SendResult},
-    minio_default::RemoteLock,
     reuse_scan::ReusedKeys,
 };
 
@@ -64,7 +66,8 @@ impl ServerBudget {
 
 pub(super) struct DestinationLink {
     pub(super) reused_keys: ReusedKeys,
-    pub(super) remote_lock: RemoteLock,
+    /// The destination's object lock configuration, and the monotonic time at which it expires.
+    pub(super) remote_lock: tokio::sync::Mutex<(BucketLock, u64)>,
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
@@ -82,7 +85,7 @@ impl DestinationLink {
             bandwidth: BandwidthLimit::new(rate, clock.clone()),
             counters: Mutex::default(),
             reused_keys: ReusedKeys::default(),
-            remote_lock: RemoteLock::default(),
+            remote_lock: tokio::sync::Mutex::default(),
             client: Mutex::default(),
             clock,
             key_locks: Mutex::default(),

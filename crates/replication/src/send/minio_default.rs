@@ -7,7 +7,6 @@ use holdfast_engine::{
 use holdfast_remote::s3::{XmlElement, expect_root};
 use holdfast_types::{ObjectLock, RetentionMode};
 use http::Method;
-use tokio::sync::Mutex;
 
 use super::{
     error::{SendError, SendResult},
@@ -17,10 +16,6 @@ use crate::client::object_call;
 
 /// A change of the configuration takes effect within this time.
 const CACHED_MICROS: u64 = 10_000_000;
-
-/// A destination's object lock configuration, and the monotonic time at which it expires.
-#[derive(Default)]
-pub(super) struct RemoteLock(Mutex<(BucketLock, u64)>);
 
 /// Whether a version has never had a retention. A client's removal of one applies to the replica.
 pub(super) const fn gets_default(meta: &ObjectMeta) -> bool {
@@ -36,7 +31,7 @@ pub(super) async fn lock_of_replica(
         return Ok(meta.lock);
     }
     let clock = &transfer.context.clock;
-    let mut cached = transfer.link.remote_lock.0.lock().await;
+    let mut cached = transfer.link.remote_lock.lock().await;
     if cached.1 <= clock.monotonic_micros() {
         *cached = (read(transfer).await?, clock.monotonic_micros() + CACHED_MICROS);
     }

@@ -19,11 +19,7 @@ use http::Method;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    VERIFY, Verifier,
-    losses::has_lost_sample,
-    pair::{AUTOMATIC, BucketPair},
-};
+use super::{VERIFY, Verifier, arguments::AUTOMATIC, losses::has_lost_sample, pair::BucketPair};
 use crate::{
     client::{first_key_call, object_call},
     mirror_state::MIRROR_CLUSTER,

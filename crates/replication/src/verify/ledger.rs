@@ -5,10 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    pair::{CONTENT, UNMATCHED},
-    unmatched::Unmatched,
-};
+use super::arguments::{CONTENT, UNMATCHED, Unmatched};
 
 pub(super) const DOCUMENT: &str = "replication-repairs";
 pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";

@@ -19,7 +19,9 @@
 //! | `pair` | a bucket and its copy |
 //! | `compare` | the comparison of one key's listed versions |
 //! | `scope` | the versions that a destination should have |
+//! | `arguments` | what is stored with a job |
 
+mod arguments;
 mod body_hash;
 mod compare;
 mod confirm;
@@ -48,10 +50,11 @@ use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
 
 pub(crate) use self::verify_job::SiteCheck;
-pub use self::{identity::IDENTITY_CHECK_EVERY, pair::REPAIR, unmatched::Unmatched};
+pub use self::{arguments::Unmatched, identity::IDENTITY_CHECK_EVERY, pair::REPAIR};
 use self::{
+    arguments::{AUTOMATIC, CONTENT, DESTINATION, UNMATCHED},
     ledger::{RepairLedger, RepairRecord, RepairStep},
-    pair::{AUTOMATIC, CONTENT, ComparisonContext, DESTINATION, UNMATCHED},
+    pair::ComparisonContext,
     repair_job::RepairWork,
     verify_job::VerifyWork,
 };

@@ -13,21 +13,12 @@ use holdfast_services::destinations::{DestinationKind, DestinationRegistry, Remo
 use holdfast_types::{VersionId, seam::Clock, view::JobView};
 use http::{HeaderMap, Method};
 
-use super::{ledger::RepairLedger, scope::DestinationScope};
+use super::{
+    arguments::{AUTOMATIC, CONTENT, DESTINATION, RESTORE, RESTORE_ALL, UNMATCHED},
+    ledger::RepairLedger,
+    scope::DestinationScope,
+};
 use crate::{client::object_call, mirror_state::MirrorSource, send::Replicator};
-
-/// The arguments of a job: the destination's ID, and whether bodies are compared.
-pub(super) const DESTINATION: &str = "destination";
-pub(super) const CONTENT: &str = "content";
-
-/// The argument that is `true` for a repair that nobody asked for. Without it, a node of an older
-/// release that resumes the job removes a standby's extra versions.
-pub(super) const AUTOMATIC: &str = "automatic";
-
-/// The argument of a repair that decides about unmatched versions, and the values that fetch them.
-pub(super) const UNMATCHED: &str = "unmatched";
-pub(super) const RESTORE: &str = "restore";
-pub(super) const RESTORE_ALL: &str = "restore-all";
 
 /// The kind of the jobs that repair differences.
 pub const REPAIR: &str = "repair";

@@ -15,13 +15,14 @@ use holdfast_types::{
 };
 
 use super::{
+    arguments::{CONTENT, DESTINATION},
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
     fetch::VersionFetch,
     inspect::{ComparedKey, compare_batch},
     ledger::{CorruptDestinations, RepairLedger, UNDECIDED},
     listing::PairListing,
     losses::{CORRUPT, confirm_losses, recheck_corrupt, record_loss},
-    pair::{BucketPair, CONTENT, ComparisonContext, DESTINATION},
+    pair::{BucketPair, ComparisonContext},
     unmatched::UnmatchedRepair,
 };
 

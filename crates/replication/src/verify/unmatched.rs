@@ -20,12 +20,13 @@ use holdfast_types::{
 };
 
 use super::{
+    arguments::{UNMATCHED, Unmatched},
     compare::{ComparedVersion, VersionVerdict},
     confirm::{STALLED, confirm},
     fetch::{FetchOutcome, VersionFetch},
     inspect::ComparedKey,
     ledger::{REPEATED, UNDECIDED},
-    pair::{BucketPair, RESTORE, RESTORE_ALL, UNMATCHED},
+    pair::BucketPair,
     remote_version::RemoteCopy,
     removal::{CONFIRMED, RemovalPlan, plan_removal},
 };
@@ -34,41 +35,6 @@ const FETCHES_AT_ONCE: usize = 8;
 
 /// A stalled backlog is searched for deletes only up to this length.
 const BACKLOG_CHANGES_MAX: usize = 100_000;
-
-/// What a repair does with a version that one side has deleted or lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unmatched {
-    /// Leaves it. If the recovery point would be false, it stays unknown.
-    Report,
-    /// Leaves it, because the operator accepts the difference.
-    Keep,
-    /// Copies it to the side that lacks it.
-    Restore,
-    /// As `Restore`, and also fetches the versions whose deletion is not replicated.
-    RestoreAll,
-    /// Removes it if only the destination has it, and it came from this bucket.
-    Remove,
-}
-
-impl Unmatched {
-    /// The choice with this name.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::Report, Self::Keep, Self::Restore, Self::RestoreAll, Self::Remove]
-            .into_iter()
-            .find(|choice| choice.name() == name)
-    }
-
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Report => "report",
-            Self::Keep => "keep",
-            Self::Restore => RESTORE,
-            Self::RestoreAll => RESTORE_ALL,
-            Self::Remove => "remove",
-        }
-    }
-}
 
 enum UnmatchedStep {
     Fetch,

@@ -5,7 +5,7 @@ use holdfast_engine::ChangeFeed;
 use super::*;
 
 impl SourceCluster {
-    fn feed(&self) -> &ChangeFeed {
+    pub(super) fn feed(&self) -> &ChangeFeed {
         self.engines[2].feed.changes()
     }
 

@@ -63,7 +63,8 @@ async fn a_waiting_large_change_does_not_hide_a_write_of_the_same_version() {
         source.feed().enqueue("rule", vec![change]).await.expect("the cluster is healthy");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(source.sent_keys(100).await, ["k", "k"]);
+    assert_eq!(source.sent_keys(800).await, ["k"], "the write starts");
+    assert_eq!(source.sent_keys(200).await, ["k"], "the other change follows it");
 }
 
 #[tokio::test(start_paused = true)]

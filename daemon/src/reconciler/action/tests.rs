@@ -142,12 +142,6 @@ fn what_is_done_about_a_seat() {
     assert_eq!(world.put(0, 1, FolderContents::Remains).act(&down), replace(true));
     assert!(explains(&world.put(0, 1, unmounted).act(&down), "nothing is mounted"));
     let amnesic = seat(Some(mine), false, Trouble::Amnesic);
-    let stale = world.put(0, 1, formatted(DriveId(9))).act(&amnesic);
-    assert_eq!(stale, replace(true), "a snapshot from before a rebuild");
-    let second = world.nodes[0].as_ref().expect("it is this node")[1].clone();
-    let beside = world.put(0, 2, formatted(mine)).act(&amnesic);
-    assert!(explains(&beside, "replaced while it was offline"), "{beside:?}");
-    world.put(0, 2, second);
     let foreign =
         FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     let foreign = world.put(0, 1, foreign).act(&down);
@@ -189,6 +183,18 @@ fn what_is_done_about_a_seat() {
     assert_eq!(world.act(&busy), SeatAction::Nothing, "its folder is not free");
     let unnamed = SeatReport { path: "/elsewhere".to_owned(), ..amnesic };
     assert!(explains(&world.act(&unnamed), "no drive is missing"));
+}
+
+#[test]
+fn a_snapshot_from_before_a_rebuild_is_replaced_unless_the_new_drive_is_beside_it() {
+    let mut world = World::new();
+    let mine = world.planned(0, 1);
+    let set = world.layout.slot_of(mine).expect("a member").0.index;
+    let amnesic = seat(Some(mine), false, Trouble::Amnesic);
+    let stale = world.put(0, 1, formatted(DriveId(9))).act(&amnesic);
+    assert_eq!(stale, SeatAction::Replace { set, gone: mine, set_aside: true });
+    let beside = world.put(0, 2, formatted(mine)).act(&amnesic);
+    assert!(explains(&beside, "replaced while it was offline"), "{beside:?}");
 }
 
 /// The story: the disks of a node were mounted late, and the cure was to set their files aside. Method: a drive of another

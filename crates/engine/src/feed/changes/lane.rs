@@ -205,7 +205,7 @@ impl ChangeLane {
             .ok()?;
         let id = match (self.queue, changes.first()) {
             // A repair may queue a body that is being sent. Both records then have one ID. A record
-            // that waits like a delete must not share it, or it would keep that write from its turn.
+            // that waits like a delete must not share it, or that write would never start.
             (ChangeQueue::Large, Some(change @ VersionChange { key, version, .. }))
                 if change.deleted_micros().is_none() =>
             {
