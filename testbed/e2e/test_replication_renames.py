@@ -111,6 +111,23 @@ def test_a_reused_key_is_not_replaced_while_its_object_cannot_be_looked_up(own_p
     assert stored(destination) == OLD
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("proxy", ["standby"], indirect=True)
+def test_a_reused_key_replaces_a_null_delete_marker(own_pair, proxy):
+    """Its lookup at the standby returns 405."""
+    source, destination = (cluster.s3() for cluster in own_pair)
+    source.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Suspended"})
+    source.delete_object(Bucket="data", Key="a")
+    wait_replicated(own_pair.source)
+    refuse(proxy, "a")
+    source.delete_object(Bucket="data", Key="a", VersionId="null")
+    source.put_object(Bucket="data", Key="a", Body=b"new")
+    wait_retried(proxy, "a")
+    refuse(proxy)
+    wait_replicated(own_pair.source)
+    assert destination.get_object(Bucket="data", Key="a")["Body"].read() == b"new"
+
+
 @pytest.mark.parametrize("proxy", ["standby"], indirect=True)
 def test_a_write_of_a_key_that_is_not_reused_is_one_request(own_pair, proxy):
     """The sender falls back to a HEAD while its feed is slow, as it can be on a busy machine."""

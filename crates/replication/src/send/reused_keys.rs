@@ -40,6 +40,8 @@ pub(super) async fn check_standby(
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
         // It has an object that cannot be read, such as one with SSE-C.
         Err(error) if matches!(error.status(), Some(400 | 403)) => Some(HeaderMap::new()),
+        // It has a delete marker.
+        Err(error) if error.status() == Some(405) => None,
         Err(error) if error.status().is_some() => {
             let scan = link
                 .reused_keys
