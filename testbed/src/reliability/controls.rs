@@ -71,7 +71,7 @@ const CONTROLS: [(&str, &str); 30] = [
     ),
     (
         "replica-delete-any-null",
-        "simulate --shapes 1x4 --faults none --replication site --wan-faults late",
+        "simulate --shapes 1x4 --faults none --replication site --wan-faults late-deletes",
     ),
     (
         "replica-delete-not-echoed",

@@ -131,6 +131,8 @@ pub(super) enum WanFaultKind {
     Lossy,
     /// Some writes fail for their sender, and arrive up to 40 s later.
     Late,
+    /// The same for all deletes and no other write, so that deletes find no writes to wait for.
+    LateDeletes,
     /// Some writes fail for their sender, and arrive after all tombstones are purged.
     VeryLate,
     /// The requests of one node fail, from the setup until the last wave has ended.

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, client, server, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -180,7 +180,7 @@ impl Wan {
 
 impl WanState {
     fn admit(&mut self, side: usize, request: &Buffered) -> Fate {
-        let fate = self.draw_fate(side, !request.method().is_safe());
+        let fate = self.draw_fate(side, request.method());
         let line = format!("{} {}", request.method(), request.uri());
         tracing::trace!("to side {side}: {line}: {fate:?}");
         let arrival = match fate {
@@ -197,7 +197,8 @@ impl WanState {
         fate
     }
 
-    fn draw_fate(&mut self, side: usize, is_write: bool) -> Fate {
+    fn draw_fate(&mut self, side: usize, method: &Method) -> Fate {
+        let is_write = !method.is_safe();
         let usual = Fate::Forwarded(Duration::from_millis(self.random.random_range(0..30)));
         let Some((fault, end)) = self.fault else { return usual };
         let is_hit = self.random.random();
@@ -208,6 +209,9 @@ impl WanState {
             WanFaultKind::Lossy if is_hit && self.random.random() => Fate::Lost,
             WanFaultKind::Lossy if is_hit => Fate::ResponseLost,
             WanFaultKind::Late if is_hit && is_write => {
+                Fate::Late(self.random.random_range(Duration::ZERO..LATE_MAX))
+            }
+            WanFaultKind::LateDeletes if method == Method::DELETE => {
                 Fate::Late(self.random.random_range(Duration::ZERO..LATE_MAX))
             }
             WanFaultKind::VeryLate if is_hit && is_write => Fate::Kept,

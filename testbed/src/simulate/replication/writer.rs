@@ -21,7 +21,10 @@ use super::{
 };
 use crate::{
     bench::{ask::Answer, client::Payload},
-    simulate::{selection::Replication, workloads::RUN_MAX},
+    simulate::{
+        selection::{Replication, WanFaultKind},
+        workloads::RUN_MAX,
+    },
     torture::{Worker, outcome::Outcome, versions::checksum},
 };
 
@@ -40,6 +43,9 @@ const LARGE_BODY_NUMBER: u64 = 25;
 
 /// Between two changes of one operation, the sender has this long to send the first.
 const PAUSE: Duration = Duration::from_millis(150);
+
+/// A delete needs longer, because its sender first looks for earlier writes.
+const PAUSE_FOR_LATE_DELETE: Duration = Duration::from_secs(1);
 
 type Headers = Vec<(&'static str, String)>;
 
@@ -88,7 +94,8 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn operate(&mut self) {
         self.side = self.pick(&self.pair.sources());
-        if self.pair.is_site() && self.random.random_ratio(1, 25) {
+        // After a change of its bucket, a standby refuses late requests before it looks at them.
+        if self.pair.is_site() && !self.has_late_deletes() && self.random.random_ratio(1, 25) {
             return self.tag_bucket().await;
         }
         if self.pick(self.pair.buckets()) == PLAIN {
@@ -104,6 +111,10 @@ impl Writer<'_> {
             }
             _ => self.add_version().await,
         }
+    }
+
+    fn has_late_deletes(&self) -> bool {
+        self.pair.plan.wan_faults[0].kind == WanFaultKind::LateDeletes
     }
 
     fn is_stocking(&self) -> bool {
@@ -129,7 +140,7 @@ impl Writer<'_> {
             50..65 => self.delete(&name).await,
             _ => {
                 self.delete(&name).await;
-                sleep(PAUSE).await;
+                sleep(if self.has_late_deletes() { PAUSE_FOR_LATE_DELETE } else { PAUSE }).await;
                 self.put(&name).await;
             }
         }
