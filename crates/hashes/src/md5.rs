@@ -31,39 +31,64 @@ fn held(word: u32) -> u32 {
     word
 }
 
-/// A round of sixteen steps. `MUL` and `ADD` choose the words: RFC 1321's tables are linear.
+/// A round of sixteen steps for each of `N` streams, in turns. `MUL` and `ADD` choose the words:
+/// RFC 1321's tables are linear.
 #[inline(always)]
-fn round<const ROUND: usize, const MUL: usize, const ADD: usize>(
-    [mut a, mut b, mut c, mut d]: Md5Chain,
-    words: &[u32; 16],
-) -> Md5Chain {
-    for i in 0..16 {
-        let (word, sine) = (words[(MUL * i + ADD) % 16], SINES[16 * ROUND + i]);
-        let next = step::<ROUND>([a, b, c, d], word, sine, TURNS[ROUND][i % 4]);
-        (a, d, c, b) = (d, c, b, next);
+fn round<const ROUND: usize, const MUL: usize, const ADD: usize, const N: usize>(
+    mut states: [Md5Chain; N],
+    words: &[[u32; 16]; N],
+) -> [Md5Chain; N] {
+    // The compiler does not unroll a loop of this size, and would then rotate by variables.
+    macro_rules! steps {
+        ($($i:literal)*) => {$(
+            for (state, words) in states.iter_mut().zip(words) {
+                let word = words[(MUL * $i + ADD) % 16];
+                let turn = TURNS[ROUND][$i % 4];
+                let next = step::<ROUND>(*state, word, SINES[16 * ROUND + $i], turn);
+                *state = [state[3], next, state[1], state[2]];
+            }
+        )*};
     }
-    [a, b, c, d]
+    steps!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
+    states
 }
 
-/// Takes a block in.
-fn compress(chain: &mut Md5Chain, block: &[u8; BLOCK_BYTES]) {
-    let mut words = [0; 16];
-    for (word, bytes) in words.iter_mut().zip(block.as_chunks::<4>().0) {
-        *word = u32::from_le_bytes(*bytes);
+/// Hashes one block of each of `N` streams. A step waits for the one before it, and the steps of a
+/// second stream fill that time.
+fn compress<const N: usize>(chains: &mut [Md5Chain; N], blocks: [&[u8; BLOCK_BYTES]; N]) {
+    let mut words = [[0; 16]; N];
+    for (words, block) in words.iter_mut().zip(blocks) {
+        for (word, bytes) in words.iter_mut().zip(block.as_chunks::<4>().0) {
+            *word = u32::from_le_bytes(*bytes);
+        }
     }
-    let state = round::<0, 1, 0>(*chain, &words);
-    let state = round::<1, 5, 1>(state, &words);
-    let state = round::<2, 3, 5>(state, &words);
-    let state = round::<3, 7, 0>(state, &words);
-    for (word, added) in chain.iter_mut().zip(state) {
-        *word = word.wrapping_add(added);
+    let states = round::<0, 1, 0, N>(*chains, &words);
+    let states = round::<1, 5, 1, N>(states, &words);
+    let states = round::<2, 3, 5, N>(states, &words);
+    let states = round::<3, 7, 0, N>(states, &words);
+    for (word, added) in chains.as_flattened_mut().iter_mut().zip(states.as_flattened()) {
+        *word = word.wrapping_add(*added);
     }
 }
 
-/// From this many lanes on, hashing them together takes fewer instructions than one after the other: some 2,800 for a
-/// block of each lane, however many there are, against 560 for a block alone, whose steps also wait for each other.
+/// Hashes lanes without vectors, two at a time.
+fn compress_in_pairs(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
+    let (pairs, last) = chains.as_chunks_mut::<2>();
+    for (pair, [first, second]) in pairs.iter_mut().zip(lanes.as_chunks::<2>().0) {
+        for (first, second) in first.as_chunks().0.iter().zip(second.as_chunks().0).take(blocks) {
+            compress(pair, [first, second]);
+        }
+    }
+    if let ([chain], Some(lane)) = (last, lanes.last()) {
+        for block in &lane.as_chunks().0[..blocks] {
+            compress(std::array::from_mut(chain), [block]);
+        }
+    }
+}
+
+/// From this many lanes on, NEON is faster than pairs of streams in ordinary registers.
 #[cfg(target_arch = "aarch64")]
-const WORTH_BY_NEON: usize = 4;
+const WORTH_BY_NEON: usize = 5;
 
 /// MD5 as a [`Function`].
 #[derive(Clone, Copy, Debug)]
@@ -86,12 +111,7 @@ impl Function for Md5Function {
             Width::Eight | Width::Sixteen if lanes.len() >= WORTH_BY_NEON => {
                 crate::aarch64::md5(chains, lanes, blocks);
             }
-            _ => {
-                for (chain, lane) in chains.iter_mut().zip(lanes) {
-                    let lane = lane.as_chunks().0;
-                    lane[..blocks].iter().for_each(|block| compress(chain, block));
-                }
-            }
+            _ => compress_in_pairs(chains, lanes, blocks),
         }
     }
 

@@ -12,7 +12,13 @@ mod sha256_pair;
 pub fn md5(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(is_aarch64_feature_detected!("neon"), "it was detected");
     // SAFETY: the processor has what the function was compiled for, as was just checked.
-    unsafe { md5_lanes::sixteen(chains, lanes, blocks) }
+    unsafe {
+        if lanes.len() <= 8 {
+            md5_lanes::hash_lanes::<8, 2>(chains, lanes, blocks);
+        } else {
+            md5_lanes::hash_lanes::<16, 4>(chains, lanes, blocks);
+        }
+    }
 }
 
 /// Whether the processor can hash two streams by SHA-256 in turns.
