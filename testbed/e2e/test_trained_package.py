@@ -56,6 +56,22 @@ def test_default_package_has_the_server_that_was_built_with_the_profile(folder, 
         assert archive.extractfile(name).read().count(b"built with -Cprofile-use=") == 1
 
 
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.skipif(NATIVE != "amd64", reason="arm64 needs no emulator here")
+def test_a_server_for_arm_is_trained_under_an_emulator(folder, env):
+    """The emulator is replaced too, because an emulated debug build cannot carry the load."""
+    emulator = folder / "qemu-aarch64-static"
+    emulator.write_text(f'#!/bin/bash\necho "${{@:1:5}}" >>{folder}/emulated\nexec "${{@:5}}"\n')
+    emulator.chmod(0o755)
+    env |= {"TESTBED": str(BIN / "testbed")}
+    run(ROOT / "packaging/build-trained", "aarch64-linux-gnu", env=env, timeout=1700)
+    server = folder / "target/trained/aarch64-unknown-linux-gnu/dist/holdfastd"
+    started = (folder / "emulated").read_text().splitlines()
+    assert started == [f"-cpu neoverse-n1 -L /usr/aarch64-linux-gnu {server}"] * 6
+    assert b"built with -Cprofile-use=" in (folder / "target/trained/holdfastd").read_bytes()
+
+
 def test_unknown_architecture_is_refused_before_anything_is_built(folder, env):
     done = run(ROOT / "packaging/build", NATIVE, "aarch64", env=env, check=False)
     assert done.returncode == 1 and "aarch64: write amd64 or arm64" in done.stderr
