@@ -108,6 +108,8 @@ impl Certs {
             .with_no_client_auth()
             .with_cert_resolver(self.clone());
         config.alpn_protocols = vec![HTTP_1.to_vec(), H2.to_vec()];
+        // OpenSSL's clients list AES-256 first.
+        config.ignore_client_order = true;
         // Tickets cost the server no memory. Without them, for lack of randomness, sessions are only not resumed.
         if let Ok(ticketer) = rustls::crypto::ring::Ticketer::new() {
             config.ticketer = ticketer;

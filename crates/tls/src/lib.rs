@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 pub use certs::Certs;
 pub use error::TlsError;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, ring, ring::cipher_suite};
 
 /// HTTP/2, which the fabric speaks.
 pub const H2: &[u8] = b"h2";
@@ -46,8 +46,15 @@ pub const H2: &[u8] = b"h2";
 pub const HTTP_1: &[u8] = b"http/1.1";
 
 /// ring, which builds with the C compiler alone. It is never installed for the whole process: each configuration names
-/// its provider.
+/// its provider. AES-128-GCM comes first, because it takes a fifth less CPU time than AES-256-GCM.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = ring::default_provider();
+    let preferred = [
+        cipher_suite::TLS13_AES_128_GCM_SHA256,
+        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+    ];
+    provider.cipher_suites.sort_by_key(|suite| !preferred.contains(suite));
+    Arc::new(provider)
 }
