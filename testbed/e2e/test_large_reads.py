@@ -4,6 +4,9 @@ import concurrent.futures
 import ctypes
 import mmap
 import random
+import socket
+import ssl
+from urllib.parse import urlsplit
 
 import pytest
 from harness import client, free_port, shared, wait_ready
@@ -84,16 +87,18 @@ def test_a_small_range_of_a_corrupt_block_is_reconstructed():
             assert get(cluster.s3(node), "model", Range="bytes=4096-8191") == BODY[4096:8192]
 
 
-def test_only_a_repeated_read_fills_the_page_cache():
+def test_only_a_repeated_read_from_a_slow_drive_fills_the_page_cache():
     with shared(1, 1) as cluster:
         s3 = cluster.s3(1)
         s3.create_bucket(Bucket="large")
         s3.put_object(Bucket="large", Key="model", Body=BODY)
+        cluster.fault("delay", "drives")
         before = page_cache_bytes(cluster.dir)
         assert get(s3, "model") == BODY
         assert page_cache_bytes(cluster.dir) - before < MIB
         assert get(s3, "model") == BODY
         assert page_cache_bytes(cluster.dir) > len(BODY) - MIB
+        cluster.fault("delay", "drives", "--off")
 
 
 @pytest.mark.parametrize(("nodes", "gateway"), [("16GiB", "1GiB"), ("1GiB", "16GiB")])
@@ -118,6 +123,21 @@ def test_large_tls_buffers_carry_uploads_and_downloads():
         writer.create_bucket(Bucket="large")
         writer.put_object(Bucket="large", Key="model", Body=BODY)
         assert get(reader, "model") == get(writer, "model") == BODY
+
+
+@pytest.mark.parametrize(
+    ("offered", "chosen"), [(None, "TLS_AES_128_GCM_SHA256"), ("ECDHE+AES256+AESGCM", "AES256-GCM-SHA384")]
+)
+def test_tls_prefers_aes_128_and_accepts_aes_256(offered, chosen):
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if offered:
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+        context.set_ciphers(offered)
+    with shared(2, 1, tls=True, env={"HOLDFAST_MEMORY": "16GiB"}) as cluster:
+        url = urlsplit(cluster.endpoints[0])
+        with socket.create_connection((url.hostname, url.port)) as raw, context.wrap_socket(raw) as connection:
+            assert connection.cipher()[0].endswith(chosen)
 
 
 @pytest.mark.parametrize("part", ["drives", "links"])

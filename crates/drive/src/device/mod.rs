@@ -458,11 +458,36 @@ impl BufPool {
             free.push(buf);
         }
     }
+
+    /// As [`Self::give`], but keeps one more unused buffer for each that is lent. The pool then
+    /// covers the swings of any load, and shrinks as the load ends.
+    pub fn give_elastic(&self, buf: AlignedBuf) {
+        let lent = self.lent.fetch_sub(1, Relaxed) - 1;
+        let mut free = self.free.lock();
+        if buf.capacity() == self.capacity {
+            free.push(buf);
+        }
+        free.truncate(self.kept_max + lent);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_elastic_pool_grows_and_shrinks_with_its_load() {
+        let pool = BufPool::new(BLOCK, 2);
+        let mut lent: Vec<_> = (0..100).map(|_| pool.take(BLOCK)).collect();
+        for buf in lent.split_off(60) {
+            pool.give_elastic(buf);
+        }
+        assert_eq!(pool.free.lock().len(), 40);
+        for buf in lent {
+            pool.give_elastic(buf);
+        }
+        assert_eq!(pool.free.lock().len(), 2);
+    }
 
     #[test]
     fn buffers_are_aligned_and_pooled() {

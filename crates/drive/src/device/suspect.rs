@@ -189,6 +189,13 @@ impl Meter {
         self.delay.around(call).await
     }
 
+    /// As [`Self::measure`], and returns the call's microseconds too.
+    pub(crate) async fn time<T>(self: &Arc<Self>, call: impl FnOnce() -> T) -> (T, u64) {
+        let began = self.clock.monotonic_micros();
+        let result = self.measure(call).await;
+        (result, self.clock.monotonic_micros().saturating_sub(began))
+    }
+
     /// A call begins.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Call {

@@ -3,10 +3,14 @@
 //! Most large objects are read once. Copying them through the page cache costs several times the
 //! CPU of a direct read, and evicts the index and the small objects. So the first read of a range
 //! goes to the device, and only a repeated one fills the page cache.
+//!
+//! From a fast device, a direct read costs no more CPU than a hit in the page cache, and less than
+//! a miss. There, repeated reads are direct too. Speed is measured, because cloud volumes and
+//! local drives both appear as NVMe devices.
 
 use std::{
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    hash::{DefaultHasher, Hash, Hasher as _},
+    sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed},
 };
 
 use holdfast_drive_api::ShardRead;
@@ -19,26 +23,90 @@ const SLOTS: usize = 1 << 16;
 /// Shorter reads always use the page cache, because neighbouring ranges share their blocks.
 const DIRECT_BYTES_MIN: u64 = 512 << 10;
 
-/// Fingerprints of one drive's last reads. A collision only costs a read in the other way.
-pub(crate) struct RecentReads(Box<[AtomicU32]>);
+/// A direct read is fast from 1 GB/s on. Local NVMe drives exceed that, and SATA cannot.
+const FAST_BYTES_PER_MICROSECOND: u64 = 1_000;
+
+/// Shorter reads measure a device's latency rather than its speed.
+const MEASURED_BYTES_MIN: u64 = 128 << 10;
+
+/// A fast read adds a point and a slow one takes one away. A device is fast above half of this.
+const SPEED_SCORE_MAX: u8 = 32;
+
+/// The last reads of one drive.
+pub(crate) struct RecentReads {
+    /// A collision only costs a read in the other way.
+    fingerprints: Box<[AtomicU32]>,
+    speed_score: AtomicU8,
+}
 
 impl Default for RecentReads {
     fn default() -> Self {
-        Self((0..SLOTS).map(|_| AtomicU32::new(0)).collect())
+        let fingerprints = (0..SLOTS).map(|_| AtomicU32::new(0)).collect();
+        Self { fingerprints, speed_score: AtomicU8::new(0) }
     }
 }
 
 impl RecentReads {
     /// Records a read, and returns where its bytes should come from.
     pub(crate) fn choose_medium(&self, read: &ShardRead) -> Medium {
-        if read.block_count.saturating_mul(read.geometry.block_bytes.into()) < DIRECT_BYTES_MIN {
+        let bytes = read.block_count.saturating_mul(read.geometry.block_bytes.into());
+        self.choose(&(read.operation, read.first_block), bytes)
+    }
+
+    fn choose(&self, range: &impl Hash, bytes: u64) -> Medium {
+        if bytes < DIRECT_BYTES_MIN {
             return Medium::Cache;
         }
         let mut hasher = DefaultHasher::new();
-        (read.operation, read.first_block).hash(&mut hasher);
+        range.hash(&mut hasher);
         let hash = hasher.finish();
         let fingerprint = (hash >> 32) as u32;
-        let is_repeated = self.0[hash as usize % SLOTS].swap(fingerprint, Relaxed) == fingerprint;
-        if is_repeated { Medium::Cache } else { Medium::Device }
+        let slot = &self.fingerprints[hash as usize % SLOTS];
+        let is_repeated = slot.swap(fingerprint, Relaxed) == fingerprint;
+        let is_fast = self.speed_score.load(Relaxed) > SPEED_SCORE_MAX / 2;
+        if is_repeated && !is_fast { Medium::Cache } else { Medium::Device }
+    }
+
+    /// Records how long a direct read took.
+    pub(crate) fn record_direct_read(&self, bytes: u64, micros: u64) {
+        if bytes < MEASURED_BYTES_MIN {
+            return;
+        }
+        // Concurrent reads may overwrite each other's point, which only delays a change.
+        let score = self.speed_score.load(Relaxed);
+        let score = if micros <= bytes / FAST_BYTES_PER_MICROSECOND {
+            SPEED_SCORE_MAX.min(score + 1)
+        } else {
+            score.saturating_sub(1)
+        };
+        self.speed_score.store(score, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn first_and_second_read(reads: &RecentReads, range: &str) -> [Medium; 2] {
+        [reads.choose(&range, MIB), reads.choose(&range, MIB)]
+    }
+
+    #[test]
+    fn only_a_slow_device_uses_the_page_cache_for_long_reads() {
+        let reads = RecentReads::default();
+        assert_eq!(first_and_second_read(&reads, "unmeasured"), [Medium::Device, Medium::Cache]);
+        // NVMe, with every fourth read delayed by a queue.
+        for micros in [300, 300, 300, 5_000].repeat(20) {
+            reads.record_direct_read(MIB, micros);
+        }
+        assert_eq!(first_and_second_read(&reads, "fast"), [Medium::Device; 2]);
+        assert_eq!(reads.choose(&"short", 64 << 10), Medium::Cache);
+        // SATA, or a cloud volume that has used up its burst.
+        for _ in 0..20 {
+            reads.record_direct_read(MIB, 2_000);
+        }
+        assert_eq!(first_and_second_read(&reads, "slow"), [Medium::Device, Medium::Cache]);
     }
 }

@@ -8,13 +8,13 @@ use crate::device::{AlignedBuf, BufPool};
 /// Shorter buffers are allocated exactly, so that none holds more than four times its length.
 pub(super) const POOLED_BYTES_MIN: usize = 32 << 10;
 
-/// Pools for 128 KiB to 1 MiB, which all drives share. They keep at most 8 MiB of unused buffers,
-/// and 32 MiB on nodes that read large chunks.
+/// Pools for 128 KiB to 1 MiB, which all drives share. They grow with the reads in flight, and an
+/// idle node keeps at most 8 MiB in them.
 static POOLS: [BufPool; 4] = [
-    BufPool::new(128 << 10, 32),
-    BufPool::new(256 << 10, 16),
-    BufPool::new(512 << 10, 16),
-    BufPool::new(1 << 20, 16),
+    BufPool::new(128 << 10, 16),
+    BufPool::new(256 << 10, 8),
+    BufPool::new(512 << 10, 4),
+    BufPool::new(1 << 20, 2),
 ];
 
 /// An aligned buffer that returns to its pool when it is dropped.
@@ -53,7 +53,7 @@ impl AsMut<[u8]> for ReadBuffer {
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
         if let Some((pool, buffer)) = self.pool.zip(self.buffer.take()) {
-            pool.give(buffer);
+            pool.give_elastic(buffer);
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::{
         io_pool::{IoPool, Priority},
         suspect::Meter,
     },
-    host::{actor::OpenShard, supervisor::NodeShared},
+    host::{actor::OpenShard, recent_reads::RecentReads, supervisor::NodeShared},
     volume::read::{Medium, ShardReader},
 };
 
@@ -75,6 +75,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         source: Arc::new(ChunkSource {
             reader,
             meter: route.bulk.meter.clone(),
+            recent_reads: route.bulk.recent_reads.clone(),
             medium,
             verify,
             excerpt,
@@ -96,6 +97,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
 struct ChunkSource {
     reader: ShardReader,
     meter: Arc<Meter>,
+    recent_reads: Arc<RecentReads>,
     medium: Medium,
     verify: bool,
     excerpt: Option<Excerpt>,
@@ -179,7 +181,10 @@ impl Chunks {
             // The reader of the stream may have gone, while a slow drive was behind.
             if !done.is_closed() {
                 let read = || source.reader.read_sealed(source.medium, first, count);
-                let sealed = source.meter.measure(read).await;
+                let (sealed, micros) = source.meter.time(read).await;
+                if let (Medium::Device, Ok(bytes)) = (source.medium, &sealed) {
+                    source.recent_reads.record_direct_read(bytes.len() as u64, micros);
+                }
                 drop(miss);
                 let _ = done.send(sealed.map(|bytes| source.prepare(first, count, bytes)));
             }
