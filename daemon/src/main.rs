@@ -137,6 +137,7 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
 fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let (Environment { settings: env, notes, .. }, config) = read(cli, translated)?;
     plant(&env)?;
+    allocator::adapt_to_memory(config.memory_bytes);
     let handed_over = handover::leave_root(&config)?;
     output::queue_panics();
     let runtimes = Runtimes::start(config.runtimes);

@@ -1,14 +1,11 @@
 """Unfinished uploads hold up neither reads nor other users' uploads."""
 
-import contextlib
 import os
-import socket
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from urllib.parse import urlsplit
 
 import pytest
 from harness import client, shared
+from slow_clients import slow_uploads
 
 MIB = 1 << 20
 BODY = os.urandom(4 * MIB)
@@ -20,37 +17,6 @@ def node():
         cluster.s3().create_bucket(Bucket="bkt")
         cluster.s3().put_object(Bucket="bkt", Key="model", Body=BODY)
         yield cluster
-
-
-@contextlib.contextmanager
-def slow_uploads(s3, count, size, first_bytes):
-    """Uploads that send `first_bytes`, and then just enough not to count as stalled."""
-    unsent = {}
-    done = threading.Event()
-
-    def send():
-        for connection, left in unsent.items():
-            with contextlib.suppress(OSError):
-                unsent[connection] -= connection.send(bytes(max(left, 1)))
-
-    def trickle():
-        while not done.wait(0.2):
-            send()
-
-    with contextlib.ExitStack() as stack:
-        for n in range(count):
-            url = urlsplit(s3.generate_presigned_url("put_object", {"Bucket": "bkt", "Key": f"slow/{n}"}))
-            connection = stack.enter_context(socket.create_connection((url.hostname, url.port)))
-            head = f"PUT {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Length: {size}\r\n\r\n"
-            connection.sendall(head.encode())
-            connection.setblocking(False)
-            unsent[connection] = first_bytes
-        send()
-        thread = threading.Thread(target=trickle)
-        thread.start()
-        stack.callback(thread.join)
-        stack.callback(done.set)
-        yield list(unsent)
 
 
 def is_unanswered(connection):

@@ -8,8 +8,9 @@ import re
 import time
 from pathlib import Path
 
-from harness import BIN, Cluster, client, free_port, run, wait_ready
+from harness import BIN, Cluster, client, free_port, run, until, wait_ready
 from objects import digest, listed
+from slow_clients import slow_uploads
 
 
 def peak_mib(pid):
@@ -50,6 +51,30 @@ def test_a_small_node_makes_large_bodies_wait(start, folder):
     print(f"peak {peak} MiB, a small PUT and a HEAD took {slowest:.2f} s at most")
     # A request that waits for its turn for 50 s is refused.
     assert peak < 500 and slowest < 45, (peak, slowest)
+
+
+def status_field(pid, name):
+    return int(re.search(rf"{name}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1])
+
+
+def test_a_small_node_uses_no_huge_pages_and_returns_memory_after_a_load(start, folder, monkeypatch):
+    monkeypatch.delenv("MIMALLOC_ALLOW_THP", raising=False)
+    port = free_port()
+    env = {"HOLDFAST_ROOT_USER": "someuser", "HOLDFAST_ROOT_PASSWORD": "somepassword"}
+    env |= {"HOLDFAST_MEMORY": "1GiB", "MIMALLOC_PURGE_DELAY": "3000"}
+    node = start("--address", f"127.0.0.1:{port}", "--allow-root-disk", folder / "drive", env=env)
+    wait_ready(node, port)
+    assert status_field(node.process.pid, "THP_enabled") == 0
+    s3 = client(f"http://127.0.0.1:{port}", "someuser", "somepassword")
+    s3.create_bucket(Bucket="bkt")
+
+    def used_mib():
+        return status_field(node.process.pid, "RssAnon") // 1024
+
+    idle = used_mib()
+    with slow_uploads(s3, 200, 256 << 20, 900_000):
+        until("the uploads should take memory", lambda: used_mib() > idle + 100, details=used_mib)
+    until("the node should return it", lambda: used_mib() < idle + 40, seconds=40, details=lambda: (idle, used_mib()))
 
 
 def test_small_drives_behave_as_large_ones(folder):

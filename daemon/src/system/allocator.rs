@@ -6,7 +6,9 @@
 
 use std::{
     alloc::{GlobalAlloc, Layout},
+    cell::Cell,
     ffi::{c_int, c_long, c_void},
+    time::{Duration, Instant},
 };
 
 use holdfast_trace::Counter;
@@ -28,7 +30,14 @@ const OPTION_PURGE_DELAY: c_int = 15;
 /// keys took four page faults a key, a tenth of its CPU.
 const PURGE_DELAY_MILLIS: c_long = 10_000;
 
+/// How often each worker thread looks for memory that is due to be returned.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Huge pages save 6 to 15 % of the CPU time under load, but cost 80 to 170 MiB.
+const HUGE_PAGES_MEMORY_MIN: u64 = 16 << 30;
+
 unsafe extern "C" {
+    fn mi_collect(force: bool);
     #[cfg(test)]
     fn mi_option_get(option: c_int) -> c_long;
     fn mi_option_set_default(option: c_int, value: c_long);
@@ -96,6 +105,28 @@ unsafe impl GlobalAlloc for Allocator {
 pub fn start() {
     // SAFETY: the option exists, and options may be set at any time.
     unsafe { mi_option_set_default(OPTION_PURGE_DELAY, PURGE_DELAY_MILLIS) };
+}
+
+/// Turns huge pages off on a node with little memory, unless `MIMALLOC_ALLOW_THP` decides.
+pub fn adapt_to_memory(configured_bytes: Option<u64>) {
+    let bytes = super::resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
+    if bytes < HUGE_PAGES_MEMORY_MIN && std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+        // A kernel that refuses has no huge pages.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
+
+/// Returns memory that has been free for the purge delay. mimalloc checks for that only while it
+/// allocates, so an idle node would keep the memory of its last load. Cheap to call often.
+pub(crate) fn release_free_memory() {
+    thread_local! {
+        static RELEASED: Cell<Instant> = Cell::new(Instant::now());
+    }
+    if RELEASED.get().elapsed() >= RELEASE_INTERVAL {
+        RELEASED.set(Instant::now());
+        // SAFETY: any thread may call this at any time.
+        unsafe { mi_collect(false) };
+    }
 }
 
 /// After how many milliseconds free memory returns to the system.

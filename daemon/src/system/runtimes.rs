@@ -33,7 +33,7 @@ impl Runtimes {
             if workers.len() > 1 {
                 builder.worker_threads(*count).thread_name(format!("hf-runtime-{index}"));
             }
-            builder.enable_all().build()
+            builder.on_thread_park(super::allocator::release_free_memory).enable_all().build()
         };
         let mut others = workers.iter().enumerate().map(start).collect::<io::Result<Vec<_>>>()?;
         Ok(Self { first: others.remove(0), others })

@@ -47,6 +47,9 @@ const ADOPTED_SHARE: usize = 4;
 /// About what a streamed body has in memory.
 const STREAM_BYTES: usize = 4 << 20;
 
+/// The stripes that all GETs keep ready for their clients take one part in so many of the memory.
+const READ_AHEAD_SHARE: usize = 256;
+
 /// Room is counted in these: more than 4 GiB fit a semaphore's numbers.
 const UNIT_BYTES: usize = 1 << 10;
 
@@ -90,6 +93,9 @@ pub(crate) enum RestorePurpose {
 pub(crate) struct Admission {
     /// Operations that clients have under way.
     operations: AtomicUsize,
+    /// GETs that are reading from the drives.
+    readers: AtomicUsize,
+    read_ahead_bytes: usize,
     short_reads: Arc<FairPool>,
     streamed_reads: Arc<FairPool>,
     inline_writes: Arc<FairPool>,
@@ -141,6 +147,8 @@ impl Admission {
         let slots = (bytes / BYTES_PER_SLOT).max(slots_min);
         Self {
             operations: AtomicUsize::new(0),
+            readers: AtomicUsize::new(0),
+            read_ahead_bytes: bytes / READ_AHEAD_SHARE,
             short_reads: sixteenths(1, usize::MAX),
             streamed_reads: sixteenths(5, knobs.streams_waiting_max),
             inline_writes: sixteenths(1, usize::MAX),
@@ -162,6 +170,19 @@ impl Admission {
     /// A client's operation, under way for as long as this lives.
     pub(crate) fn operation(&self) -> CountGuard<'_> {
         CountGuard::of(&self.operations)
+    }
+
+    /// Counts a GET among those that share the read-ahead budget, until this is dropped.
+    pub(super) fn reader(&self) -> CountGuard<'_> {
+        CountGuard::of(&self.readers)
+    }
+
+    /// Each GET's share of the read-ahead budget; unlimited for a single one.
+    pub(super) fn read_ahead_share(&self) -> u64 {
+        match self.readers.load(Ordering::Relaxed) {
+            0 | 1 => u64::MAX,
+            readers => (self.read_ahead_bytes / readers) as u64,
+        }
     }
 
     /// Memory from the pool for `purpose`, or from the shared pool if that avoids a wait.

@@ -34,7 +34,7 @@ use super::{
 /// one ahead in the drives' streams.
 const STRIPES_IN_MEMORY: u64 = 4;
 
-/// Stripes that lie ready while the next one is read.
+/// The most stripes that are ready for the client while the next one is read.
 const STRIPES_READY: u64 = 2;
 
 /// The next part is opened when this many stripes of a part are left. The drives have sent those by
@@ -214,7 +214,8 @@ impl BodyReader {
 
     /// Reads `run` into the buffer until the client has taken it; false when the client does not keep up.
     async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
-        let Bodies { cache, hedges, .. } = &self.bodies;
+        let Bodies { cache, hedges, admission, .. } = &self.bodies;
+        let _counted = admission.reader();
         let mut readers = run
             .iter()
             .map(|piece| StripeReader::new(&self.register, cache, hedges, &self.candidate, piece));
@@ -262,7 +263,11 @@ impl BodyReader {
         let pause = self.drives().knobs.client_pause;
         while reader.stripes_left() > left {
             reader.deliver_stripe(buffer).await?;
-            if !buffer.drains_to(STRIPES_READY * reader.stripe_bytes(), pause).await {
+            let stripe = reader.stripe_bytes();
+            let share = self.bodies.admission.read_ahead_share();
+            // When the share has shrunk, the client still has to take only one stripe in time.
+            let least = buffer.lying().saturating_sub(stripe + stripe / 4).max(stripe / 2);
+            if !buffer.drains_to(share.max(least).min(STRIPES_READY * stripe), pause).await {
                 return Ok(false);
             }
         }

@@ -86,6 +86,27 @@ async fn many_who_pause_shut_nobody_out() {
     assert!(join_all(rest).await.iter().all(|got| *got == bytes));
 }
 
+#[tokio::test(start_paused = true)]
+async fn many_readers_share_one_budget_for_reading_ahead() {
+    let knobs = Knobs { background: false, ..Knobs::default() };
+    let (engine, nodes) = cluster_with(4, 4, knobs);
+    let world = World { engine, nodes };
+    let bytes = pattern(1, 24 << 20);
+    world.put("k", &bytes).await.unwrap();
+    let mut readers = Vec::new();
+    let mut blocks_ahead = Vec::new();
+    for _ in 0..12 {
+        let before = blocks_read(&world);
+        readers.push(begin(&world, "k").await);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        blocks_ahead.push(blocks_read(&world) - before);
+    }
+    assert!(blocks_ahead[11] * 2 <= blocks_ahead[0], "{blocks_ahead:?}");
+    let (mut got, mut read) = readers.pop().unwrap();
+    go_on(&mut got, &mut read).await;
+    assert!(got == bytes);
+}
+
 /// Goal: a client that takes nothing any more has its body ended, and what was kept for it is let go. Method: one stops
 /// for longer than is borne.
 #[tokio::test(start_paused = true)]
