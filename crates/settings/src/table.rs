@@ -484,6 +484,11 @@ const MEMORY: SettingGroup = SettingGroup {
              to 16",
         ),
         Setting::new(
+            "MIMALLOC_ALLOW_THP",
+            "`1` from 16 GiB of memory on",
+            "`1` or `0`: whether the node uses transparent huge pages",
+        ),
+        Setting::new(
             "MIMALLOC_PURGE_DELAY",
             "`10000`",
             "Milliseconds before freed memory is returned to the operating system",

@@ -461,7 +461,7 @@ impl BufPool {
 
     /// As [`Self::give`], but keeps one more unused buffer for each that is lent. The pool then
     /// covers the swings of any load, and shrinks as the load ends.
-    pub fn give_elastic(&self, buf: AlignedBuf) {
+    pub(crate) fn give_elastic(&self, buf: AlignedBuf) {
         let lent = self.lent.fetch_sub(1, Relaxed) - 1;
         let mut free = self.free.lock();
         if buf.capacity() == self.capacity {

@@ -37,7 +37,7 @@ macro_rules! round {
 
 /// Hashes the first `blocks` blocks of up to `LANES` lanes, in `GROUPS` groups of four.
 #[target_feature(enable = "neon")]
-pub fn hash_lanes<const LANES: usize, const GROUPS: usize>(
+pub(super) fn hash_lanes<const LANES: usize, const GROUPS: usize>(
     chains: &mut [Md5Chain],
     lanes: &[&[u8]],
     blocks: usize,
