@@ -329,12 +329,12 @@ enum HealCommand {
     /// Show the progress, throughput and remaining time of rebuilds and healing, the measured
     /// redundancy, and the objects that wait to be re-encoded after an outage.
     Status,
-    /// Pause rebuilds, comparisons and re-encoding. A node resumes them when it restarts.
+    /// Pause rebuilds, healing, comparisons and re-encoding. A node resumes them when it restarts.
     Pause,
-    /// Resume paused rebuilds, comparisons and re-encoding.
+    /// Resume paused rebuilds, healing, comparisons and re-encoding.
     Resume,
-    /// Limit the throughput of rebuilds, comparisons and re-encoding on each node, until that node
-    /// restarts.
+    /// Limit the throughput of rebuilds, healing, comparisons and re-encoding on each node, until
+    /// that node restarts.
     Rate {
         /// Bytes per second, such as 50000000, 50M or 48MiB. Use 0 for no limit.
         #[arg(value_parser = parse_bytes)]

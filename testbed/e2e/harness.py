@@ -188,8 +188,8 @@ class Cluster:
 
     def pause_reencoding(self) -> None:
         """Keeps shards where they were written. On a busy machine, a write may leave out a slow drive, and the object
-        is then re-encoded. Rebuilds pause too, but missing and corrupt shards are still healed."""
-        self.adminctl("heal", "pause")
+        is then re-encoded. A backup prevents that, while missing and corrupt shards are still healed."""
+        self.adminctl("backup", "start")
 
     def drive(self, node: int, drive: int) -> Path:
         """The folder of a drive."""

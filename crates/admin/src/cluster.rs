@@ -162,11 +162,14 @@ impl AdminView for Engine {
                 self.workers.heal_now().await;
                 requested?;
                 let (is_paused, _) = self.rebuilds.bounds();
-                let when = if is_paused { "after `adminctl heal resume`" } else { "now" };
-                format!(
-                    "ran the pending repairs; the comparison of all drives starts {when}, and \
+                if is_paused {
+                    "the pending repairs and the comparison of all drives start after `adminctl \
+                     heal resume`"
+                } else {
+                    "ran the pending repairs; the comparison of all drives starts now, and \
                      `adminctl heal status` shows its result"
-                )
+                }
+                .to_owned()
             }
             AdminAction::HealPause(paused) => {
                 self.rebuilds.pause(paused);

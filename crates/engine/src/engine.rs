@@ -111,17 +111,17 @@ impl Engine {
         });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
-        let rebuilds = Arc::new(Rebuilds::new(
-            membership.clone(),
-            uploads.clone(),
-            quarantine.clone(),
-            throttle.clone(),
-        ));
+        let rebuilds = Arc::new(Rebuilds::new(&membership, &uploads, &quarantine, &throttle));
         let moves = Arc::new(Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone())));
         let reencoder = Arc::new(Reencoder::new(uploads.clone(), throttle.clone()));
         let comparisons = Comparisons::new(&sets, &buckets, &quarantine, &throttle);
-        let workers =
-            Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
+        let workers = Arc::new(Workers::new(
+            sets.clone(),
+            buckets.clone(),
+            quarantine.clone(),
+            throttle,
+            reencoder.clone(),
+        ));
         if knobs.background {
             moves.start();
             comparisons.start();

@@ -8,7 +8,10 @@ use std::{
 };
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, Sleep};
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::{Instant, Sleep},
+};
 use tracing::Instrument;
 
 /// The time `wait` from now, on the runtime's clock.
@@ -19,6 +22,52 @@ pub(crate) fn after(wait: Duration) -> Instant {
 /// How long until `at`; nothing when it has passed.
 pub(crate) fn until(at: Instant) -> Duration {
     at.saturating_duration_since(after(Duration::ZERO))
+}
+
+/// How long ago `at` was.
+pub(crate) fn since(at: Instant) -> Duration {
+    after(Duration::ZERO).saturating_duration_since(at)
+}
+
+/// Tasks that are cancelled when the group is dropped. Their panics reach the caller.
+pub(crate) struct TaskGroup<T>(JoinSet<T>);
+
+impl<T> Default for TaskGroup<T> {
+    fn default() -> Self {
+        Self(JoinSet::new())
+    }
+}
+
+impl<T: Send + 'static> TaskGroup<T> {
+    pub(crate) fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
+        self.0.spawn(future.in_current_span());
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The output of the next task that ends; `None` if there are no tasks.
+    pub(crate) async fn next(&mut self) -> Option<T> {
+        match Self::output(self.0.join_next().await?) {
+            Some(output) => Some(output),
+            // The runtime is shutting down. The caller must not take the task for finished.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// The output of a task that has already ended.
+    pub(crate) fn try_next(&mut self) -> Option<T> {
+        Self::output(self.0.try_join_next()?)
+    }
+
+    fn output(joined: Result<T, JoinError>) -> Option<T> {
+        match joined.map_err(JoinError::try_into_panic) {
+            Ok(output) => Some(output),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_)) => None,
+        }
+    }
 }
 
 /// One timer for a series of timeouts. Adding and removing a timer takes a lock that the whole

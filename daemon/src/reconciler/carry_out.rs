@@ -70,7 +70,7 @@ impl Reconciler {
             }
             SeatAction::Replace { set, gone, set_aside } => {
                 // Nothing is moved before the engine agrees to the replacement.
-                let holdings = self.holdings(at, seat, is_ordered);
+                let holdings = self.holdings(at, seat, is_ordered, set_aside);
                 if holdings == Holdings::Lost && set_aside && !is_ordered {
                     self.check_spare(seat, set, gone).await?;
                 }
@@ -84,7 +84,7 @@ impl Reconciler {
                                            replacing it with a new drive");
                 }
                 let made = match self.check_place(seat, gone, is_ordered).await {
-                    Ok(()) => self.replace(at, seat, set, gone, set_aside).await,
+                    Ok(()) => self.replace(at, seat, (set, gone), set_aside, holdings).await,
                     Err(why) => Err(why),
                 };
                 match &made {
@@ -172,7 +172,16 @@ impl Reconciler {
 
     /// What a drive that is to be replaced holds. Where bad sectors are the reason, others of its set may have failed since
     /// that was decided, for nodes were asked for their folders meanwhile.
-    fn holdings(&self, at: usize, seat: &SeatReport, is_ordered: bool) -> Holdings {
+    fn holdings(
+        &self,
+        at: usize,
+        seat: &SeatReport,
+        is_ordered: bool,
+        has_files: bool,
+    ) -> Holdings {
+        if seat.serves || (is_ordered && has_files) {
+            return Holdings::Served;
+        }
         let is_unread = seat.trouble == Trouble::Amnesic && self.history.unread.contains_key(&at);
         if is_unread && !is_ordered { Holdings::Unread } else { Holdings::Lost }
     }
@@ -197,9 +206,9 @@ impl Reconciler {
         &mut self,
         at: usize,
         seat: &SeatReport,
-        set: SetIndex,
-        gone: DriveId,
+        (set, gone): (SetIndex, DriveId),
         set_aside: bool,
+        holdings: Holdings,
     ) -> Result<(), String> {
         if !seat.serves {
             self.clear(&seat.path, set_aside).await?;
@@ -209,7 +218,8 @@ impl Reconciler {
             false => DriveId::draw(self.random.as_ref()),
         };
         if fresh != gone
-            && let Err(error) = self.engine.membership.replace_drive(set, gone, fresh).await
+            && let Err(error) =
+                self.engine.membership.replace_holding(set, gone, fresh, holdings).await
             && self.engine.membership.current_layout().slot_of(fresh).is_none()
         {
             return Err(replacement_failure(&error));

@@ -126,10 +126,10 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
     let sizes = sizes(per_drive);
     let mut report =
         Report { kind: "rot", seed: args.seed, objects: sizes.len(), ..Report::default() };
-    for node in 0..home.targets.len() {
-        home.admin.post(node, "v1/heal/pause", &[]).await.map_err(anyhow::Error::msg)?;
-    }
     home.all_healthy(HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
+    // A backup keeps re-encoding from moving the shards that are to be damaged.
+    let limit = [("seconds", "604800")];
+    home.admin.post(0, "v1/backup/start", &limit).await.map_err(anyhow::Error::msg)?;
     let objects = home.fill(args.seed, sizes).await?;
     home.full_width(&objects, HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
     let mut random = ChaCha8Rng::seed_from_u64(args.seed);

@@ -11,7 +11,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
 use holdfast_types::limits;
@@ -96,6 +96,8 @@ pub(crate) struct Admission {
     /// GETs that are reading from the drives.
     readers: AtomicUsize,
     read_ahead_bytes: usize,
+    /// Whether an object was read or written since this was last cleared.
+    has_served: AtomicBool,
     short_reads: Arc<FairPool>,
     streamed_reads: Arc<FairPool>,
     inline_writes: Arc<FairPool>,
@@ -149,6 +151,7 @@ impl Admission {
             operations: AtomicUsize::new(0),
             readers: AtomicUsize::new(0),
             read_ahead_bytes: bytes / READ_AHEAD_SHARE,
+            has_served: AtomicBool::new(false),
             short_reads: sixteenths(1, usize::MAX),
             streamed_reads: sixteenths(5, knobs.streams_waiting_max),
             inline_writes: sixteenths(1, usize::MAX),
@@ -183,6 +186,20 @@ impl Admission {
             0 | 1 => u64::MAX,
             readers => (self.read_ahead_bytes / readers) as u64,
         }
+    }
+
+    /// As [`Self::operation`], for the read or write of an object.
+    pub(crate) fn object_operation(&self) -> CountGuard<'_> {
+        // Reading first keeps the cache line shared among the cores.
+        if !self.has_served.load(Ordering::Relaxed) {
+            self.has_served.store(true, Ordering::Relaxed);
+        }
+        self.operation()
+    }
+
+    /// Whether an object was read or written since the last call.
+    pub(crate) fn take_has_served(&self) -> bool {
+        self.has_served.swap(false, Ordering::Relaxed)
     }
 
     /// Memory from the pool for `purpose`, or from the shared pool if that avoids a wait.

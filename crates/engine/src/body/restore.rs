@@ -8,21 +8,25 @@ use holdfast_drive_api::{
     DriveError, ShardSource, UploadTarget,
     node::{BlockStream, ShardUpload},
 };
-use holdfast_erasure::{restore_payload, seal_owned};
+use holdfast_erasure::{Salt, restore_payload, seal_owned};
 use holdfast_types::{
-    ShardIndex,
+    Geometry, ShardIndex,
     sabotage::{Bug, planted},
 };
 
 use crate::{
     drives::{describe, health::Wait},
     error::StoreError,
+    task,
 };
 
 use super::{
     Bodies, rides_inline,
     stored::{StoredBody, is_of_block},
 };
+
+/// A body from this size on is decoded off the runtime, whose threads also serve clients.
+const HEAVY_BYTES: u64 = 1 << 20;
 
 /// Shards made anew, ready to be named by an Accept or an Install.
 #[derive(Default)]
@@ -61,27 +65,38 @@ impl Bodies {
                 break;
             }
             let payloads = sources.next(stripe).await?;
-            for shard in shards {
-                let wanted = ShardIndex(*shard);
-                let payload = restore_payload(&geometry, stripe, &payloads, wanted);
-                let failed =
-                    |e| StoreError::Internal { message: format!("restore shard failed: {e}") };
-                let mut payload = payload.map_err(failed)?;
-                if planted(Bug::HealStaleShard) {
-                    payload.reverse();
-                }
-                let salt = self.drives.salt(&body.register.route, body.operation, *shard);
-                let block = seal_owned(&salt, stripe, payload);
-                assert_eq!(
-                    block.len(),
-                    geometry.block_len(stripe) as usize,
-                    "as long as the lost one"
-                );
+            let salt = |shard: &u8| self.drives.salt(&body.register.route, body.operation, *shard);
+            let wanted: Vec<_> = shards.iter().map(|shard| (*shard, salt(shard))).collect();
+            let decode = move || restore_blocks(&geometry, stripe, &payloads, &wanted);
+            let is_heavy = geometry.size >= HEAVY_BYTES;
+            let blocks = if is_heavy { task::heavy(decode).await } else { decode() };
+            for (shard, block) in shards.iter().zip(blocks?) {
                 sinks.push(*shard, block).await;
             }
         }
         Ok(sinks.finish().await)
     }
+}
+
+/// The blocks of the `wanted` shards in one stripe, with their checksums.
+fn restore_blocks(
+    geometry: &Geometry,
+    stripe: u64,
+    payloads: &[Option<Bytes>],
+    wanted: &[(u8, Salt)],
+) -> Result<Vec<Bytes>, StoreError> {
+    let restore = |(shard, salt): &(u8, Salt)| {
+        let payload = restore_payload(geometry, stripe, payloads, ShardIndex(*shard));
+        let failed = |e| StoreError::Internal { message: format!("restore shard failed: {e}") };
+        let mut payload = payload.map_err(failed)?;
+        if planted(Bug::HealStaleShard) {
+            payload.reverse();
+        }
+        let block = seal_owned(salt, stripe, payload);
+        assert_eq!(block.len(), geometry.block_len(stripe) as usize, "as long as the lost one");
+        Ok(block)
+    };
+    wanted.iter().map(restore).collect()
 }
 
 /// k shards that can be read. A rotten block costs a shard that block alone: it comes behind all other
@@ -98,12 +113,14 @@ pub(super) struct RestoreSources {
 impl RestoreSources {
     pub(super) async fn open(body: &StoredBody, wanted: &[u8]) -> Result<Self, StoreError> {
         let drives = body.drives();
-        // What is left of the wanted ones comes last (INV-ROT-1).
-        let others = (0..drives.n()).filter(|shard| !wanted.contains(shard));
-        let spares = others.chain(wanted.iter().copied());
         let up = |shard: &u8| !drives.health.is_down(body.slot_of(*shard));
-        let spares: Vec<u8> = spares.filter(up).collect();
-        let spares = spares.into_iter().rev().collect();
+        let mut spares: Vec<u8> = (0..drives.n()).filter(up).collect();
+        // What is left of the wanted ones comes last (INV-ROT-1). Local shards cost no traffic.
+        spares.sort_by_cached_key(|shard| {
+            let slot = drives.slot(body.slot_of(*shard));
+            (wanted.contains(shard), slot.rebuilding, Some(slot.node) != drives.local)
+        });
+        spares.reverse();
         let body = Arc::new(body.clone());
         let mut sources = Self { body, open: Vec::new(), spares, resting: Vec::new() };
         sources.fill(0).await?;
@@ -117,16 +134,21 @@ impl RestoreSources {
         let last = body.geometry.stripe_count() - 1;
         let mut failures = Vec::new();
         while self.open.len() < k {
-            let Some(shard) = self.spares.pop() else {
+            if self.spares.is_empty() {
                 let have = self.open.len() as u8;
                 return Err(body.drives().below_quorum(k as u8, have, &failures));
-            };
-            match body.open_blocks(shard, stripe, last).await {
-                Ok(blocks) => self.open.push((shard, blocks)),
-                Err(error) => {
-                    body.unreadable(shard, &error);
-                    self.resting.extend(is_of_block(&error).then_some(shard));
-                    failures.push((body.slot_of(shard), describe(&error)));
+            }
+            let shards =
+                self.spares.split_off(self.spares.len().saturating_sub(k - self.open.len()));
+            let open = |shard| async move { (shard, body.open_blocks(shard, stripe, last).await) };
+            for (shard, opened) in join_all(shards.into_iter().rev().map(open)).await {
+                match opened {
+                    Ok(blocks) => self.open.push((shard, blocks)),
+                    Err(error) => {
+                        body.unreadable(shard, &error);
+                        self.resting.extend(is_of_block(&error).then_some(shard));
+                        failures.push((body.slot_of(shard), describe(&error)));
+                    }
                 }
             }
         }

@@ -146,7 +146,8 @@ async fn every_set_heals_on_its_own_schedule_and_actors_end_with_the_engine() {
     world.nodes[3].set_all_down(true);
     put_keys(&world, 20).await;
     world.nodes[3].set_all_down(false);
-    tokio::time::sleep(Duration::from_secs(20)).await;
+    // The other nodes run no engine, so this one takes their work over.
+    tokio::time::sleep(Duration::from_secs(60)).await;
     let statuses = world.engine.workers.statuses();
     let names: Vec<_> = statuses.iter().map(|status| status.name).collect();
     assert_eq!(names, ["healer", "purger", "resolver"]);

@@ -315,7 +315,7 @@ impl Copier<'_> {
         Ok(candidate)
     }
 
-    async fn turn(&self) -> Option<RepairTurn<'_>> {
+    async fn turn(&self) -> Option<RepairTurn> {
         match self.kind {
             PassKind::Frozen => None,
             PassKind::First | PassKind::CatchUp => Some(self.moves.turns.turn().await),

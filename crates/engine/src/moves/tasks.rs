@@ -9,18 +9,10 @@
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, Keyspace, RegisterKey};
+use holdfast_types::RegisterKey;
 use prost::Message;
 
-use crate::{
-    drives::cork,
-    error::StoreError,
-    set::{
-        draft::{Draft, DraftDecision},
-        scan::{ScanPosition, prefix_end},
-    },
-};
+use crate::{drives::cork, error::StoreError, set::task_documents};
 
 use super::Moves;
 
@@ -90,42 +82,16 @@ impl CopyTask {
         next: Option<&Self>,
         replaces: impl Fn(Option<&Self>) -> bool + Send + Sync,
     ) -> Result<bool, StoreError> {
-        let operation = moves.sets.draw_operation();
-        let draft = match next {
-            Some(next) => Draft::record(operation, next.encode_to_vec().into()),
-            None => Draft::tombstone(operation),
-        };
-        let decide =
-            |current: Option<&Candidate>| match replaces(current.and_then(Self::of).as_ref()) {
-                true => Ok(DraftDecision::Write(draft.clone(), true)),
-                false => Ok(DraftDecision::Keep(false)),
-            };
+        let decide = task_documents::replace_if(moves.sets.draw_operation(), next, replaces);
         let name = format!("{TASK_PREFIX}{}/{:04}", self.bucket, self.index);
         Box::pin(moves.sets.update_registry(&RegisterKey::document(&name), decide)).await
     }
-
-    /// A task that cannot be decoded is left to the window's mover, as one that was never taken.
-    fn of(found: &Candidate) -> Option<Self> {
-        let live = Some(&found.entry).filter(|entry| entry.kind == EntryKind::Put)?;
-        Self::decode(&live.metadata[..]).ok()
-    }
 }
 
-/// The tasks of a bucket, or of all buckets. Resolving open writes would outbid their writers.
+/// The tasks of a bucket, or of all buckets.
 pub(super) async fn list(moves: &Moves, bucket: Option<&str>) -> Result<Vec<CopyTask>, StoreError> {
     let prefix = bucket.map_or_else(|| TASK_PREFIX.to_owned(), |it| format!("{TASK_PREFIX}{it}/"));
-    let end = prefix_end(prefix.as_bytes()).map(Bytes::from);
-    let mut next = Some(ScanPosition { name: prefix.into(), ..ScanPosition::default() });
-    let mut tasks = Vec::new();
-    while let Some(start) = next {
-        let page = moves.sets.with_registry(|set, stamp| {
-            set.scan_registers(stamp, Keyspace::Document, start.clone(), end.clone())
-        });
-        let page = page.await?;
-        tasks.extend(page.registers.iter().filter_map(|(_, found)| CopyTask::of(found)));
-        next = page.next;
-    }
-    Ok(tasks)
+    moves.sets.with_registry(|set, stamp| task_documents::list(set, stamp, &prefix)).await
 }
 
 /// Removes the tasks of a bucket, or of all buckets.

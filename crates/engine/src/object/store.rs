@@ -176,7 +176,7 @@ impl ObjectStore for Store {
         mut put: PutObject,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _under_way = self.admission.object_operation();
         if let Some(replica) = put.replica.take() {
             return Box::pin(Replicas(&self.objects).put(put, &replica, body)).await;
         }
@@ -204,12 +204,12 @@ impl ObjectStore for Store {
     }
 
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {
-        let _under_way = self.admission.operation();
+        let _under_way = self.admission.object_operation();
         self.objects.head(&get).await
     }
 
     async fn get_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {
-        let _under_way = self.admission.operation();
+        let _under_way = self.admission.object_operation();
         self.objects.get(&get).await
     }
 
@@ -331,7 +331,7 @@ impl ObjectStore for Store {
     }
 
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _under_way = self.admission.object_operation();
         self.uploads.put_part(put, body).await
     }
 

@@ -31,6 +31,7 @@ mod move_space;
 mod moves;
 mod multipart;
 mod overwritten_uploads;
+mod rebuild;
 mod redundancy;
 mod reencode;
 mod replicas;

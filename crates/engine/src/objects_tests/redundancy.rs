@@ -259,14 +259,15 @@ async fn a_read_that_misses_a_shard_heals_it_and_starts_a_comparison() {
             scene.put(key, size).await;
         }
         scene.roll_back(old).await;
-        scene.engine.rebuilds.pause(true);
+        // The first repair uses up the rate, which holds the comparison back.
+        scene.engine.rebuilds.limit(1);
         for key in keys {
             assert!(read_whole(&scene.engine, key).await == pattern(7, size));
         }
         wait(5).await;
         assert!(keys.iter().any(|key| scene.holders(key) == 16), "{size}");
         assert_eq!(scene.view().await.state, RedundancyState::Reduced);
-        scene.engine.rebuilds.pause(false);
+        scene.engine.rebuilds.limit(0);
         scene.finished().await;
         assert_eq!(scene.holders("unread"), 16);
         assert_eq!(scene.view().await.state, RedundancyState::Full);

@@ -276,7 +276,7 @@ async fn a_lost_old_version_is_quarantined_until_it_is_deleted() {
     assert_eq!(get(&engine, None).await, Ok(pattern(2, 200_000)));
     delete(&engine, Some(lost)).await;
     work_off(&engine).await;
-    engine.quarantine.retry_all().await;
+    engine.workers.retry_quarantine().await;
     assert_eq!(engine.quarantine.counts(), (0, 0));
 }
 

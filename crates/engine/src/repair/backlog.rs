@@ -9,12 +9,15 @@
 //! | the records fit one page | all records |
 //! | otherwise | new records; in a sweep also the next page, and more while they heal |
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use holdfast_drive_api::PendingItem;
 use holdfast_register::HolderMask;
 use holdfast_types::SetEpoch;
+use tokio::time::Instant;
 
-use crate::drives::SetDrives;
+use crate::{drives::SetDrives, task};
 
 /// Failed repairs of one drive that every sweep retries. The walk returns to the others later.
 const FAILED_MAX: usize = 64;
@@ -30,6 +33,8 @@ pub(super) struct Backlog {
     pub(super) is_long: bool,
     /// Repairs that failed although their drive is up.
     pub(super) failed: Vec<PendingItem>,
+    /// While other nodes have records to heal: the fewest records so far, and since when.
+    pub(super) fewest: Option<(u64, Instant)>,
 }
 
 impl Backlog {
@@ -48,6 +53,12 @@ impl Backlog {
     /// Makes the next pass read all records, because this one was cut short.
     pub(super) fn restart(&mut self) {
         *self = Self::default();
+    }
+
+    /// For how long the drive's records have not become fewer, given that it has `count` now.
+    pub(super) fn stalled_for(&mut self, count: u64) -> Duration {
+        self.fewest.take_if(|(fewest, _)| count < *fewest);
+        task::since(self.fewest.get_or_insert((count, task::after(Duration::ZERO))).1)
     }
 
     /// Keeps failed repairs for the next sweep, as many as fit.

@@ -7,6 +7,8 @@
 //!       `--> write it anew, for the drives that are up
 //! ```
 
+use std::sync::Arc;
+
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, DriveResult, Install, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Reach, Recheck, Refusal, ShardStatus, Target};
 use holdfast_types::{BucketStamp, OperationId, Quorum, RegisterKey, ShardIndex, VersionId};
@@ -27,7 +29,8 @@ use crate::{
 
 use super::{
     copies::{EntryCopies, EntryFate},
-    part_repair::PartRepair,
+    part_repair::{PartRepair, restore_body},
+    throttle::Throttle,
 };
 
 /// A settled entry that drives lack.
@@ -36,6 +39,8 @@ pub(super) struct EntryRepair<'a> {
     /// Its register.
     pub(super) register: &'a RegisterAt,
     pub(super) candidate: &'a Candidate,
+    /// `None` if an operator has named this version, and waits for it.
+    pub(super) throttle: Option<&'a Arc<Throttle>>,
 }
 
 /// The entry that an operation wrote, if it is in its register still: neither overwritten nor deleted.
@@ -95,15 +100,19 @@ impl EntryRepair<'_> {
     ) -> Result<(), StoreError> {
         let shards: Vec<u8> = lacking.iter().collect();
         let holders = self.bring_with(Evidence::Verified, whole, &shards).await;
-        let parts =
-            PartRepair { bodies: &self.set.bodies, register: self.register, shards: &shards };
-        let parts = parts.run(self.candidate).await;
+        let parts = self.parts(&shards).run(self.candidate).await;
         let holders = holders?;
         parts?;
         if let Some(holders) = holders.filter(|holders| !holders.is_empty()) {
             self.settle(holders).await;
         }
         Ok(())
+    }
+
+    /// The repair of the entry's parts on the drives of `shards`.
+    pub(super) const fn parts<'a>(&'a self, shards: &'a [u8]) -> PartRepair<'a> {
+        let Self { set, register, throttle, .. } = *self;
+        PartRepair { bodies: &set.bodies, register, shards, throttle }
     }
 
     /// Installs a tombstone that all drives except `shards` have purged. Returns whether any drive
@@ -209,14 +218,13 @@ impl EntryRepair<'_> {
 
     /// Makes the shards of drives anew that took the entry without them.
     async fn restore(&self, short: &[u8]) -> Result<Restored, StoreError> {
-        let (bodies, entry) = (&self.set.bodies, &self.candidate.entry);
+        let entry = &self.candidate.entry;
         if entry.geometry.has_data() {
             let body = self.register.clone().own(entry);
-            return bodies.restore(&body, short).await;
+            return restore_body(&self.set.bodies, &body, short, self.throttle).await;
         }
         // They are short for the sake of parts.
-        let repair = PartRepair { bodies, register: self.register, shards: short };
-        repair.run(self.candidate).await.map(|()| Restored::default())
+        self.parts(short).run(self.candidate).await.map(|()| Restored::default())
     }
 
     /// Writes what the register holds anew, for the drives that are up.

@@ -1,21 +1,56 @@
 //! The shards of an object's parts, brought to drives that lack them: one that is being rebuilt, or those
 //! that found them rotten. The parts' own registers may be gone (INV-UPLOAD-4).
 
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, ShardSource};
 use holdfast_register::{Candidate, ShardStatus};
-use holdfast_types::ErrorClass;
+use holdfast_types::{ErrorClass, PartRef};
 
 use crate::{
     body::{
         Bodies,
+        restore::Restored,
+        rides_inline,
         stored::{RegisterAt, StoredBody},
     },
     drives::{describe, question::check_scope},
     error::StoreError,
+    task::TaskGroup,
 };
 
-/// How long an object's parts are tried one after the other though one failed.
+use super::throttle::Throttle;
+
+/// How long further parts of an object are tried although one has failed.
 const TIMEOUT_MICROS: u64 = 30_000_000;
+
+/// A drive's index shows whether this many first parts of an object are there.
+const PARTS_INDEXED: usize = 32;
+
+/// Restores `shards` of one body or part when the throttle allows it. A streamed body gets a task
+/// of its own, so that the parts of one object use several cores.
+pub(super) async fn restore_body(
+    bodies: &Bodies,
+    body: &StoredBody,
+    shards: &[u8],
+    throttle: Option<&Arc<Throttle>>,
+) -> Result<Restored, StoreError> {
+    let mut _permit = None;
+    if let Some(throttle) = throttle {
+        _permit = Some(throttle.admit_body(body.geometry.size).await);
+        throttle.wait_for(body.geometry.shard_len() * shards.len() as u64).await;
+    }
+    if rides_inline(&body.geometry) {
+        return bodies.restore(body, shards).await;
+    }
+    let bodies = bodies.clone();
+    let body = body.clone();
+    let shards = shards.to_vec();
+    let mut task = TaskGroup::default();
+    task.spawn(async move { bodies.restore(&body, &shards).await });
+    task.next().await.expect("the group has one task")
+}
 
 /// Drives that hold an object's entry, and lack shards of its parts.
 pub(super) struct PartRepair<'a> {
@@ -24,6 +59,7 @@ pub(super) struct PartRepair<'a> {
     pub(super) register: &'a RegisterAt,
     /// The shards that these drives are to have of each part.
     pub(super) shards: &'a [u8],
+    pub(super) throttle: Option<&'a Arc<Throttle>>,
 }
 
 impl PartRepair<'_> {
@@ -35,30 +71,47 @@ impl PartRepair<'_> {
     pub(super) async fn run(&self, candidate: &Candidate) -> Result<(), StoreError> {
         assert_eq!(candidate.version, self.register.version, "the parts are those of the register");
         assert!(!self.shards.is_empty(), "parts are brought to drives that lack them");
-        let clock = &self.bodies.drives.clock;
-        let (begun, mut failed) = (clock.monotonic_micros(), None);
-        // The last first: a drive's index shows whether the first ones are there.
-        for part in candidate.entry.parts.iter().rev().filter(|part| part.geometry.has_data()) {
-            match self.bring(&self.register.clone().part(part)).await {
-                Ok(()) => {}
-                Err(error) if error.class() == ErrorClass::Outdated => return Err(error),
-                // Drives that do not answer would hold the worker up for each of thousands of parts.
-                Err(error) if clock.monotonic_micros() - begun > TIMEOUT_MICROS => {
-                    return Err(error);
+        let drives = &self.bodies.drives;
+        let clock = &drives.clock;
+        let begun = clock.monotonic_micros();
+        let mut failed = None;
+        let parts: Vec<PartRef> =
+            candidate.entry.parts.iter().filter(|it| it.geometry.has_data()).cloned().collect();
+        let at_once = self.throttle.map_or(1, |throttle| throttle.width());
+        // The first part comes last, so that the index shows the object as incomplete until then.
+        let (first, others) = parts.split_at(parts.len().min(1));
+        let is_new = |shard: &u8| drives.slot(self.register.route.slot_of(*shard)).rebuilding;
+        let must_show = parts.len() > PARTS_INDEXED && self.shards.iter().any(is_new);
+        for parts in [others, first] {
+            if must_show && failed.is_some() {
+                // The proof of a rebuild would otherwise overlook the failed part (INV-MEMBER-2).
+                break;
+            }
+            let repairs = stream::iter((0..parts.len()).rev()).map(|at| self.bring(&parts[at]));
+            let mut repairs = Box::pin(repairs.buffer_unordered(at_once));
+            while let Some(outcome) = repairs.next().await {
+                match outcome {
+                    Ok(()) => {}
+                    Err(error) if error.class() == ErrorClass::Outdated => return Err(error),
+                    // Silent drives would hold the worker up for each of thousands of parts.
+                    Err(error) if clock.monotonic_micros() - begun > TIMEOUT_MICROS => {
+                        return Err(error);
+                    }
+                    Err(error) => drop(failed.get_or_insert(error)),
                 }
-                Err(error) => drop(failed.get_or_insert(error)),
             }
         }
         failed.map_or(Ok(()), Err)
     }
 
-    async fn bring(&self, part: &StoredBody) -> Result<(), StoreError> {
+    async fn bring(&self, part: &PartRef) -> Result<(), StoreError> {
+        let part = &self.register.clone().part(part);
         let held = self.shards.iter().map(|shard| (*shard, ShardSource::Held)).collect();
         let (lacking, silent) = self.ask(part, held).await?;
         if lacking.is_empty() {
             return silent.map_or(Ok(()), Err);
         }
-        let restored = self.bodies.restore(part, &lacking).await?;
+        let restored = restore_body(self.bodies, part, &lacking, self.throttle).await?;
         let sources: Vec<(u8, ShardSource)> =
             lacking.iter().filter_map(|shard| Some((*shard, restored.source(*shard)?))).collect();
         let homeless = lacking.iter().find(|shard| restored.source(**shard).is_none());

@@ -18,7 +18,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_macros::dyn_async;
-use holdfast_register::{Candidate, HolderMask};
+use holdfast_register::HolderMask;
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
     view::{QuarantineRow, QuarantineView},
@@ -36,8 +36,8 @@ use super::{
     census::Census,
     copies::{DISPUTED, EntryCopies, EntryFate},
     healer::{EntryRepair, still_there},
-    part_repair::PartRepair,
     stamps::Stamps,
+    throttle::Throttle,
 };
 
 /// Versions on record at one node. What is beyond it is counted, and entered when there is room: their repair records, on
@@ -102,9 +102,9 @@ pub(crate) enum Retried {
 }
 
 /// Who retries a version. Only an operator may keep one that may have been deleted (INV-PURGE-3).
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RetriedBy {
-    Healer,
+#[derive(Clone, Copy)]
+enum RetriedBy<'a> {
+    Healer(&'a Arc<Throttle>),
     Operator,
 }
 
@@ -263,10 +263,10 @@ impl Quarantine {
     }
 
     /// Tries each version on record again.
-    pub(crate) async fn retry_all(&self) {
+    pub(crate) async fn retry_all(&self, throttle: &Arc<Throttle>) {
         let all = self.records.lock().all();
         for ((key, version), entry) in all {
-            self.retry(&key, version, entry, RetriedBy::Healer).await;
+            self.retry(&key, version, entry, RetriedBy::Healer(throttle)).await;
         }
     }
 
@@ -295,7 +295,7 @@ impl Quarantine {
         key: &RegisterKey,
         version: VersionId,
         entry: QuarantinedVersion,
-        by: RetriedBy,
+        by: RetriedBy<'_>,
     ) -> Retried {
         let Some(set) = self.sets.all().iter().find(|set| set.index() == entry.set) else {
             self.records.lock().leave(key, version, &Retried::Gone);
@@ -330,7 +330,7 @@ impl Quarantine {
         scope: BucketStamp,
         (key, version): (&RegisterKey, VersionId),
         entry: &QuarantinedVersion,
-        by: RetriedBy,
+        by: RetriedBy<'_>,
     ) -> Result<Retried, StoreError> {
         let census = Census::take(set, scope, (key, version), entry.operation).await?;
         let full = HolderMask::full(set.drives.n());
@@ -345,10 +345,16 @@ impl Quarantine {
         let register = &RegisterAt { drives: set.drives.clone(), route, scope, version };
         // A read quorum can miss a version that few drives hold.
         let copies = EntryCopies::evaluate(set, register).await?;
+        let throttle = match by {
+            RetriedBy::Healer(throttle) => Some(throttle),
+            RetriedBy::Operator => None,
+        };
         let tried = match copies.filter(|(it, _)| it.head.entry.operation == entry.operation) {
             Some(_) if lacking.is_empty() => Ok(()),
-            Some((copies, fate)) if fate == EntryFate::Live || by == RetriedBy::Operator => {
-                let repair = EntryRepair { set, register, candidate: &copies.head };
+            Some((copies, fate))
+                if fate == EntryFate::Live || matches!(by, RetriedBy::Operator) =>
+            {
+                let repair = EntryRepair { set, register, candidate: &copies.head, throttle };
                 repair.restore_verified(census.whole, lacking).await
             }
             Some(_) => return Ok(Retried::Short(DISPUTED.to_owned())),
@@ -356,7 +362,8 @@ impl Quarantine {
                 let found = still_there(set, scope, (key, version), entry.operation).await?;
                 let Some((_, candidate)) = found else { return Ok(Retried::Gone) };
                 let lacking: Vec<u8> = lacking.iter().collect();
-                bring(set, register, &candidate, (census.whole, &lacking)).await
+                let repair = EntryRepair { set, register, candidate: &candidate, throttle };
+                bring(&repair, census.whole, &lacking).await
             }
         };
         let after = Census::take(set, scope, (key, version), entry.operation).await?;
@@ -376,17 +383,15 @@ impl Quarantine {
 
 /// Brings drives what they lack of an entry, then of its parts: a drive may not know that it lost one.
 async fn bring(
-    set: &Set,
-    register: &RegisterAt,
-    candidate: &Candidate,
-    (whole, lacking): (HolderMask, &[u8]),
+    repair: &EntryRepair<'_>,
+    whole: HolderMask,
+    lacking: &[u8],
 ) -> Result<(), StoreError> {
     if lacking.is_empty() {
         return Ok(());
     }
-    let brought = EntryRepair { set, register, candidate }.bring(whole, lacking).await;
-    let parts = PartRepair { bodies: &set.bodies, register, shards: lacking };
-    brought.and(parts.run(candidate).await)
+    let brought = repair.bring(whole, lacking).await;
+    brought.and(repair.parts(lacking).run(repair.candidate).await)
 }
 
 #[cfg(test)]

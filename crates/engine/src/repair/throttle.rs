@@ -3,13 +3,14 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{body::admission::Admission, set::sets::Sets};
 
@@ -29,6 +30,19 @@ const PAUSE_POLL: Duration = Duration::from_millis(200);
 /// What a rebuild may make up for when it is behind its bound: timers fire late, by more than a small register takes.
 const CATCH_UP_MICROS: u64 = 100_000;
 
+/// While there are clients, this many times fewer large bodies are restored at once: one for each
+/// core. Each of them puts a burst on the links, behind which requests have to wait.
+const CLIENTS_FACTOR: usize = 8;
+
+/// A body from this size on is large. A smaller one counts in proportion.
+const LARGE_BODY_KIB: usize = 1 << 10;
+
+/// The largest stripe, of which a restore keeps two in memory.
+const STRIPE_KIB_MAX: usize = 12 << 10;
+
+/// Clients count as active for this long after they were last seen.
+const CLIENTS_MICROS: u64 = 5_000_000;
+
 /// What the healer and all rebuilds of a node share.
 pub(crate) struct Throttle {
     admission: Arc<Admission>,
@@ -37,7 +51,14 @@ pub(crate) struct Throttle {
     at_once_max: usize,
     bounds: Mutex<Bounds>,
     /// Registers that are worked on now.
-    under_way: AtomicUsize,
+    under_way: Arc<AtomicUsize>,
+    /// The memory for restores, in KiB. Bodies wait here without a time limit.
+    bodies: Semaphore,
+    bodies_kib: usize,
+    /// On the monotonic clock: until then this node counts as serving clients.
+    local_clients_until: AtomicU64,
+    /// The same for other nodes.
+    remote_clients_until: AtomicU64,
 }
 
 /// What an operator said.
@@ -70,9 +91,9 @@ impl Bounds {
 }
 
 /// One register that is worked on, for as long as this lives.
-pub(crate) struct RepairTurn<'a>(&'a AtomicUsize);
+pub(crate) struct RepairTurn(Arc<AtomicUsize>);
 
-impl Drop for RepairTurn<'_> {
+impl Drop for RepairTurn {
     fn drop(&mut self) {
         let before = self.0.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "a turn is given back once");
@@ -85,14 +106,28 @@ const fn width(most: usize, requests: usize) -> usize {
     if beside > AT_ONCE_MIN || most < AT_ONCE_MIN { beside } else { AT_ONCE_MIN }
 }
 
+/// The share of `capacity` that a body takes, so that `at_once` large ones fit if memory allows.
+fn body_cost(capacity: usize, at_once: usize, size: u64) -> usize {
+    let kib = size.div_ceil(1024).min(STRIPE_KIB_MAX as u64) as usize;
+    let share = capacity / at_once * kib.min(LARGE_BODY_KIB) / LARGE_BODY_KIB;
+    // One huge body must not hold up all others.
+    share.max(2 * kib).min(capacity / 2).max(1)
+}
+
 impl Throttle {
     pub(crate) fn new(sets: &Sets, admission: Arc<Admission>) -> Self {
+        // The rest is reserved for requests that finish another node's write.
+        let bodies_kib = (sets.seams.knobs.restored_bytes_max / 4 * 3 / 1024).clamp(1, 1 << 28);
         Self {
             admission,
             clock: sets.seams.clock.clone(),
             at_once_max: sets.seams.knobs.rebuilt_at_once,
             bounds: Mutex::default(),
-            under_way: AtomicUsize::new(0),
+            under_way: Arc::default(),
+            bodies: Semaphore::new(bodies_kib),
+            bodies_kib,
+            local_clients_until: AtomicU64::new(0),
+            remote_clients_until: AtomicU64::new(0),
         }
     }
 
@@ -119,16 +154,42 @@ impl Throttle {
     }
 
     /// Waits until fewer registers are worked on than clients leave room for.
-    pub(crate) async fn turn(&self) -> RepairTurn<'_> {
+    pub(crate) async fn turn(&self) -> RepairTurn {
         loop {
             let width = self.width();
             let free = |now: usize| (now < width).then_some(now + 1);
             let taken = self.under_way.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free);
             if taken.is_ok() {
-                return RepairTurn(&self.under_way);
+                return RepairTurn(self.under_way.clone());
             }
             tokio::time::sleep(TURN_POLL).await;
         }
+    }
+
+    /// Waits until a body of `size` bytes may be restored beside the others.
+    pub(super) async fn admit_body(&self, size: u64) -> SemaphorePermit<'_> {
+        let now = self.clock.monotonic_micros();
+        let has_clients =
+            self.has_local_clients() || now < self.remote_clients_until.load(Ordering::Relaxed);
+        let at_once =
+            if has_clients { self.at_once_max / CLIENTS_FACTOR } else { self.at_once_max };
+        let cost = body_cost(self.bodies_kib, at_once.max(1), size);
+        self.bodies.acquire_many(cost as u32).await.expect("the semaphore is never closed")
+    }
+
+    /// Whether this node has served clients in the last seconds. It must be called regularly.
+    pub(super) fn has_local_clients(&self) -> bool {
+        let now = self.clock.monotonic_micros();
+        if self.admission.take_has_served() {
+            self.local_clients_until.store(now + CLIENTS_MICROS, Ordering::Relaxed);
+        }
+        now < self.local_clients_until.load(Ordering::Relaxed)
+    }
+
+    /// Another node is serving clients, whose requests also use this node's link and drives.
+    pub(super) fn note_remote_clients(&self) {
+        let until = self.clock.monotonic_micros() + CLIENTS_MICROS;
+        self.remote_clients_until.store(until, Ordering::Relaxed);
     }
 
     /// Waits for as long as rebuilding is held, or ahead of its bound.
@@ -152,6 +213,14 @@ mod tests {
         let widths = [0, 8, 24, 120, 5_000].map(|requests| width(256, requests));
         assert_eq!(widths, [256, 128, 64, 16, 16]);
         assert_eq!([0, 8, 5_000].map(|requests| width(16, requests)), [16; 3]);
+    }
+
+    #[test]
+    fn bodies_in_flight_are_limited_by_their_number_and_their_memory() {
+        const CAPACITY: usize = 96 << 10;
+        let fitting = |at_once, size| CAPACITY / body_cost(CAPACITY, at_once, size);
+        assert_eq!([16, 2, 1].map(|at_once| fitting(at_once, 1 << 20)), [16, 2, 2]);
+        assert_eq!([fitting(1, 64 << 10), fitting(16, 5 << 30)], [16, 4]);
     }
 
     /// Goal: a rebuild brings what its bound allows, no more and hardly less, of small registers as of large ones. Method: a minute by

@@ -1,7 +1,9 @@
 //! One item of what a drive lists as work: finishing a write, healing an entry, purging a tombstone.
 
+use std::{sync::Arc, time::Duration};
+
 use holdfast_drive_api::{DriveRequest, PendingItem, Purge};
-use holdfast_register::{HolderMask, KeyView, Reach, Target};
+use holdfast_register::{Candidate, HolderMask, KeyView, Reach, Target};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, OperationId, VersionId};
 
 use crate::{
@@ -14,7 +16,33 @@ use crate::{
     },
 };
 
-use super::healer::{EntryRepair, still_there};
+use super::{
+    copies::EntryCopies,
+    healer::{EntryRepair, still_there},
+    reencode::ReencodeShortcut,
+    throttle::Throttle,
+};
+
+/// A node that is at work heals an object at least this fast, unless `heal rate` is lower.
+const SLOWEST_BYTES_PER_SECOND: u64 = 4 << 20;
+
+/// Why a node heals a repair record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum HealClaim {
+    /// It has the first drive that holds the entry, or an operator has said so.
+    Responsible,
+    /// Its own drive lacks this shard, which may be unknown to the other drives.
+    OwnShard(u8),
+    /// The responsible node has healed nothing for this long.
+    Stalled(Duration),
+}
+
+/// How the healer works on one repair record.
+pub(super) struct HealTerms<'a> {
+    pub(super) claim: HealClaim,
+    pub(super) throttle: &'a Arc<Throttle>,
+    pub(super) shortcut: Option<&'a ReencodeShortcut<'a>>,
+}
 
 /// What came of one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,19 +83,32 @@ impl WorkItem<'_> {
     }
 
     /// Brings a settled entry, with its shard, to the drives that miss it and are up.
-    pub(super) async fn heal(&self) -> Result<Worked, StoreError> {
+    pub(super) async fn heal(&self, terms: &HealTerms<'_>) -> Result<Worked, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
         let lacking = healable(self.set, item)?;
         if lacking.is_empty() {
             return Ok(Worked::Later);
         }
+        terms.throttle.wait_for(0).await;
         let place = (&item.key, item.version);
         let found = still_there(self.set, self.scope, place, item.operation).await?;
         // What it was overwritten with has a record of its own.
         let Some((register, candidate)) = found else { return Ok(Worked::Done) };
         let full = HolderMask::full(drives.n());
         let holders = HolderMask(full.0 & !item.missing.0);
-        let repair = EntryRepair { set: self.set, register: &register, candidate: &candidate };
+        if terms.is_left_to_others(&register, &candidate).await? {
+            return Ok(Worked::Later);
+        }
+        if let Some(shortcut) = terms.shortcut
+            && shortcut.suits(&item.key, &candidate.entry, holders)
+            && (shortcut.reencode(&item.key, item.version).await
+                || still_there(self.set, self.scope, place, item.operation).await?.is_none())
+        {
+            return Ok(Worked::Done);
+        }
+        let throttle = Some(terms.throttle);
+        let repair =
+            EntryRepair { set: self.set, register: &register, candidate: &candidate, throttle };
         let Some(holders) = repair.bring(holders, &lacking).await? else {
             return Ok(Worked::Done);
         };
@@ -106,10 +147,36 @@ impl WorkItem<'_> {
     }
 }
 
-/// The shards that a repair record names as missing and whose drives are up.
+impl HealTerms<'_> {
+    /// Whether another node is probably healing the entry.
+    async fn is_left_to_others(
+        &self,
+        register: &RegisterAt,
+        candidate: &Candidate,
+    ) -> Result<bool, StoreError> {
+        Ok(match self.claim {
+            HealClaim::Responsible => false,
+            // If no drive names this one as a holder, they all have a repair record for it.
+            HealClaim::OwnShard(shard) => Box::pin(EntryCopies::read(register))
+                .await?
+                .is_some_and(|copies| !copies.named.has(shard)),
+            HealClaim::Stalled(time) => {
+                let limit = Some(self.throttle.bounds().1).filter(|limit| *limit > 0);
+                let rate = limit.unwrap_or(u64::MAX).min(SLOWEST_BYTES_PER_SECOND);
+                time.as_secs() < candidate.entry.body_len() / rate
+            }
+        })
+    }
+}
+
+/// The shards that a repair record names as missing and whose drives are up. Drives that are being
+/// rebuilt are left to the rebuild.
 pub(super) fn healable(set: &Set, item: &PendingItem) -> Result<Vec<u8>, StoreError> {
-    let mut up = set.drives.up(&set.drives.route(&item.key)?);
-    up.retain(|shard| item.missing.has(*shard));
+    let route = set.drives.route(&item.key)?;
+    let mut up = set.drives.up(&route);
+    up.retain(|shard| {
+        item.missing.has(*shard) && !set.drives.slot(route.slot_of(*shard)).rebuilding
+    });
     Ok(up)
 }
 

@@ -7,12 +7,12 @@
 //! | purger | settled tombstones, old enough, that every drive holds | they are gone |
 //!
 //! Every node lists the same work from its own drives. The node of the first drive that can do it
-//! takes it; the others come in when it is left lying, so two may meet and neither does harm.
+//! takes it. The others take it over when it has stalled, so two may meet and neither does harm.
 //!
 //! The actor of each set schedules the workers' passes over that set.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -42,9 +42,10 @@ use crate::{
 use super::{
     backlog::Backlog,
     quarantine::Quarantine,
+    reencode::{ReencodeShortcut, Reencoder},
     stamps::Stamps,
     throttle::Throttle,
-    work_item::{WorkItem, Worked, healable},
+    work_item::{HealClaim, HealTerms, WorkItem, Worked, healable},
 };
 
 /// Items asked for in one listing.
@@ -52,6 +53,11 @@ const PAGE: u32 = 256;
 
 /// A node takes what lies this many times as long as it may before the responsible one has.
 const SWEEP_AGE_FACTOR: u32 = 3;
+
+/// The next node takes over healing that has stalled for this long. Further nodes wait two or three
+/// times as long, so that they do not all start at once.
+const STALL_TIME: Duration = Duration::from_secs(5);
+const STALL_RANK_MAX: usize = 3;
 
 /// Registers resolved or purged at once: their calls share messages.
 const SMALL_AT_ONCE: usize = 128;
@@ -110,6 +116,7 @@ pub struct Workers {
     buckets: Arc<Buckets>,
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
+    reencoder: Arc<Reencoder>,
     statuses: Mutex<BTreeMap<(&'static str, SetIndex), WorkerStatus>>,
     /// By [`WorkerKind`]. A worker does one set at a time, because the throttle is the node's.
     turns: [tokio::sync::Mutex<()>; 3],
@@ -154,14 +161,26 @@ pub struct WorkerPass {
     pub error: String,
 }
 
+/// Whose work a pass takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum PassReach {
+    /// This node's.
+    Own,
+    /// Also the work that other nodes have left undone.
+    Sweep,
+    /// All work, because an operator waits for it.
+    All,
+}
+
 /// One pass of one worker over the drives that a node has in one set.
 struct SetPass<'a> {
     workers: &'a Workers,
     job: WorkerKind,
     node: NodeIndex,
     set: &'a Set,
-    /// Whether it also takes the work of other nodes.
-    sweep: bool,
+    reach: PassReach,
+    /// For how long the healing of the current drive's records has stalled, if that was needed.
+    stalled_for: Option<Duration>,
     stamps: &'a Stamps,
     /// The operation counts: a returned drive's stale record must not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
@@ -176,9 +195,10 @@ impl Workers {
         buckets: Arc<Buckets>,
         quarantine: Arc<Quarantine>,
         throttle: Arc<Throttle>,
+        reencoder: Arc<Reencoder>,
     ) -> Self {
         let statuses = Mutex::default();
-        Self { sets, buckets, quarantine, throttle, statuses, turns: Default::default() }
+        Self { sets, buckets, quarantine, throttle, reencoder, statuses, turns: Default::default() }
     }
 
     /// What they are doing.
@@ -225,11 +245,17 @@ impl Workers {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
             for set in self.sets.all() {
-                self.pass(job, set, node, true, &mut Backlogs::new(), &mut sum).await;
+                self.pass(job, set, node, PassReach::All, &mut Backlogs::new(), &mut sum).await;
             }
         }
-        self.quarantine.retry_all().await;
+        self.retry_quarantine().await;
         sum
+    }
+
+    pub(crate) async fn retry_quarantine(&self) {
+        if !self.throttle.bounds().0 {
+            self.quarantine.retry_all(&self.throttle).await;
+        }
     }
 
     /// One pass of a worker over the drives that `node` has in `set`. Adds its result to `sum`.
@@ -238,15 +264,24 @@ impl Workers {
         job: WorkerKind,
         set: &Set,
         node: NodeIndex,
-        sweep: bool,
+        reach: PassReach,
         backlogs: &mut Backlogs,
         sum: &mut WorkerPass,
     ) {
         let set = &set.for_repair();
         let stamps = &Stamps::default();
-        let seen = HashSet::new();
-        let mut pass =
-            SetPass { workers: self, job, node, set, sweep, stamps, seen, waiting: 0, sum };
+        let mut pass = SetPass {
+            workers: self,
+            job,
+            node,
+            set,
+            reach,
+            stalled_for: None,
+            stamps,
+            seen: HashSet::new(),
+            waiting: 0,
+            sum,
+        };
         for slot in set.drives.members.now().of_node(node) {
             if job == WorkerKind::Heal {
                 pass.heal(slot, backlogs.entry(slot).or_default()).await;
@@ -263,6 +298,7 @@ impl Workers {
         set: &Set,
         item: &PendingItem,
         stamps: &Stamps,
+        terms: &HealTerms<'_>,
     ) -> Result<Worked, StoreError> {
         let mut outcome = Ok(Worked::Later);
         // The second round is under the stamp that the drives named in the first.
@@ -275,7 +311,7 @@ impl Workers {
             let work = WorkItem { set, scope: stamp, item };
             outcome = match job {
                 WorkerKind::Resolve => work.roll_forward().await,
-                WorkerKind::Heal => work.heal().await,
+                WorkerKind::Heal => Box::pin(work.heal(terms)).await,
                 WorkerKind::Purge => work.purge().await,
             };
             match &outcome {
@@ -345,13 +381,20 @@ impl SetPass<'_> {
         if planted(Bug::RepairsDropped) {
             return;
         }
+        if self.workers.throttle.bounds().0 {
+            backlog.restart();
+            self.waiting = self.waiting.max(self.repair_count(slot).await);
+            return;
+        }
+        self.stalled_for = None;
+        let is_sweep = self.reach != PassReach::Own;
         let reads_all = backlog.restart_on_change(&self.set.drives);
-        let failed = if self.sweep { std::mem::take(&mut backlog.failed) } else { Vec::new() };
+        let failed = if is_sweep { std::mem::take(&mut backlog.failed) } else { Vec::new() };
         if backlog.is_long {
             self.heal_new(slot, backlog).await;
         }
         let mut waiting = 0;
-        let mut goes_on = self.sweep || !backlog.is_long;
+        let mut goes_on = is_sweep || !backlog.is_long;
         while goes_on {
             let after = backlog.cursor.clone();
             let Some(page) = self.list(slot, PendingKind::Repairs, after).await else {
@@ -368,7 +411,9 @@ impl SetPass<'_> {
         }
         self.heal_page(slot, failed, backlog).await;
         if backlog.is_long {
-            waiting = waiting.max(self.repair_count(slot).await);
+            waiting = waiting.max(self.repair_count(slot).await).max(PAGE.into());
+        } else if self.stalled_for.is_none() {
+            backlog.fewest = None;
         }
         self.waiting = self.waiting.max(waiting);
     }
@@ -393,17 +438,21 @@ impl SetPass<'_> {
         let listed = page.len();
         page.retain(|item| !healable(self.set, item).is_ok_and(|shards| shards.is_empty()));
         let waiting = (listed - page.len()) as u64;
+        let is_foreign = |item: &PendingItem| rank_of(self.job, self.set, item, self.node) > 0;
+        if self.stalled_for.is_none() && page.iter().any(is_foreign) {
+            self.stalled_for = Some(backlog.stalled_for(self.repair_count(slot).await));
+        }
         let (has_healed, failed) = self.do_all(slot, page).await;
         backlog.retry_later(failed);
         HealedPage { waiting, has_healed }
     }
 
-    /// Repair records of a drive that has at least a page of them.
+    /// The number of a drive's repair records; 0 if it does not reply.
     async fn repair_count(&self, slot: usize) -> u64 {
         let answers = self.set.drives.ask_slots(vec![(slot, DriveRequest::Facts)]).await;
         match answers.into_iter().next() {
-            Some((_, Ok(DriveReply::Facts(facts)))) => facts.repairs.max(PAGE.into()),
-            _ => PAGE.into(),
+            Some((_, Ok(DriveReply::Facts(facts)))) => facts.repairs,
+            _ => 0,
         }
     }
 
@@ -416,7 +465,9 @@ impl SetPass<'_> {
     ) -> Option<Vec<PendingItem>> {
         let knobs = &self.set.drives.knobs;
         let age = match self.job {
-            WorkerKind::Resolve if self.sweep => knobs.resolve_after * SWEEP_AGE_FACTOR,
+            WorkerKind::Resolve if self.reach != PassReach::Own => {
+                knobs.resolve_after * SWEEP_AGE_FACTOR
+            }
             WorkerKind::Resolve => knobs.resolve_after,
             WorkerKind::Heal => Duration::ZERO,
             WorkerKind::Purge => knobs.tombstone_age,
@@ -429,27 +480,43 @@ impl SetPass<'_> {
         }
     }
 
+    /// Why this node works on an item that the drive of `slot` lists; `None` if it does not.
+    fn claim(&self, slot: usize, item: &PendingItem) -> Option<HealClaim> {
+        let rank = rank_of(self.job, self.set, item, self.node);
+        let is_healer = self.job == WorkerKind::Heal;
+        let takes_all =
+            self.reach == PassReach::All || (self.reach == PassReach::Sweep && !is_healer);
+        if rank == 0 || takes_all {
+            return Some(HealClaim::Responsible);
+        }
+        let stalled_for = self.stalled_for.filter(|_| is_healer)?;
+        let shard = self.set.drives.route(&item.key).ok()?.shard_of(slot);
+        if item.missing.has(shard) {
+            return Some(HealClaim::OwnShard(shard));
+        }
+        let has_stalled = stalled_for >= STALL_TIME * rank.min(STALL_RANK_MAX) as u32;
+        (has_stalled && self.reach == PassReach::Sweep).then_some(HealClaim::Stalled(stalled_for))
+    }
+
     /// Works on the items that are due, several at once, their calls gathered into one message a
     /// node. Returns whether any made progress, and the ones that did not.
-    async fn do_all(
-        &mut self,
-        slot: usize,
-        mut items: Vec<PendingItem>,
-    ) -> (bool, Vec<PendingItem>) {
-        let Self { workers, job, node, set, sweep, stamps, .. } = *self;
+    async fn do_all(&mut self, slot: usize, items: Vec<PendingItem>) -> (bool, Vec<PendingItem>) {
+        let Self { workers, job, set, reach, stamps, .. } = *self;
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
-        items.retain(|item| {
-            let is_due =
-                sweep || is_of_slot(job, set, item, slot) || is_of_node(job, set, item, node);
-            is_due && self.seen.insert((item.key.clone(), item.version, item.operation))
-        });
+        let claimed = items.into_iter().filter_map(|item| Some((self.claim(slot, &item)?, item)));
+        let mut due: Vec<_> = claimed.collect();
+        due.retain(|(_, item)| self.seen.insert((item.key.clone(), item.version, item.operation)));
         let at_once =
             if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
         assert!(at_once > 0, "somebody works off what is due");
-        let work = stream::iter(items)
-            .map(|item| async move { (workers.do_one(job, set, &item, stamps).await, item) });
+        let shortcut = ReencodeShortcut::new(&workers.reencoder, set);
+        let shortcut = (reach != PassReach::All).then_some(&shortcut);
+        let work = stream::iter(due).map(|(claim, item)| async move {
+            let terms = HealTerms { claim, throttle: &workers.throttle, shortcut };
+            (workers.do_one(job, set, &item, stamps, &terms).await, item)
+        });
         let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
         let tried = outcomes.len();
         let mut failed = Vec::new();
@@ -481,19 +548,19 @@ fn cursor_behind(page: &[PendingItem]) -> Option<Bytes> {
     page.last().filter(|_| page.len() == PAGE as usize).map(|item| item.cursor.clone())
 }
 
-/// Whether the first drive that can do the work is on `node`.
-fn is_of_node(job: WorkerKind, set: &Set, item: &PendingItem, node: NodeIndex) -> bool {
-    let Ok(route) = set.drives.route(&item.key) else { return false };
+/// How many other nodes come before `node` in doing the work, by the order of their drives.
+fn rank_of(job: WorkerKind, set: &Set, item: &PendingItem, node: NodeIndex) -> usize {
+    let Ok(route) = set.drives.route(&item.key) else { return STALL_RANK_MAX };
     let up = set.drives.up(&route).into_iter();
-    let mut able = up.filter(|shard| job != WorkerKind::Heal || !item.missing.has(*shard));
-    able.next().is_some_and(|first| set.drives.slot(route.slot_of(first)).node == node)
-}
-
-/// Whether the item is about the shard of the very drive that lists it: it found that it lacks it, and
-/// no other drive may know.
-fn is_of_slot(job: WorkerKind, set: &Set, item: &PendingItem, slot: usize) -> bool {
-    let route = (job == WorkerKind::Heal).then(|| set.drives.route(&item.key)).and_then(Result::ok);
-    route.is_some_and(|route| item.missing.has(route.shard_of(slot)))
+    let able = up.filter(|shard| job != WorkerKind::Heal || !item.missing.has(*shard));
+    let mut before = BTreeSet::new();
+    for other in able.map(|shard| set.drives.slot(route.slot_of(shard)).node) {
+        if other == node {
+            return before.len();
+        }
+        before.insert(other);
+    }
+    before.len().max(1)
 }
 
 /// One worker in one set.
@@ -524,11 +591,12 @@ impl RepairJob for SetWorker {
         let mut pass = WorkerPass::default();
         self.publish(&workers, WorkerState::Busy, &pass);
         if set.drives.is_active() {
-            workers.pass(self.kind, set, self.node, is_sweep, &mut self.backlogs, &mut pass).await;
+            let reach = if is_sweep { PassReach::Sweep } else { PassReach::Own };
+            workers.pass(self.kind, set, self.node, reach, &mut self.backlogs, &mut pass).await;
         }
         // The quarantine covers all sets, so one of them retries it.
         if self.kind == WorkerKind::Heal && is_sweep && self.set.get() == 0 {
-            workers.quarantine.retry_all().await;
+            workers.retry_quarantine().await;
         }
         self.done += pass.done;
         let state = if pass.left > 0 { WorkerState::Throttled } else { WorkerState::Idle };

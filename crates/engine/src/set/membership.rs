@@ -46,6 +46,22 @@ pub enum Holdings {
     Lost,
 }
 
+impl Holdings {
+    /// The membership after `slot` has gone to `fresh`.
+    fn replace(
+        self,
+        known: &SetLayout,
+        slot: usize,
+        fresh: DriveId,
+    ) -> Result<SetLayout, StoreError> {
+        let next = match self {
+            Self::Lost => known.with_lost_replaced(slot, fresh),
+            Self::Served | Self::Unread => known.with_replaced(slot, fresh),
+        };
+        next.map_err(|error| StoreError::InvalidArgument { message: error.to_string() })
+    }
+}
+
 /// Who is in the sets, and how that changes.
 pub struct Membership {
     pub(crate) sets: Arc<Sets>,
@@ -53,8 +69,8 @@ pub struct Membership {
 
 /// How a drive stands in its set, by its own word.
 pub(crate) struct Stands {
-    pub(crate) set: Set,
     pub(crate) slot: usize,
+    pub(crate) epoch: SetEpoch,
     pub(crate) standing: Standing,
     /// Ranges of registers that rot hid and that are not filled.
     pub(crate) unfilled: u32,
@@ -265,15 +281,17 @@ impl Membership {
 
     /// Gives the slot of `gone` to a new drive, `fresh`, which is to be formatted as joining and taken in
     /// by [`Self::take_in`] then. Repeating it for a slot whose drive never began is harmless.
+    /// A drive that is [`Holdings::Lost`] need not wait for the rebuild of others (INV-MEMBER-7).
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::InvalidArgument`] when another drive of the set is being rebuilt.
     #[dyn_async]
-    pub async fn replace_drive(
+    pub async fn replace_holding(
         &self,
         set: SetIndex,
         gone: DriveId,
         fresh: DriveId,
+        holdings: Holdings,
     ) -> Result<SetLayout, StoreError> {
         let change = |known: &SetLayout| {
             if known.slot_of(fresh).is_some() {
@@ -282,10 +300,7 @@ impl Membership {
             let slot = known.slot_of(gone).ok_or_else(|| StoreError::InvalidArgument {
                 message: format!("drive {gone} is no longer a member of set {set}"),
             })?;
-            let wrong = |e: holdfast_placement::PlacementError| StoreError::InvalidArgument {
-                message: e.to_string(),
-            };
-            known.with_replaced(slot, fresh).map_err(wrong)
+            holdings.replace(known, slot, fresh)
         };
         let (membership, _) = MembersOf(self.sets.at(set)?).change(&change).await?;
         assert!(membership.slot_of(fresh).is_some(), "the new drive has the slot");
@@ -293,8 +308,19 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Whether [`Self::replace_drive`] can be done now, so that nothing is given up for it in vain. A drive that holds what
-    /// others may lack is given up only when all others of its set are there and whole.
+    #[cfg(test)]
+    pub(crate) async fn replace_drive(
+        &self,
+        set: SetIndex,
+        gone: DriveId,
+        fresh: DriveId,
+    ) -> Result<SetLayout, StoreError> {
+        self.replace_holding(set, gone, fresh, Holdings::Served).await
+    }
+
+    /// Whether [`Self::replace_holding`] can be done now, so that nothing is given up for it in
+    /// vain. A drive that holds what others may lack is given up only when all others of its set
+    /// are there and whole.
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] when the drive is the set's only one, or another is being rebuilt;
@@ -324,7 +350,11 @@ impl Membership {
                 "drive {gone} is the only drive of set {set}, so no other copy of its data exists"
             )));
         }
-        let next = known.with_replaced(slot, gone).map_err(|error| wrong(error.to_string()))?;
+        let next = holdings.replace(&known, slot, gone)?;
+        if let Err(waits) = Holdings::Served.replace(&known, slot, gone) {
+            // The drive may yet come back with shards that the others need.
+            self.check_restorable(set).await.map_err(|_| waits)?;
+        }
         let mut missing = Vec::new();
         for (other, answer) in answers.iter().filter(|(other, _)| *other != slot) {
             let why = match answer {
@@ -537,17 +567,17 @@ impl Membership {
         }
     }
 
-    /// How each drive of `node` stands in `set`, by its own word; nothing of those that are silent.
-    pub(crate) async fn standings(set: &Set, node: NodeIndex) -> Vec<Stands> {
+    /// The standings of those drives of `slots` that reply.
+    pub(crate) async fn standings(set: &Set, slots: Vec<usize>) -> Vec<Stands> {
         let mut all = Vec::new();
-        for slot in set.drives.members.now().of_node(node) {
+        for slot in slots {
             let ask = DriveRequest::Member(MemberRequest::Membership);
             let answers = set.drives.ask_slots(vec![(slot, ask)]).await;
             let Some((_, Ok(DriveReply::Member(gathered)))) = answers.into_iter().next() else {
                 continue;
             };
-            if let MemberReply::Membership { standing, unfilled, .. } = gathered {
-                all.push(Stands { set: set.clone(), slot, standing, unfilled });
+            if let MemberReply::Membership { epoch, standing, unfilled, .. } = gathered {
+                all.push(Stands { slot, epoch, standing, unfilled });
             }
         }
         all

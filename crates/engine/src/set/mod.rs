@@ -17,6 +17,7 @@
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
+//! | `task_documents` | the documents through which nodes share a move or a rebuild |
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `space` | the free space that background work may use |
 //! | `membership` | how the drives of a set change |
@@ -43,6 +44,7 @@ pub(crate) mod settler;
 pub(crate) mod space;
 mod spare_shards;
 pub(crate) mod staged;
+pub(crate) mod task_documents;
 mod thin;
 pub(crate) mod transfer;
 mod update;

@@ -1,7 +1,7 @@
 //! A set's membership as a document of its own: the value of a register in that set, and what each of
 //! its drives keeps of it (docs/internals/format/layout.md).
 
-use holdfast_types::{DriveId, Keyspace, RegisterKey, SetEpoch, SetIndex};
+use holdfast_types::{DriveId, Keyspace, Quorum, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -108,6 +108,19 @@ impl SetLayout {
             slot.drive = drive;
             slot.rebuilding = true;
         }))
+    }
+
+    /// As [`Self::with_replaced`], for a drive that is already lost. It need not wait for other
+    /// rebuilds as long as a write quorum of drives still counts (INV-MEMBER-7).
+    ///
+    /// # Errors
+    /// As [`Self::with_replaced`], when fewer drives would count.
+    pub fn with_lost_replaced(&self, slot: usize, drive: DriveId) -> Result<Self, PlacementError> {
+        let next = self.with_given_up(&[(slot, drive)]);
+        if next.counting() >= usize::from(Quorum::of(self.drives.len() as u8).write()) {
+            return Ok(next);
+        }
+        self.with_replaced(slot, drive)
     }
 
     /// The membership after all drives of `gone` (slot, and who has it from now on) were given up.

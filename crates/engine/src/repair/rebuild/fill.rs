@@ -9,40 +9,40 @@
 //! 5 filled  the drive counts there, too
 //! ```
 
+use std::sync::Arc;
+
 use holdfast_drive_api::{DriveReply, Filled, Gap, Issue, MemberReply, MemberRequest, RotRange};
 use holdfast_types::SetEpoch;
 
 use crate::{error::StoreError, set::membership::MembersOf};
 
-use super::{Rebuild, RebuildPass};
+use super::{Rebuild, plan::RebuildPass};
 
 impl Rebuild {
     /// All steps; the number of ranges that are still to be filled.
-    pub(super) async fn fill(&self) -> Result<usize, String> {
+    pub(super) async fn fill(self: &Arc<Self>) -> Result<usize, String> {
         let in_words = |error: StoreError| error.to_string();
         if self.set.drives.n() == 1 {
             return Err("a set with one drive has no other drive to restore from".to_owned());
         }
         let open = self.open().await.map_err(in_words)?;
         let gap = |range: &RotRange| Gap { first: range.start.clone(), end: range.behind() };
-        let filling = Self {
-            over: open.iter().map(gap).collect(),
-            ..Self::new(self.all.clone(), &self.set, self.slot, self.drive)
-        };
-        filling.pass(RebuildPass::All).await.map_err(in_words)?;
-        let epoch = filling.prove().await?;
+        let gaps: Vec<Gap> = open.iter().map(gap).collect();
+        self.note(|view| view.error.clear());
+        self.progress.lock().begin_pass(RebuildPass::All);
+        self.scan(RebuildPass::All, gaps.clone()).await.map_err(in_words)?;
+        let (epoch, failures) = self.prove(gaps, &mut None).await.map_err(in_words)?;
+        failures.check()?;
         let count = open.len();
         let filled = MemberRequest::Filled(Filled { epoch, ranges: open });
-        filling.ask(filled).await.map_err(in_words)?;
-        let left = filling.ranges().await.map_err(in_words)?;
+        self.ask(self.slots[0], filled).await.map_err(in_words)?;
+        let left = self.ranges().await.map_err(in_words)?;
         let left = left.iter().filter(|range| range.is_unfilled()).count();
-        tracing::info!(drive = %filling.drive, ranges = count, left, "corrupt key ranges are \
-             restored");
-        filling.note(|view| {
-            if left == 0 {
-                "done".clone_into(&mut view.phase);
-            }
-        });
+        let drive = self.drives[0];
+        tracing::info!(%drive, ranges = count, left, "corrupt key ranges are restored");
+        if left == 0 {
+            self.all.finish_view(drive);
+        }
         Ok(left)
     }
 
@@ -61,15 +61,15 @@ impl Rebuild {
     /// An epoch newer than `older`, adopted by min(W, n - 1) others before the drive opens anything: a writer that
     /// holds an acceptance that the drive forgot does not complete a quorum with it any more.
     async fn order(&self, older: SetEpoch) -> Result<(), StoreError> {
-        let membership = MembersOf(&self.set).renew(older, self.slot).await?;
+        let membership = MembersOf(&self.set).renew(older, self.slots[0]).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());
         let issue = Issue { set: self.set.index(), epoch, membership: bytes };
-        self.ask(MemberRequest::Fill(issue)).await.map(drop)
+        self.ask(self.slots[0], MemberRequest::Fill(issue)).await.map(drop)
     }
 
     /// The drive's ranges of registers.
     async fn ranges(&self) -> Result<Vec<RotRange>, StoreError> {
-        match self.ask(MemberRequest::Ranges).await? {
+        match self.ask(self.slots[0], MemberRequest::Ranges).await? {
             DriveReply::Member(MemberReply::Ranges(mut ranges)) => {
                 ranges.retain(RotRange::is_of_registers);
                 Ok(ranges)

@@ -4,15 +4,23 @@ use std::sync::Arc;
 
 use holdfast_types::{DriveId, SetIndex, view::RebuildView};
 
-use super::{Lack, Rebuild, Rebuilds};
+use super::{Rebuild, RebuildState, Rebuilds, rebuilding_slots};
 
 impl Rebuilds {
+    /// Rebuilds `drive` together with the other new drives of its node, unless that was done.
     pub(crate) async fn rebuild_drive(
         self: &Arc<Self>,
         set: SetIndex,
         drive: DriveId,
     ) -> Result<RebuildView, String> {
-        self.bring(set, drive, Lack::All).await
+        let set = self.membership.sets.at(set).map_err(|error| error.to_string())?;
+        let slot = set.membership().slot_of(drive).ok_or("the drive is no member of the set")?;
+        let slots = rebuilding_slots(set, set.drives.slot(slot).node).await;
+        if slots.contains(&slot) {
+            let state = &mut RebuildState::default();
+            Box::pin(Rebuild::of_drives(self.clone(), set, slots, state).rebuild(state)).await?;
+        }
+        Ok(self.views.lock().get(&drive).ok_or("the drive is not being rebuilt")?.clone())
     }
 
     pub(crate) async fn fill_drive(
@@ -20,19 +28,10 @@ impl Rebuilds {
         set: SetIndex,
         drive: DriveId,
     ) -> Result<RebuildView, String> {
-        self.bring(set, drive, Lack::Ranges).await
-    }
-
-    async fn bring(
-        self: &Arc<Self>,
-        set: SetIndex,
-        drive: DriveId,
-        lack: Lack,
-    ) -> Result<RebuildView, String> {
         let set = self.membership.sets.at(set).map_err(|error| error.to_string())?;
         let slot = set.membership().slot_of(drive).ok_or("the drive is no member of the set")?;
         self.begin(set, slot);
-        Rebuild::new(self.clone(), set, slot, drive).attempt(lack).await?;
-        Ok(self.running.lock()[&drive].clone())
+        Rebuild::new(self.clone(), set, vec![slot], Arc::default()).shown().fill().await?;
+        Ok(self.views.lock()[&drive].clone())
     }
 }

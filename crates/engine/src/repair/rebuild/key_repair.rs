@@ -1,5 +1,5 @@
-//! Key repair: one register brought to a drive that is being rebuilt: what was chosen, with its shard, and the shards
-//! of its parts.
+//! Restores one register to all new drives that lack it: the chosen entry, its shards, and the
+//! shards of its parts.
 
 use holdfast_drive_api::{DriveReply, DriveRequest, Settle};
 use holdfast_register::{Candidate, Held, HolderMask, Judgement, Verdict};
@@ -15,11 +15,21 @@ use crate::{
     multipart::{UploadAt, UploadParts, record::UploadPhase},
     repair::{
         census::Census, compare::Compared, comparison_record::ComparisonRecord,
-        copies::EntryCopies, healer::EntryRepair, part_repair::PartRepair,
+        copies::EntryCopies, healer::EntryRepair,
     },
 };
 
-use super::{Rebuild, Repaired};
+use super::Rebuild;
+
+/// The result for one register.
+pub(super) enum Repaired {
+    /// It is complete on the new drives. Each got this many bytes.
+    Whole(u64),
+    /// Every drive has replied, and together they cannot restore it.
+    Lost(Census, StoreError),
+    /// It or its bucket has been deleted.
+    Void,
+}
 
 /// What becomes of a part of which something is open.
 enum PartFate {
@@ -32,7 +42,7 @@ enum PartFate {
 }
 
 impl Rebuild {
-    /// Brings one register to the drive, under the stamp its bucket has now.
+    /// Brings one register to the drives, under the stamp its bucket has now.
     pub(super) async fn repair(&self, compared: &Compared) -> Result<Repaired, StoreError> {
         let mut rounds = 0;
         loop {
@@ -105,6 +115,7 @@ impl Rebuild {
         scope: BucketStamp,
         compared: &Compared,
     ) -> Result<Repaired, StoreError> {
+        self.all.throttle.wait_for(0).await;
         let drives = &self.set.drives;
         let route = drives.route(&compared.key)?;
         let version = Some(compared.version);
@@ -117,12 +128,13 @@ impl Rebuild {
         let candidate = found.candidate;
         let mut bytes = candidate.entry.geometry.shard_len();
         bytes += candidate.entry.parts.iter().map(|part| part.geometry.shard_len()).sum::<u64>();
-        self.all.throttle.wait_for(bytes).await;
-        let shard = route.shard_of(self.slot);
+        let mut slots = self.slots.clone();
+        slots.retain(|slot| compared.is_lacking(*slot));
+        let shards: Vec<u8> = slots.iter().map(|slot| route.shard_of(*slot)).collect();
         let whole = compared.whole(candidate.entry.operation).into_iter();
         let holders =
             whole.fold(HolderMask::default(), |mask, slot| mask.with(route.shard_of(slot)));
-        let holders = holders.with(shard);
+        let holders = shards.iter().copied().fold(holders, HolderMask::with);
         let register = RegisterAt {
             drives: drives.clone(),
             route: route.clone(),
@@ -134,24 +146,29 @@ impl Rebuild {
             drives.missed_entries.note(&route.key, candidate.version);
             return Ok(Repaired::Void);
         }
-        let entry = EntryRepair { set: &self.set, register: &register, candidate: &candidate };
-        let brought = entry.bring(holders, &[shard]).await?;
-        if brought.is_some() && !self.holds(scope, &route, &candidate).await? {
-            return Err(drives.below_quorum(1, 0, &[(self.slot, self.why_refused().await)]));
+        let throttle = Some(&self.all.throttle);
+        let entry =
+            EntryRepair { set: &self.set, register: &register, candidate: &candidate, throttle };
+        let brought = entry.bring(holders, &shards).await?;
+        let parts = entry.parts(&shards).run(&candidate).await;
+        for slot in slots.iter().copied().filter(|_| brought.is_some()) {
+            if !self.holds(slot, scope, &route, &candidate).await? {
+                return Err(drives.below_quorum(1, 0, &[(slot, self.why_refused(slot).await)]));
+            }
         }
-        let repair = PartRepair { bodies: &self.set.bodies, register: &register, shards: &[shard] };
-        repair.run(&candidate).await?;
-        if brought.is_some() && compared.lacks_settle(self.slot, candidate.entry.operation) {
-            // It holds what was chosen, and missed that it was: until it knows, it may lack what lies below.
-            let settle = Settle {
+        parts?;
+        // A drive that holds the chosen entry but missed its Settle may lack what is below it.
+        slots.retain(|slot| compared.lacks_settle(*slot, candidate.entry.operation));
+        if brought.is_some() && !slots.is_empty() {
+            let settle = DriveRequest::Settle(Settle {
                 scope: drives.scope(scope),
                 key: route.key.clone(),
                 version: candidate.version,
                 operation: candidate.entry.operation,
                 holders,
                 set_size: drives.n(),
-            };
-            drives.ask_slots(vec![(self.slot, DriveRequest::Settle(settle))]).await;
+            });
+            drives.ask_slots(slots.into_iter().map(|slot| (slot, settle.clone())).collect()).await;
         }
         Ok(Repaired::Whole(bytes.max(1)))
     }
@@ -165,8 +182,10 @@ impl Rebuild {
         candidate: &Candidate,
     ) -> Result<bool, StoreError> {
         let quorum = self.set.quorum();
-        let holders =
-            compared.held.iter().filter(|(slot, held)| *slot != self.slot && !held.is_empty());
+        let holders = compared
+            .held
+            .iter()
+            .filter(|(slot, held)| !self.slots.contains(slot) && !held.is_empty());
         let holders = holders.count() as u8;
         if holders >= quorum.read() && holders + quorum.read() >= quorum.n() {
             return Ok(false);
@@ -182,8 +201,10 @@ impl Rebuild {
             // Otherwise this drive could become the witness that gets a live entry erased.
             let time = candidate.entry.ballot.time.0;
             let note = |record: &mut ComparisonRecord| {
-                let newest = record.left_out.entry(self.slot as u8).or_default();
-                *newest = time.max(*newest);
+                for slot in &self.slots {
+                    let newest = record.left_out.entry(*slot as u8).or_default();
+                    *newest = time.max(*newest);
+                }
             };
             Box::pin(ComparisonRecord::update(&self.set, &note)).await?;
         }
@@ -191,8 +212,8 @@ impl Rebuild {
     }
 
     /// Why the drive may not have taken an entry.
-    async fn why_refused(&self) -> String {
-        let facts = vec![(self.slot, DriveRequest::Facts)];
+    async fn why_refused(&self, slot: usize) -> String {
+        let facts = vec![(slot, DriveRequest::Facts)];
         match self.set.drives.ask_slots(facts).await.into_iter().next() {
             Some((_, Ok(DriveReply::Facts(facts)))) if facts.free_bytes == 0 => format!(
                 "its file system is full; files that were moved aside also use space, so remove \
@@ -206,6 +227,7 @@ impl Rebuild {
     /// Whether the drive itself says that it holds the entry whole, or something newer.
     async fn holds(
         &self,
+        slot: usize,
         scope: BucketStamp,
         route: &Route,
         candidate: &Candidate,
@@ -213,7 +235,7 @@ impl Rebuild {
         let drives = &self.set.drives;
         let version = Some(candidate.version);
         let question = Question { scope, route: route.clone(), version, inline: false };
-        let asked = vec![(self.slot, question.request(drives))];
+        let asked = vec![(slot, question.request(drives))];
         for (_, result) in drives.ask_slots(asked).await {
             match result {
                 Ok(DriveReply::View { view, .. }) => {

@@ -1,34 +1,35 @@
-//! Rebuilding a drive that took a slot over (`docs/internals/protocol.md`): indexes are compared,
-//! what it lacks is settled and installed, and when a last comparison shows nothing missing, it
-//! counts.
+//! Rebuilds new drives (`docs/internals/protocol.md`, "Rebuilding"). The new drives of a node are
+//! rebuilt together, and count once a last comparison of the indexes shows nothing missing.
 //!
-//! ```text
-//! urgent  registers with fewer good shards than the loss of this drive alone explains
-//! all     the others
-//! proof   everything once more: counts good shards, repairs what came in between -> Rebuilt, or again
-//! ```
-//!
-//! Resumable without notes: what is there already is not brought again. It uses what the drives and the network can give,
-//! and makes way for clients (`throttle`); an operator may bound its bytes a second.
+//! | module | holds |
+//! |---|---|
+//! | this one | which drives are rebuilt, the order of the passes, and the proof |
+//! | `plan` | the key ranges and their stored positions |
+//! | `sharing` | how all nodes work on those ranges |
+//! | `scan`, `key_repair` | one pass over one range, and the repair of one register |
+//! | `progress` | counters and the time to completion |
+//! | `fill` | the same passes for the corrupt key ranges of a counting drive |
 
 mod fill;
 #[cfg(test)]
 mod in_tests;
 mod key_repair;
+mod plan;
+mod progress;
+mod scan;
+mod sharing;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
-use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult, Gap, MemberRequest, Standing};
+use holdfast_drive_api::{DriveReply, DriveRequest, Gap, MemberRequest, Standing};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex,
-    view::{RebuildView, ShortView},
+    ClusterLevel, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, view::RebuildView,
 };
 use parking_lot::Mutex;
 
@@ -41,26 +42,30 @@ use crate::{
         actor::repairs::{NextPass, RepairJob},
         membership::{Membership, Stands},
     },
-    task,
+    task::{self, TaskGroup},
 };
 
-use super::{
-    census::Census,
-    compare::{Compared, Comparison},
-    quarantine::{Quarantine, QuarantinedVersion},
-    stamps::Stamps,
-    throttle::Throttle,
+use self::{
+    plan::{RangeTally, RebuildPass, RebuildPlan},
+    progress::RebuildProgress,
+    scan::{RangeScan, ScanFailures},
+    sharing::{PlanOwner, RangeWorker},
 };
 
-/// Versions that a proof lists as short; the others it counts.
-const SHORT_MAX: usize = 100;
+use super::{quarantine::Quarantine, stamps::Stamps, throttle::Throttle};
 
-/// The first wait before a rebuild that could not be completed is tried again. Ranges of rot often wait for other drives to
-/// come back or to be filled first, and each try reads and compares them anew: for them it doubles with each try.
+/// The wait before a rebuild that could not be completed is retried. It doubles for corrupt key
+/// ranges, which often wait for other drives to come back.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// The longest wait for ranges of rot.
-const FILL_AGAIN_MAX: Duration = Duration::from_secs(60);
+/// The longest wait before a retry.
+const AGAIN_MAX: Duration = Duration::from_secs(60);
+
+/// A rebuild waits this many passes for the node's other drives, which may be about to join.
+const JOIN_PASSES_MAX: u32 = 5;
+
+/// A node scans one range for this many registers that it may restore at once: one for each core.
+const REGISTERS_PER_SCAN: usize = 8;
 
 /// The rebuilds of a node's drives, and how fast they may go.
 pub struct Rebuilds {
@@ -68,123 +73,116 @@ pub struct Rebuilds {
     uploads: Arc<Uploads>,
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
-    running: Mutex<BTreeMap<DriveId, RebuildView>>,
+    views: Mutex<BTreeMap<DriveId, RebuildView>>,
+    /// The sets in which this node is rebuilding drives of its own.
+    owned_sets: Mutex<BTreeSet<SetIndex>>,
 }
 
-/// What a drive lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Lack {
-    /// Everything: it took a slot over.
-    All,
-    /// What its ranges of rot hide.
-    Ranges,
-}
-
-/// Which registers a pass works on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum RebuildPass {
-    Urgent,
-    All,
-    Proof,
-}
-
-/// What a pass came to.
-#[derive(Default)]
-struct RebuildTally {
-    left: u64,
-    error: String,
-}
-
-/// What came of one register.
-enum Repaired {
-    /// It is whole on the drive; as many bytes were brought.
-    Whole(u64),
-    /// Every drive has answered, and together they cannot restore it: nobody can, now or later.
-    Lost(Census, StoreError),
-    /// It or its bucket has been deleted.
-    Void,
-}
-
-/// One rebuild.
+/// Work for some drives of one set.
 struct Rebuild {
     all: Arc<Rebuilds>,
     set: Set,
-    slot: usize,
-    drive: DriveId,
+    slots: Vec<usize>,
+    /// The drives that were in those slots at the start.
+    drives: Vec<DriveId>,
     stamps: Stamps,
-    /// The registers that are brought: all, or the ranges that are filled.
-    over: Vec<Gap>,
+    progress: Arc<Mutex<RebuildProgress>>,
+    /// Whether the drives' views show this progress. Work on one shared range is only a part of it.
+    is_shown: bool,
+}
+
+/// What a rebuild has finished, so that a retry does not repeat it.
+#[derive(Default)]
+struct RebuildState {
+    drives: Vec<DriveId>,
+    progress: Arc<Mutex<RebuildProgress>>,
+    plan: Option<RebuildPlan>,
+    /// Whether only the proof is left.
+    is_restored: bool,
+    /// The epoch of the proof, and the only registers for which it does not hold yet.
+    unproven: Option<(SetEpoch, Vec<Bytes>)>,
 }
 
 impl Rebuilds {
     pub(crate) fn new(
-        membership: Arc<Membership>,
-        uploads: Arc<Uploads>,
-        quarantine: Arc<Quarantine>,
-        throttle: Arc<Throttle>,
+        membership: &Arc<Membership>,
+        uploads: &Arc<Uploads>,
+        quarantine: &Arc<Quarantine>,
+        throttle: &Arc<Throttle>,
     ) -> Self {
-        Self { membership, uploads, quarantine, throttle, running: Mutex::default() }
+        Self {
+            membership: membership.clone(),
+            uploads: uploads.clone(),
+            quarantine: quarantine.clone(),
+            throttle: throttle.clone(),
+            views: Mutex::default(),
+            owned_sets: Mutex::default(),
+        }
     }
 
     /// Has the actor of each set check the drives of `node` regularly, until the engine is gone.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let rebuilds = Arc::downgrade(self);
         self.membership.sets.start_in_every_set(move |set| {
-            let check = RebuildCheck { rebuilds: rebuilds.clone(), node, set: set.index() };
-            set.schedule_repair(Box::new(check));
+            set.schedule_repair(Box::new(RebuildCheck {
+                rebuilds: rebuilds.clone(),
+                node,
+                set: set.index(),
+                waited_passes: 0,
+                assisting: TaskGroup::default(),
+            }));
         });
     }
 
-    /// Starts the rebuild of a drive that needs one, or the filling of its ranges of rot, and completes what a
-    /// crash left undone.
-    async fn look_after(self: &Arc<Self>, stands: &Stands) {
-        let Stands { set, slot, standing, unfilled } = stands;
-        let (slot, member) = (*slot, set.drives.slot(*slot));
-        match standing {
-            Standing::Rebuilding if self.begin(set, slot) => {
-                task::detach(run(Arc::downgrade(self), set.clone(), slot, Lack::All));
+    /// Starts to fill a drive's corrupt key ranges, and completes what a crash left undone.
+    async fn look_after(self: &Arc<Self>, set: &Set, stands: &Stands) {
+        let Stands { slot, standing, unfilled, .. } = *stands;
+        let member = set.drives.slot(slot);
+        if standing != Standing::Counting {
+            return;
+        }
+        if member.rebuilding {
+            // Raising the epoch now would void the proof of the node's other drives.
+            if self.owned_sets.lock().contains(&set.index()) {
+                return;
             }
-            Standing::Counting if member.rebuilding => {
-                if let Err(error) = self.membership.note_rebuilt(set, member.drive).await {
-                    tracing::warn!(drive = %member.drive, %error, "cannot record that a drive is \
-                         rebuilt");
-                }
+            self.finish_view(member.drive);
+            if let Err(error) = self.membership.note_rebuilt(set, member.drive).await {
+                tracing::warn!(drive = %member.drive, %error, "cannot record that a drive is \
+                     rebuilt");
             }
-            // A set of one has nobody to fill it from.
-            Standing::Counting if *unfilled > 0 && set.drives.n() > 1 && self.begin(set, slot) => {
-                task::detach(run(Arc::downgrade(self), set.clone(), slot, Lack::Ranges));
-            }
-            _ => {}
+        } else if unfilled > 0 && set.drives.n() > 1 && self.begin(set, slot) {
+            task::detach(fill_drive(Arc::downgrade(self), set.clone(), slot));
         }
     }
 
     /// The rebuilds of this node's drives since it was started.
     #[must_use]
     pub fn views(&self) -> Vec<RebuildView> {
-        self.running.lock().values().cloned().collect()
+        self.views.lock().values().cloned().collect()
     }
 
-    /// Holds rebuilding, or lets it go on.
+    /// Pauses or resumes all repair work of this node.
     pub fn pause(&self, paused: bool) {
         self.throttle.pause(paused);
     }
 
-    /// Bounds what rebuilding brings, over all drives of this node; 0: no bound.
+    /// Limits the bytes that this node restores. 0 removes the limit.
     pub fn limit(&self, bytes_per_second: u64) {
         self.throttle.limit(bytes_per_second);
     }
 
-    /// Whether rebuilding is held, and its bound in bytes a second.
+    /// Whether repair work is paused, and its limit in bytes per second.
     #[must_use]
     pub fn bounds(&self) -> (bool, u64) {
         self.throttle.bounds()
     }
 
-    /// True when no rebuild of the slot's drive is under way.
+    /// Gives the slot's drive a new view. Returns false if it has an unfinished one.
     fn begin(&self, set: &Set, slot: usize) -> bool {
         let member = set.drives.slot(slot);
-        let mut running = self.running.lock();
-        if running.get(&member.drive).is_some_and(|view| view.phase != "done") {
+        let mut views = self.views.lock();
+        if views.get(&member.drive).is_some_and(|view| view.phase != "done") {
             return false;
         }
         let view = RebuildView {
@@ -195,16 +193,36 @@ impl Rebuilds {
             phase: "starting".to_owned(),
             ..RebuildView::default()
         };
-        running.insert(member.drive, view);
+        views.insert(member.drive, view);
         true
+    }
+
+    fn finish_view(&self, drive: DriveId) {
+        let mut views = self.views.lock();
+        let Some(view) = views.get_mut(&drive) else { return };
+        "done".clone_into(&mut view.phase);
+        view.seconds_left = Some(0);
+        view.error.clear();
+    }
+
+    /// Removes the unfinished views of drives that were replaced or whose pool is retired.
+    fn forget_gone(&self, set: &Set) {
+        let members = set.drives.members.now();
+        self.views.lock().retain(|drive, view| {
+            view.set != u32::from(set.index().0)
+                || view.phase == "done"
+                || (set.drives.is_active() && members.set.slot_of(*drive).is_some())
+        });
     }
 }
 
-/// Finds the drives of one node and set that need a rebuild, and starts it.
+/// Starts the rebuild of one node's drives in one set, or helps with that of another node.
 struct RebuildCheck {
     rebuilds: Weak<Rebuilds>,
     node: NodeIndex,
     set: SetIndex,
+    waited_passes: u32,
+    assisting: TaskGroup<()>,
 }
 
 #[dyn_async]
@@ -212,292 +230,306 @@ impl RepairJob for RebuildCheck {
     async fn pass(&mut self, _: bool) -> NextPass {
         let Some(rebuilds) = self.rebuilds.upgrade() else { return NextPass::Never };
         let set = &rebuilds.membership.sets.every()[self.set.get()];
+        rebuilds.throttle.has_local_clients();
+        rebuilds.forget_gone(set);
         if !set.drives.is_active() {
             return NextPass::Usual;
         }
-        for stands in Membership::standings(set, self.node).await {
-            rebuilds.look_after(&stands).await;
+        let slots = set.drives.members.now().of_node(self.node);
+        let standings = Membership::standings(set, slots.clone()).await;
+        // An idle node would otherwise learn of a new drive only much later.
+        if let Some(epoch) = standings.iter().map(|stands| stands.epoch).max() {
+            set.drives.refresh(epoch).await;
+        }
+        for stands in &standings {
+            rebuilds.look_after(set, stands).await;
+        }
+        let count = |wanted| standings.iter().filter(|it| it.standing == wanted).count();
+        let rebuilding = count(Standing::Rebuilding);
+        self.assisting.try_next();
+        if rebuilding == 0 {
+            self.waited_passes = 0;
+            if slots.iter().any(|slot| !set.drives.slot(*slot).rebuilding) {
+                self.assist(&rebuilds, set);
+            }
+            return NextPass::Usual;
+        }
+        self.assisting = TaskGroup::default();
+        self.waited_passes = self.waited_passes.saturating_add(1);
+        let has_all = rebuilding + count(Standing::Counting) == slots.len();
+        if (has_all || self.waited_passes > JOIN_PASSES_MAX)
+            && rebuilds.owned_sets.lock().insert(self.set)
+        {
+            task::detach(rebuild_drives(self.rebuilds.clone(), set.clone(), self.node));
         }
         NextPass::Usual
     }
 }
 
-/// Works until the drive has what it lacks, is replaced, or its pool is retired.
-async fn run(rebuilds: Weak<Rebuilds>, set: Set, slot: usize, lack: Lack) {
-    let drive = set.drives.slot(slot).drive;
-    match lack {
-        Lack::All => tracing::info!(set = %set.index(), %drive, "rebuilding a drive"),
-        Lack::Ranges => tracing::info!(set = %set.index(), %drive, "restoring corrupt key ranges"),
-    }
-    let mut wait = AGAIN;
-    loop {
-        let Some(rebuilds) = rebuilds.upgrade() else { return };
-        if set.drives.slot(slot).drive != drive || !set.drives.is_active() {
-            rebuilds.running.lock().remove(&drive);
+impl RebuildCheck {
+    fn assist(&mut self, rebuilds: &Arc<Rebuilds>, set: &Set) {
+        if !self.assisting.is_empty()
+            || set.drives.members.now().set.rebuilding().next().is_none()
+            || !sharing::can_share(rebuilds, set)
+        {
             return;
         }
-        let rebuild = Rebuild::new(rebuilds, &set, slot, drive);
-        match rebuild.attempt(lack).await {
+        let rebuilds = rebuilds.clone();
+        let set = set.clone();
+        let node = self.node;
+        self.assisting.spawn(async move {
+            if let Err(error) = Box::pin(RangeWorker::assist(rebuilds, &set, node)).await {
+                tracing::debug!(%error, "cannot help with a rebuild now");
+            }
+        });
+    }
+}
+
+/// The slots of those drives of `node` that say that they are being rebuilt.
+async fn rebuilding_slots(set: &Set, node: NodeIndex) -> Vec<usize> {
+    let standings = Membership::standings(set, set.drives.members.now().of_node(node)).await;
+    let rebuilding = standings.iter().filter(|stands| stands.standing == Standing::Rebuilding);
+    rebuilding.map(|stands| stands.slot).collect()
+}
+
+/// Works until the node has no drive in the set that can be rebuilt.
+async fn rebuild_drives(rebuilds: Weak<Rebuilds>, set: Set, node: NodeIndex) {
+    let mut state = RebuildState::default();
+    while let Some(all) = rebuilds.upgrade() {
+        let slots = rebuilding_slots(&set, node).await;
+        if slots.is_empty() || !set.drives.is_active() {
+            all.owned_sets.lock().remove(&set.index());
+            return;
+        }
+        let rebuild = Rebuild::of_drives(all, &set, slots, &mut state);
+        let was_restored = state.is_restored;
+        let begun = task::after(Duration::ZERO);
+        let Err(why) = Box::pin(rebuild.rebuild(&mut state)).await else { continue };
+        tracing::debug!(drives = ?rebuild.drives, why, "rebuild: will retry");
+        rebuild.note(|view| view.error.clone_from(&why));
+        drop(rebuild);
+        // A proof that keeps failing leaves the drives to others for as long as it took.
+        let took = if was_restored { task::since(begun) } else { Duration::ZERO };
+        tokio::time::sleep(took.clamp(AGAIN, AGAIN_MAX)).await;
+    }
+}
+
+/// Works until the drive's corrupt key ranges are filled, it is replaced, or its pool is retired.
+async fn fill_drive(rebuilds: Weak<Rebuilds>, set: Set, slot: usize) {
+    let drive = set.drives.slot(slot).drive;
+    tracing::info!(set = %set.index(), %drive, "restoring corrupt key ranges");
+    let progress = Arc::new(Mutex::default());
+    let mut wait = AGAIN;
+    while let Some(all) = rebuilds.upgrade() {
+        if set.drives.slot(slot).drive != drive || !set.drives.is_active() {
+            return;
+        }
+        let rebuild = Rebuild::new(all, &set, vec![slot], progress.clone()).shown();
+        match Box::pin(rebuild.fill()).await {
             Ok(0) => return,
-            // Rot that was met since.
+            // More corruption was found meanwhile.
             Ok(_) => {}
             Err(why) => {
-                tracing::debug!(%drive, ?lack, why, "rebuild: will retry");
-                rebuild.note(|view| view.error = why);
+                tracing::debug!(%drive, why, "restoring corrupt key ranges: will retry");
+                rebuild.note(|view| view.error.clone_from(&why));
             }
         }
         drop(rebuild);
         tokio::time::sleep(wait).await;
-        if lack == Lack::Ranges {
-            wait = (2 * wait).min(FILL_AGAIN_MAX);
-        }
+        wait = (2 * wait).min(AGAIN_MAX);
     }
 }
 
 impl Rebuild {
-    /// Of all registers.
-    fn new(all: Arc<Rebuilds>, set: &Set, slot: usize, drive: DriveId) -> Self {
-        let over = vec![Gap { first: Bytes::new(), end: None }];
-        Self { all, set: set.for_repair(), slot, drive, stamps: Stamps::default(), over }
+    fn new(
+        all: Arc<Rebuilds>,
+        set: &Set,
+        slots: Vec<usize>,
+        progress: Arc<Mutex<RebuildProgress>>,
+    ) -> Self {
+        let drives = slots.iter().map(|slot| set.drives.slot(*slot).drive).collect();
+        let stamps = Stamps::default();
+        Self { all, set: set.for_repair(), slots, drives, stamps, progress, is_shown: false }
     }
 
-    fn note(&self, change: impl FnOnce(&mut RebuildView)) {
+    fn shown(self) -> Arc<Self> {
+        Arc::new(Self { is_shown: true, ..self })
+    }
+
+    /// The rebuild of a node's own drives. It continues `state` if that is of the same drives.
+    fn of_drives(
+        all: Arc<Rebuilds>,
+        set: &Set,
+        slots: Vec<usize>,
+        state: &mut RebuildState,
+    ) -> Arc<Self> {
+        let rebuild = Self::new(all, set, slots, Arc::default());
+        if state.drives != rebuild.drives {
+            *state = RebuildState { drives: rebuild.drives.clone(), ..RebuildState::default() };
+        }
+        for (slot, drive) in rebuild.slots.iter().zip(&rebuild.drives) {
+            if rebuild.all.begin(set, *slot) {
+                tracing::info!(set = %set.index(), %drive, "rebuilding a drive");
+            }
+        }
+        Self { progress: state.progress.clone(), ..rebuild }.shown()
+    }
+
+    fn note(&self, change: impl Fn(&mut RebuildView)) {
+        let mut views = self.all.views.lock();
+        let own = views.iter_mut().filter(|it| self.drives.contains(it.0) && it.1.phase != "done");
+        own.for_each(|it| change(it.1));
+    }
+
+    fn publish(&self) {
+        if self.is_shown {
+            let now = self.set.drives.clock.monotonic_micros();
+            let progress = self.progress.lock();
+            self.note(|view| progress.show(view, now));
+        }
+    }
+
+    /// Fails if the drives that the node has to rebuild are no longer those of this rebuild.
+    async fn check_drives(&self) -> Result<(), StoreError> {
+        let slots = rebuilding_slots(&self.set, self.set.drives.slot(self.slots[0]).node).await;
+        let drives = slots.into_iter().map(|slot| self.set.drives.slot(slot).drive);
+        if self.set.drives.is_active() && drives.eq(self.drives.iter().copied()) {
+            return Ok(());
+        }
+        Err(StoreError::SetChanged { current: self.set.drives.members.epoch() })
+    }
+
+    /// All passes that `state` does not show as finished. The drives count afterwards.
+    async fn rebuild(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), String> {
+        let in_words = |error: StoreError| error.to_string();
+        if !state.is_restored {
+            self.note(|view| view.error.clear());
+            self.restore(state).await.map_err(in_words)?;
+            state.is_restored = true;
+        }
+        let ranges = state.plan.iter().flat_map(RebuildPlan::ranges).collect();
+        let (epoch, failures) = self.prove(ranges, &mut state.unproven).await.map_err(in_words)?;
+        // A drive that refuses entries does not keep the others from counting.
+        self.conclude(epoch, &failures.slots).await.map_err(in_words)?;
+        failures.check()
+    }
+
+    /// The passes before the proof, by all nodes if possible.
+    async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
+        let owner = PlanOwner(self);
+        let plan = owner.find_plan().await?;
+        state.plan = Some(plan.clone());
+        if owner.share(plan.clone()).await? {
+            return Ok(());
+        }
         let now = self.set.drives.clock.monotonic_micros();
-        if let Some(view) = self.all.running.lock().get_mut(&self.drive) {
-            change(view);
-            view.progressed(now);
+        {
+            let mut progress = self.progress.lock();
+            let tally = RangeTally { work: 0, ..progress.tally };
+            progress.start(&plan, tally, now);
         }
-    }
-
-    /// Brings what the drive lacks; the number of ranges that are still to be filled.
-    async fn attempt(&self, lack: Lack) -> Result<usize, String> {
-        match lack {
-            Lack::All => self.rebuild().await.map(|()| 0),
-            Lack::Ranges => self.fill().await,
-        }
-    }
-
-    /// All passes; the drive counts when they have shown that nothing is missing.
-    async fn rebuild(&self) -> Result<(), String> {
         for pass in [RebuildPass::Urgent, RebuildPass::All] {
-            self.pass(pass).await.map_err(|error| error.to_string())?;
+            self.progress.lock().begin_pass(pass);
+            self.scan(pass, plan.ranges()).await?;
         }
-        let epoch = self.prove().await?;
-        self.conclude(epoch).await.map_err(|error| error.to_string())
+        Ok(())
     }
 
-    /// Everything once more; the epoch under which nothing is missing.
-    async fn prove(&self) -> Result<SetEpoch, String> {
+    /// Compares `ranges` once more, and returns the epoch under which only the failures are missing
+    /// (INV-MEMBER-2). While the epoch lasts, a retry needs only the `unproven` registers.
+    async fn prove(
+        self: &Arc<Self>,
+        mut ranges: Vec<Gap>,
+        unproven: &mut Option<(SetEpoch, Vec<Bytes>)>,
+    ) -> Result<(SetEpoch, ScanFailures), StoreError> {
         let epoch = self.set.drives.members.epoch();
-        let proof = self.pass(RebuildPass::Proof).await.map_err(|error| error.to_string())?;
-        if proof.left > 0 {
-            return Err(format!("{} versions are not restored yet: {}", proof.left, proof.error));
+        if let Some((_, registers)) = unproven.take().filter(|(begun, _)| *begun == epoch) {
+            let only = |first: Bytes| Gap { end: Some([&first[..], &[0]].concat().into()), first };
+            ranges = registers.into_iter().map(only).collect();
+        } else {
+            self.progress.lock().begin_pass(RebuildPass::Proof);
         }
-        Ok(epoch)
+        let failures = self.scan(RebuildPass::Proof, ranges).await?;
+        let ScanFailures { count, registers, .. } = &failures;
+        *unproven = (*count > 0 && *count == registers.len()).then(|| (epoch, registers.clone()));
+        Ok((epoch, failures))
     }
 
-    /// The proof is there: the drive counts, then the register says so.
-    async fn conclude(&self, epoch: SetEpoch) -> Result<(), StoreError> {
-        self.ask(MemberRequest::Rebuilt(epoch)).await?;
-        self.note(|view| "done".clone_into(&mut view.phase));
-        if let Some(view) = self.all.running.lock().get(&self.drive) {
-            tracing::info!(
-                set = view.set,
-                drive = view.drive,
-                versions = view.versions,
-                whole = view.whole,
-                short = view.short_count,
-                bytes = view.bytes,
-                seconds = view.seconds,
-                "a drive is rebuilt"
-            );
+    /// One pass of this node alone over `ranges`, several at once. A failed range stops no other.
+    async fn scan(
+        self: &Arc<Self>,
+        pass: RebuildPass,
+        ranges: Vec<Gap>,
+    ) -> Result<ScanFailures, StoreError> {
+        let at_once = self.set.drives.knobs.rebuilt_at_once.div_ceil(REGISTERS_PER_SCAN);
+        let mut scans = ranges.into_iter().map(|range| RangeScan::new(self.clone(), pass, range));
+        let mut running = TaskGroup::default();
+        scans.by_ref().take(at_once).for_each(|scan| running.spawn(scan.run()));
+        let mut failures = ScanFailures::default();
+        let mut outcome = Ok(());
+        self.publish();
+        while let Some(scanned) = running.next().await {
+            let (failed, shown) = scanned.unwrap_or_else(|error| (Default::default(), Err(error)));
+            failures.add(failed);
+            outcome = outcome.and(shown);
+            scans.by_ref().take(1).for_each(|scan| running.spawn(scan.run()));
         }
-        self.all.membership.note_rebuilt(&self.set, self.drive).await
+        self.publish();
+        outcome.map(|()| failures)
     }
 
-    /// Asks the drive itself.
-    async fn ask(&self, request: MemberRequest) -> Result<DriveReply, StoreError> {
+    /// All drives count before the register says so, because that raises the epoch of the proof.
+    async fn conclude(
+        &self,
+        epoch: SetEpoch,
+        unproven: &BTreeSet<usize>,
+    ) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
+        let mut counting = Vec::new();
+        for (slot, drive) in
+            self.slots.iter().zip(&self.drives).filter(|it| !unproven.contains(it.0))
+        {
+            let asked = self.ask(*slot, MemberRequest::Rebuilt(epoch)).await;
+            outcome = outcome.and(asked.map(|_| counting.push(*drive)));
+        }
+        for drive in &counting {
+            self.all.finish_view(*drive);
+            if let Some(view) = self.all.views.lock().get(drive) {
+                tracing::info!(
+                    set = view.set,
+                    drive = view.drive,
+                    versions = view.versions,
+                    whole = view.whole,
+                    short = view.short_count,
+                    bytes = view.bytes,
+                    seconds = view.seconds,
+                    "a drive is rebuilt"
+                );
+            }
+        }
+        for drive in counting {
+            self.all.membership.note_rebuilt(&self.set, drive).await?;
+        }
+        if unproven.is_empty()
+            && self.all.membership.sets.level() >= ClusterLevel::INTEGRITY
+            && let Err(error) = RebuildPlan::remove_finished(&self.set).await
+        {
+            tracing::debug!(%error, "the next rebuild replaces the documents of this one");
+        }
+        outcome
+    }
+
+    /// Sends a request to one of the drives themselves.
+    async fn ask(&self, slot: usize, request: MemberRequest) -> Result<DriveReply, StoreError> {
         let drives = &self.set.drives;
-        let asked = vec![(self.slot, DriveRequest::Member(request))];
-        let silent = || drives.below_quorum(1, 0, &[(self.slot, "no response".to_owned())]);
+        let asked = vec![(slot, DriveRequest::Member(request))];
+        let silent = || drives.below_quorum(1, 0, &[(slot, "no response".to_owned())]);
         let (slot, result) = drives.ask_slots(asked).await.into_iter().next().ok_or_else(silent)?;
         if let Some(current) = outdated(&result) {
+            drives.refresh(current).await;
             return Err(StoreError::SetChanged { current });
         }
         result.map_err(|error| drives.below_quorum(1, 0, &[(slot, describe(&error))]))
-    }
-
-    /// One comparison of all indexes, and what it asks for.
-    async fn pass(&self, pass: RebuildPass) -> Result<RebuildTally, StoreError> {
-        let registers = self.registers().await;
-        self.note(|view| {
-            let phase = match pass {
-                RebuildPass::Urgent => "urgent",
-                RebuildPass::All => "all",
-                RebuildPass::Proof => "proof",
-            };
-            phase.clone_into(&mut view.phase);
-            (view.seen, view.registers) = (0, registers);
-            (view.versions, view.whole, view.short_count) = (0, 0, 0);
-            view.short.clear();
-            view.error.clear();
-        });
-        let mut tally = RebuildTally::default();
-        for over in &self.over {
-            self.pass_over(pass, over.clone(), &mut tally).await?;
-        }
-        Ok(tally)
-    }
-
-    async fn pass_over(
-        &self,
-        pass: RebuildPass,
-        over: Gap,
-        tally: &mut RebuildTally,
-    ) -> Result<(), StoreError> {
-        let mut comparison = Comparison::new(&self.set, over);
-        loop {
-            let batch = comparison.next().await;
-            if batch.is_empty() {
-                break;
-            }
-            let seen = batch.len() as u64;
-            let usual = self.usual_margin();
-            let due: Vec<Compared> = match pass {
-                RebuildPass::Urgent => batch
-                    .into_iter()
-                    .filter(|c| c.is_lacking(self.slot) && c.margin() < usual)
-                    .collect(),
-                RebuildPass::All => batch.into_iter().filter(|c| c.is_lacking(self.slot)).collect(),
-                RebuildPass::Proof => batch,
-            };
-            // Those with nothing to bring; the others as they are done.
-            self.note(|view| view.seen += seen - due.len() as u64);
-            let shown = due.into_iter().map(|c| (comparison.is_shown(&c), c)).collect::<Vec<_>>();
-            let work = stream::iter(shown).map(|(is_shown, compared)| async move {
-                let repaired = match compared.is_lacking(self.slot) {
-                    true => {
-                        let _turn = self.all.throttle.turn().await;
-                        self.repair(&compared).await
-                    }
-                    false => Ok(Repaired::Whole(0)),
-                };
-                let repaired = match repaired {
-                    Err(error) if is_shown => self.judge_failed(&compared, error).await,
-                    repaired => repaired,
-                };
-                (compared, repaired)
-            });
-            let mut work = Box::pin(work.buffer_unordered(self.set.drives.knobs.rebuilt_at_once));
-            while let Some((compared, repaired)) = work.next().await {
-                self.tell(pass, &comparison, &compared, repaired, tally);
-                self.note(|view| view.seen += 1);
-            }
-        }
-        comparison.check(self.slot)
-    }
-
-    /// What the loss of this drive alone leaves a version of full width.
-    fn usual_margin(&self) -> i32 {
-        let quorum = self.set.drives.quorum;
-        i32::from(quorum.n()) - 1 - i32::from(quorum.data_shards(0))
-    }
-
-    /// Registers of the fullest drive: about how many there are.
-    async fn registers(&self) -> u64 {
-        let all = (0..usize::from(self.set.drives.n())).map(|slot| (slot, DriveRequest::Facts));
-        let answers = self.set.drives.ask_slots(all.collect()).await;
-        let count = |result: DriveResult| match result {
-            Ok(DriveReply::Facts(facts)) => facts.registers,
-            _ => 0,
-        };
-        answers.into_iter().map(|(_, result)| count(result)).max().unwrap_or(0)
-    }
-
-    /// Counts what came of a register.
-    fn tell(
-        &self,
-        pass: RebuildPass,
-        comparison: &Comparison,
-        compared: &Compared,
-        repaired: Result<Repaired, StoreError>,
-        tally: &mut RebuildTally,
-    ) {
-        match repaired {
-            Ok(Repaired::Void) => {}
-            Ok(Repaired::Whole(bytes)) => {
-                let short = (pass == RebuildPass::Proof).then(|| self.short(comparison, compared));
-                self.note(|view| {
-                    view.bytes += bytes;
-                    view.restored += u64::from(bytes > 0);
-                    match short {
-                        Some(Some(short)) => {
-                            view.versions += 1;
-                            view.short_count += 1;
-                            if view.short.len() < SHORT_MAX {
-                                view.short.push(short);
-                            }
-                        }
-                        Some(None) => {
-                            view.versions += 1;
-                            view.whole += 1;
-                        }
-                        None => {}
-                    }
-                });
-            }
-            Ok(Repaired::Lost(census, error)) => self.tell_lost(pass, compared, &census, &error),
-            Err(error) => {
-                tracing::debug!(key = ?compared.key, %error, "rebuild: key deferred");
-                tally.left += 1;
-                tally.error = format!("{}: {error}", display_name(&compared.key));
-            }
-        }
-    }
-
-    /// A version that nobody can restore does not keep the drive from counting: it is on record instead.
-    fn tell_lost(
-        &self,
-        pass: RebuildPass,
-        compared: &Compared,
-        census: &Census,
-        error: &StoreError,
-    ) {
-        let key = display_name(&compared.key);
-        let why = format!("too few shards are left to restore it: {error}");
-        if let Some(head) = compared.head().filter(|_| pass == RebuildPass::Proof) {
-            let now = self.set.drives.clock.wall_micros();
-            let entry = QuarantinedVersion::new(head.operation, now, census, why.clone());
-            self.all.quarantine.enter(compared.key.clone(), compared.version, entry);
-        }
-        self.note(|view| {
-            view.versions += 1;
-            view.short_count += 1;
-            if pass == RebuildPass::Proof && view.short.len() < SHORT_MAX {
-                view.short.push(ShortView { key, good: u32::from(census.good), why });
-            }
-        });
-    }
-
-    /// What a version still lacks on other drives, and why.
-    fn short(&self, comparison: &Comparison, compared: &Compared) -> Option<ShortView> {
-        let head = compared.head()?;
-        let whole = compared.whole(head.operation);
-        let lacking = (0..usize::from(self.set.drives.n()))
-            .filter(|slot| *slot != self.slot && !whole.contains(slot));
-        let why: Vec<String> = lacking
-            .map(|slot| {
-                let cause =
-                    comparison.silence(slot, compared).unwrap_or("its shard is not there yet");
-                format!("{}: {cause}", self.set.drives.place(slot))
-            })
-            .collect();
-        if why.is_empty() {
-            return None;
-        }
-        let key = display_name(&compared.key);
-        let good = u32::from(self.set.drives.n()) - why.len() as u32;
-        Some(ShortView { key, good, why: why.join("; ") })
     }
 }
 

@@ -1,5 +1,7 @@
 //! The check of one register: all drives are queried, and get what they lack.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
@@ -27,9 +29,9 @@ const ATTEMPTS_MAX: u32 = 4;
 
 /// Why a register is checked.
 #[derive(Clone, Copy)]
-pub(super) enum Trigger<'a> {
-    /// A pass, which obeys the heal rate and pause.
-    Pass(&'a Throttle),
+pub(super) enum Trigger {
+    /// A pass over all registers.
+    Pass,
     /// An operator named the version.
     Command,
     /// A read missed a shard. Shards with repair records are left to the healer.
@@ -75,7 +77,8 @@ pub(super) struct RegisterCheck<'a> {
     pub(super) set: &'a Set,
     pub(super) quarantine: &'a Quarantine,
     pub(super) stamps: &'a Stamps,
-    pub(super) trigger: Trigger<'a>,
+    pub(super) throttle: &'a Arc<Throttle>,
+    pub(super) trigger: Trigger,
 }
 
 impl RegisterCheck<'_> {
@@ -150,18 +153,15 @@ impl RegisterCheck<'_> {
         lacking: HolderMask,
     ) -> Result<String, StoreError> {
         let entry = &copies.head.entry;
-        if let Trigger::Pass(throttle) = self.trigger {
-            let parts = entry.parts.iter().map(|part| part.geometry.shard_len());
-            let bytes = entry.geometry.shard_len() + parts.sum::<u64>();
-            throttle.wait_for(bytes * u64::from(lacking.count())).await;
-        }
+        self.throttle.wait_for(0).await;
+        let throttle = Some(self.throttle);
         let whole = if entry.kind == EntryKind::Tombstone {
             // The purger needs to know of the drives that have purged it already.
             whole.union(copies.blank().intersection(copies.named))
         } else {
             whole
         };
-        let repair = EntryRepair { set: self.set, register, candidate: &copies.head };
+        let repair = EntryRepair { set: self.set, register, candidate: &copies.head, throttle };
         match repair.restore_verified(whole, lacking).await {
             Ok(()) => Ok("a drive did not accept it; see `adminctl drive list`".to_owned()),
             Err(error @ (StoreError::BucketChanged { .. } | StoreError::SetChanged { .. })) => {
@@ -214,7 +214,7 @@ impl RegisterCheck<'_> {
             parts: PartList::EMPTY,
         };
         let candidate = &Candidate::new(*version, tombstone);
-        let repair = EntryRepair { set: self.set, register, candidate };
+        let repair = EntryRepair { set: self.set, register, candidate, throttle: None };
         let is_done =
             repair.reinstall_tombstone(copies.head.holders.union(copies.outdated)).await?;
         if is_done {

@@ -159,7 +159,9 @@ impl Comparisons {
             let stamps = &Stamps::default();
             stamps.learn(live.stamp);
             let quarantine = &self.quarantine;
-            let check = RegisterCheck { set, quarantine, stamps, trigger: Trigger::Command };
+            let throttle = &self.throttle;
+            let check =
+                RegisterCheck { set, quarantine, stamps, throttle, trigger: Trigger::Command };
             check.run(&key, version).await
         };
         Ok(match self.buckets.with_live(bucket, work).await?.map(|checked| checked.outcome) {

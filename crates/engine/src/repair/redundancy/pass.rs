@@ -1,6 +1,6 @@
 //! One pass over the indexes of a set's drives, from its stored position.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
@@ -45,7 +45,7 @@ const ERROR_CHARS_MAX: usize = 500;
 pub(super) struct ComparisonPass<'a> {
     pub(super) set: &'a Set,
     pub(super) quarantine: &'a Quarantine,
-    pub(super) throttle: &'a Throttle,
+    pub(super) throttle: &'a Arc<Throttle>,
     pub(super) progress: Mutex<PassRecord>,
 }
 
@@ -195,7 +195,7 @@ impl ComparisonPass<'_> {
     async fn check_all(&self, registers: Vec<Compared>) -> bool {
         let Self { set, quarantine, throttle, .. } = *self;
         let stamps = &Stamps::default();
-        let check = &RegisterCheck { set, quarantine, stamps, trigger: Trigger::Pass(throttle) };
+        let check = &RegisterCheck { set, quarantine, stamps, throttle, trigger: Trigger::Pass };
         let checks = stream::iter(registers).map(|compared| async move {
             let _turn = throttle.turn().await;
             (check.run(&compared.key, compared.version).await, compared)

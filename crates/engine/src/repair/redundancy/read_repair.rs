@@ -51,7 +51,8 @@ async fn repair(
     version: VersionId,
 ) -> Result<(), StoreError> {
     let quarantine = &comparisons.quarantine;
-    let check = RegisterCheck { set, quarantine, stamps, trigger: Trigger::Read };
+    let throttle = &comparisons.throttle;
+    let check = RegisterCheck { set, quarantine, stamps, throttle, trigger: Trigger::Read };
     let checked = check.run(key, version).await?;
     let Some(checked) = checked.filter(|checked| checked.was_unrecorded) else { return Ok(()) };
     let is_fixed = matches!(checked.outcome, Outcome::Healed | Outcome::Removed);

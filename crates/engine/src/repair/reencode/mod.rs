@@ -7,8 +7,10 @@
 //! | module | holds |
 //! |---|---|
 //! | this one | when a node works on a set, and what it reports |
+//! | `shortcut` | re-encoding a version instead of healing it |
 //! | `version` | replacing the bytes of one version |
 
+mod shortcut;
 mod version;
 
 use std::{
@@ -34,11 +36,13 @@ use crate::{
     set::{
         Set,
         actor::repairs::{NextPass, RepairJob},
+        key_locks::KeyLocks,
         space::SetSpace,
     },
     task,
 };
 
+pub(super) use self::shortcut::ReencodeShortcut;
 use self::version::{NarrowVersion, check_space};
 
 use super::throttle::Throttle;
@@ -67,6 +71,8 @@ pub(crate) struct Reencoder {
     throttle: Arc<Throttle>,
     versions: Semaphore,
     large_bodies: Semaphore,
+    /// Keeps the healer and a round of this node from re-encoding the same version twice.
+    keys: KeyLocks,
     views: Mutex<BTreeMap<SetIndex, ReencodingView>>,
     /// Whether a backup is in progress, and when that must be read again.
     backup: Mutex<Option<(bool, Instant)>>,
@@ -88,6 +94,7 @@ impl Reencoder {
             throttle,
             versions: Semaphore::new(VERSIONS_AT_ONCE),
             large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
+            keys: KeyLocks::default(),
             views: Mutex::default(),
             backup: Mutex::default(),
         }
@@ -168,6 +175,11 @@ impl Reencoder {
         Ok(is_backing_up)
     }
 
+    async fn bucket_names(&self) -> Result<HashMap<BucketId, String>, StoreError> {
+        let records = self.uploads.buckets.records().await?;
+        Ok(records.into_iter().map(|(name, record)| (record.stamp().id, name)).collect())
+    }
+
     /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded.
     pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
         let mut round = ReencodeRound { reencoder: self, set, node, done: 0, failure: None };
@@ -207,8 +219,7 @@ impl ReencodeRound<'_> {
                 continue;
             }
             if names.is_empty() {
-                let records = reencoder.uploads.buckets.records().await?;
-                names.extend(records.into_iter().map(|(name, record)| (record.stamp().id, name)));
+                names = reencoder.bucket_names().await?;
             }
             check_space(set, 0).await?;
             cork::gathered(self.reencode_page(page, &names)).await;
@@ -234,7 +245,6 @@ impl ReencodeRound<'_> {
         let Self { reencoder, set, .. } = *self;
         let work = stream::iter(page).map(|PendingItem { key, version, .. }| async move {
             let Some(bucket) = names.get(&key.bucket) else { return Ok(false) };
-            let _permit = reencoder.versions.acquire().await;
             let narrow = NarrowVersion { reencoder, set, bucket, key: &key, version };
             let outcome = Box::pin(narrow.reencode()).await;
             outcome

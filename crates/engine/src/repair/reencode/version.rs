@@ -3,7 +3,7 @@
 //! The new entry is a revision with the same metadata and order, and without an event note. The
 //! bytes are copied as they are stored, so no encryption key is needed (INV-CRYPT-5).
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use holdfast_drive_api::{DriveRequest, Pin};
 use holdfast_register::{Candidate, HolderMask, Judgement};
@@ -45,6 +45,9 @@ const FREE_PERCENT_MIN: u64 = 2;
 /// A body from this size on needs a permit and a check of the free space of its own.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
+/// The longest wait for other work on the same key. Doing it twice would only waste traffic.
+const KEY_WAIT: Duration = Duration::from_secs(3600);
+
 /// One version that a drive has listed as narrow.
 #[derive(Clone, Copy)]
 pub(super) struct NarrowVersion<'a> {
@@ -58,6 +61,8 @@ pub(super) struct NarrowVersion<'a> {
 impl NarrowVersion<'_> {
     /// Returns false if there was nothing to do, or if another write came in between.
     pub(super) async fn reencode(self) -> Result<bool, StoreError> {
+        let _permit = self.reencoder.versions.acquire().await;
+        let _lock = self.reencoder.keys.take(self.key, KEY_WAIT).await;
         let mut is_changed = false;
         loop {
             let (question, found) = self.as_owner(|stamp| self.look(stamp)).await?;

@@ -1,0 +1,312 @@
+//! Rebuilds and healing by all nodes: how often shards are read, and which nodes read them.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use holdfast_register::Held;
+use holdfast_types::{ClusterLevel, DriveId, NodeIndex, SetIndex, view::RebuildView};
+use tokio::time::sleep;
+
+use super::{
+    multipart::{completion, create, part},
+    *,
+};
+use crate::Holdings;
+
+const SET: SetIndex = SetIndex(0);
+const OBJECTS: u64 = 48;
+const SIZE: usize = 300_000;
+
+/// The data shards in a set of 8 drives.
+const K: u64 = 4;
+
+/// A cluster of 4 x 2, whose last node is the one that fails.
+struct Scene {
+    cluster: Cluster,
+    client: Arc<Engine>,
+    objects: BTreeMap<String, Bytes>,
+}
+
+impl Scene {
+    async fn new(cluster: Cluster) -> Self {
+        let client = cluster.engine(None, 1, quiet());
+        client.store.buckets.create("b", "").await.unwrap();
+        Self { cluster, client, objects: BTreeMap::new() }
+    }
+
+    async fn filled() -> Self {
+        let mut scene = Self::new(Cluster::new(4, 2)).await;
+        scene.fill().await;
+        scene
+    }
+
+    async fn fill(&mut self) {
+        for number in 0..OBJECTS {
+            self.put(&format!("k{number:02}")).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+    }
+
+    async fn put(&mut self, key: &str) {
+        let bytes = pattern(self.objects.len() as u64, SIZE);
+        put_object(&self.client, key, bytes.clone(), None).await.unwrap();
+        self.objects.insert(key.to_owned(), bytes);
+    }
+
+    /// Gives the last node blank drives, and lets them join.
+    async fn lose_node(&self) {
+        let node = self.cluster.nodes.last().unwrap();
+        let drives: Vec<_> = node.drives().into_iter().zip((7..).map(DriveId)).collect();
+        drives.iter().for_each(|(old, fresh)| node.wipe(*old, *fresh));
+        let membership = &self.client.membership;
+        for (old, fresh) in drives {
+            membership.check_replaceable(SET, old, Holdings::Lost).await.unwrap();
+            membership.replace_holding(SET, old, fresh, Holdings::Lost).await.unwrap();
+            membership.take_in(SET, fresh).await.unwrap();
+        }
+    }
+
+    /// An engine that only rebuilds, so that no comparison reads samples.
+    async fn start(&self, node: u16, seed: u64) -> Arc<Engine> {
+        let knobs = Knobs { move_task_bytes: 200_000, ..quiet() };
+        let engine = self.cluster.engine(Some(NodeIndex(node)), seed + u64::from(node), knobs);
+        engine.membership.hear().await;
+        engine.rebuilds.start(NodeIndex(node));
+        engine
+    }
+
+    async fn start_all(&self) -> Vec<Arc<Engine>> {
+        futures::future::join_all((0..4).map(|node| self.start(node, 10))).await
+    }
+
+    /// Engines that only heal.
+    fn healers(&self) -> [Arc<Engine>; 4] {
+        [0, 1, 2, 3].map(|node| {
+            let engine = self.cluster.engine(Some(NodeIndex(node)), 30 + u64::from(node), quiet());
+            engine.workers.start(NodeIndex(node));
+            engine
+        })
+    }
+
+    fn shard_reads(&self) -> u64 {
+        self.cluster.nodes.iter().map(|node| node.streams()).sum()
+    }
+
+    /// The shards on the first drive of the last node.
+    fn new_shards(&self) -> u64 {
+        let node = self.cluster.nodes.last().unwrap();
+        node.with_drive(node.drives()[0], |drive| drive.shard_count()) as u64
+    }
+
+    /// Reads all objects without the first node, so that the shards of the last one are needed.
+    async fn check(&self) {
+        self.client.membership.hear().await;
+        assert!(self.client.sets().first().membership().rebuilding().next().is_none());
+        down(&self.cluster.nodes[0], true);
+        self.cluster.nodes[1].set_down(self.cluster.nodes[1].drives()[0], true);
+        moves::check(&self.client, &self.objects).await;
+    }
+}
+
+async fn finished(owner: &Engine) -> Vec<RebuildView> {
+    for _ in 0..1200 {
+        sleep(Duration::from_millis(250)).await;
+        let views = owner.rebuilds.views();
+        if views.len() == 2 && views.iter().all(|view| view.phase == "done") {
+            sleep(Duration::from_secs(1)).await;
+            return views;
+        }
+    }
+    panic!("the rebuild did not finish: {:?}", owner.rebuilds.views());
+}
+
+/// The owner's rate allows a single object, so the other nodes must do the work. Each is limited
+/// too, and needs 12 s for a third of it.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_restore_both_drives_of_a_node_from_one_read() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let before = scene.shard_reads();
+    let nodes = scene.start_all().await;
+    nodes[..3].iter().for_each(|node| node.rebuilds.limit(200_000));
+    nodes[3].rebuilds.limit(10_000);
+    sleep(Duration::from_secs(9)).await;
+    let halfway = &nodes[3].rebuilds.views()[0];
+    let views = finished(&nodes[3]).await;
+    assert!(views[0].seconds < 25 && views[0].bytes >= OBJECTS * SIZE as u64 / K, "{views:?}");
+    let predicted = halfway.seconds + halfway.seconds_left.unwrap();
+    assert!(predicted.abs_diff(views[0].seconds) <= 6, "{halfway:?} {views:?}");
+    assert_eq!(scene.shard_reads() - before, OBJECTS * K);
+    scene.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_drive_does_not_keep_the_other_from_counting() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    scene.cluster.nodes[3].set_full(DriveId(8), true);
+    let nodes = scene.start_all().await;
+    sleep(Duration::from_secs(60)).await;
+    let views = nodes[3].rebuilds.views();
+    assert!(views[0].phase == "done" && views[1].error.contains("not restored"), "{views:?}");
+    scene.cluster.nodes[3].set_full(DriveId(8), false);
+    finished(&nodes[3]).await;
+    scene.check().await;
+}
+
+/// INV-MEMBER-7.
+#[tokio::test(start_paused = true)]
+async fn only_lost_drives_join_together_and_a_write_quorum_keeps_counting() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let membership = &scene.client.membership;
+    let [third, fourth] = scene.cluster.nodes[2].drives()[..] else { panic!("two drives") };
+    for holdings in [Holdings::Served, Holdings::Unread] {
+        assert!(membership.replace_holding(SET, third, DriveId(20), holdings).await.is_err());
+    }
+    membership.replace_holding(SET, third, DriveId(20), Holdings::Lost).await.unwrap();
+    let refused = membership.replace_holding(SET, fourth, DriveId(21), Holdings::Lost).await;
+    assert!(refused.unwrap_err().to_string().contains("still being rebuilt"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_continues_after_its_owner_and_a_worker_were_away() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let before = scene.shard_reads();
+    let nodes = scene.start_all().await;
+    nodes.iter().for_each(|node| node.rebuilds.limit(200_000));
+    sleep(Duration::from_secs(9)).await;
+    nodes[3].rebuilds.pause(true);
+    down(&scene.cluster.nodes[3], true);
+    sleep(Duration::from_secs(30)).await;
+    assert!(nodes[3].rebuilds.views()[0].phase != "done");
+    nodes[0].rebuilds.pause(true);
+    nodes[3].rebuilds.limit(1);
+    down(&scene.cluster.nodes[3], false);
+    let owner = scene.start(3, 20).await;
+    sleep(Duration::from_secs(3)).await;
+    assert!(owner.rebuilds.views()[0].seen >= 10, "{:?}", owner.rebuilds.views());
+    assert!(finished(&owner).await[0].seconds < 40);
+    assert!(scene.shard_reads() - before <= (OBJECTS + 24) * K);
+    scene.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_works_alone_if_no_node_helps_or_the_level_is_too_low() {
+    for level in [ClusterLevel::RECOVERY, ClusterLevel::INTEGRITY] {
+        let mut cluster = Cluster::new(4, 2);
+        cluster.level = level;
+        let mut scene = Scene::new(cluster).await;
+        scene.fill().await;
+        scene.lose_node().await;
+        let before = scene.shard_reads();
+        let owner = scene.start(3, 10).await;
+        finished(&owner).await;
+        assert_eq!(scene.shard_reads() - before, OBJECTS * K);
+        let node = &scene.cluster.nodes[0];
+        let keys = node.with_drive(node.drives()[0], |drive| drive.keys_held());
+        let has_plan = keys.iter().any(|key| key.name.starts_with(b"set/rebuild/"));
+        assert!(level == ClusterLevel::INTEGRITY || !has_plan);
+        scene.check().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn versions_with_fewer_spare_shards_are_restored_first() {
+    let mut scene = Scene::filled().await;
+    let node = scene.cluster.nodes[0].clone();
+    node.set_down(node.drives()[0], true);
+    scene.put("z").await;
+    node.set_down(node.drives()[0], false);
+    sleep(Duration::from_secs(5)).await;
+    let live = scene.client.store.buckets.newest("b").await.unwrap();
+    let key = RegisterKey::object(live.stamp.id, &b"z"[..]);
+    scene.lose_node().await;
+    let nodes = scene.start_all().await;
+    nodes.iter().for_each(|node| node.rebuilds.limit(1));
+    sleep(Duration::from_secs(15)).await;
+    let node = &scene.cluster.nodes[3];
+    let state = node.with_drive(node.drives()[0], |drive| drive.state(&key));
+    assert!(state.registers.values().any(|it| it.head().is_some_and(Held::is_whole)));
+    assert!(scene.new_shards() < 20, "{}", scene.new_shards());
+}
+
+/// Each block takes a second. All parts but the first are opened before any block has arrived.
+#[tokio::test(start_paused = true)]
+async fn the_parts_of_an_object_are_restored_in_parallel() {
+    let scene = Scene::new(Cluster::new(4, 4)).await;
+    let upload = create(&scene.client, "k").await;
+    let mut parts = Vec::new();
+    for number in 1..=6 {
+        parts.push(part(&scene.client, &upload, number, pattern(1, 5 << 20)).await.unwrap());
+    }
+    scene.client.store.complete_upload(completion(&upload, parts)).await.unwrap();
+    scene.client.store.uploads.clean_up().await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    scene.lose_node().await;
+    for node in &scene.cluster.nodes {
+        node.drives().into_iter().for_each(|it| node.set_block_delay(it, Duration::from_secs(1)));
+    }
+    let knobs = Knobs { move_task_bytes: 1 << 30, ..quiet() };
+    let owner = scene.cluster.engine(Some(NodeIndex(3)), 9, knobs);
+    owner.membership.hear().await;
+    let before = scene.shard_reads();
+    let mut rebuild = Box::pin(owner.rebuilds.rebuild_drive(SET, DriveId(7)));
+    assert!(tokio::time::timeout(Duration::from_millis(900), &mut rebuild).await.is_err());
+    assert!(scene.shard_reads() - before >= 5 * 12, "{}", scene.shard_reads() - before);
+    rebuild.await.unwrap();
+    assert!(scene.new_shards() >= 6);
+}
+
+/// The engines run no rounds of re-encoding, so it is the healer that replaces the objects.
+#[tokio::test(start_paused = true)]
+async fn narrow_objects_are_reencoded_once_instead_of_being_healed() {
+    let mut scene = Scene::new(Cluster::new(4, 4)).await;
+    down(&scene.cluster.nodes[3], true);
+    scene.fill().await;
+    down(&scene.cluster.nodes[3], false);
+    let nodes = scene.healers();
+    sleep(Duration::from_secs(30)).await;
+    let views = nodes.iter().flat_map(|node| node.overview.heal().reencoding);
+    assert_eq!(views.map(|view| view.done).sum::<u64>(), OBJECTS);
+    assert!(nodes.iter().flat_map(|node| node.workers.statuses()).all(|it| it.left == 0));
+    moves::check(&scene.client, &scene.objects).await;
+}
+
+/// With 8 drives, objects keep their 4 data shards during an outage, and are healed.
+#[tokio::test(start_paused = true)]
+async fn healing_obeys_pause_and_rate_and_heals_each_object_once() {
+    let mut scene = Scene::new(Cluster::new(4, 2)).await;
+    down(&scene.cluster.nodes[3], true);
+    scene.fill().await;
+    down(&scene.cluster.nodes[3], false);
+    let before = scene.shard_reads();
+    let nodes = scene.healers();
+    nodes.iter().for_each(|node| node.rebuilds.pause(true));
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(scene.shard_reads(), before);
+    for node in &nodes {
+        node.rebuilds.limit(150_000);
+        node.rebuilds.pause(false);
+    }
+    sleep(Duration::from_secs(6)).await;
+    let healed = (scene.shard_reads() - before) / K;
+    assert!((6..30).contains(&healed), "{healed}");
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(scene.shard_reads() - before, OBJECTS * K);
+    scene.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn healing_that_has_stalled_is_taken_over() {
+    let mut scene = Scene::new(Cluster::new(4, 2)).await;
+    down(&scene.cluster.nodes[3], true);
+    scene.fill().await;
+    down(&scene.cluster.nodes[3], false);
+    let nodes = scene.healers();
+    nodes[1].rebuilds.pause(true);
+    sleep(Duration::from_secs(4)).await;
+    assert!(scene.new_shards() < OBJECTS);
+    sleep(Duration::from_secs(30)).await;
+    assert!(scene.new_shards() >= OBJECTS);
+}

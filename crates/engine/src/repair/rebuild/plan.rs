@@ -1,0 +1,269 @@
+//! The key ranges of a rebuild, and the documents in the set through which nodes share them.
+//!
+//! ```text
+//! set/rebuild/plan        the new drives and the bounds of the ranges
+//! set/rebuild/range/NNN   the pass and position in one range, and the node that works on it
+//! ```
+//!
+//! The documents only save time. The proof does not rely on them (INV-MEMBER-2).
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_drive_api::Gap;
+use holdfast_types::{BucketStamp, DriveId, OperationId, RegisterKey, VersionId};
+use prost::Message;
+
+use crate::{
+    drives::{cork, preference},
+    error::StoreError,
+    repair::{
+        compare::{Compared, Comparison},
+        throttle::Throttle,
+    },
+    set::{Set, task_documents},
+};
+
+const PLAN_DOCUMENT: &str = "set/rebuild/plan";
+const RANGE_PREFIX: &str = "set/rebuild/range/";
+
+/// Work is counted in bytes of objects. Restoring a register takes about as long as this many.
+const RESTORE_WORK: u64 = 32 << 10;
+
+/// The same for comparing the index lines of a register.
+pub(super) const COMPARE_WORK: u64 = 1 << 10;
+
+/// The smallest range, as a multiple of the smallest task of a pool move.
+const RANGE_TASKS_MIN: u64 = 4;
+
+/// A large set has between one and two times this many ranges for each node, so that fast nodes can
+/// take more than slow ones.
+const RANGES_PER_NODE: usize = 6;
+
+/// How a rebuild is divided. Never reuse a field number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct RebuildPlan {
+    #[prost(uint64, tag = "1")]
+    pub(super) id: u64,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    drives: Vec<Vec<u8>>,
+    /// The first register of each range except the first.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    bounds: Vec<Bytes>,
+    #[prost(uint64, tag = "4")]
+    pub(super) registers: u64,
+    /// The sum of [`restore_work`].
+    #[prost(uint64, tag = "5")]
+    pub(super) work: u64,
+}
+
+/// The passes over a range, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, prost::Enumeration)]
+pub(super) enum RebuildPass {
+    /// Restores the versions with fewer spare shards than the loss of the new drives explains.
+    Urgent = 0,
+    /// Restores the others.
+    All = 1,
+    /// Compares everything once more and restores what is left. It is never shared.
+    Proof = 2,
+}
+
+/// Counters of finished registers.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(super) struct RangeTally {
+    /// Registers compared in the current pass.
+    #[prost(uint64, tag = "1")]
+    pub(super) seen: u64,
+    /// The work of all passes so far.
+    #[prost(uint64, tag = "2")]
+    pub(super) work: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) restored: u64,
+    /// Bytes of shards restored to each drive.
+    #[prost(uint64, tag = "4")]
+    pub(super) bytes: u64,
+}
+
+/// The state of one range. A range without a document of the current plan has not been started.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct RangeTask {
+    #[prost(uint64, tag = "1")]
+    pub(super) plan: u64,
+    #[prost(uint32, tag = "2")]
+    pub(super) index: u32,
+    /// The first pass that is not finished.
+    #[prost(enumeration = "RebuildPass", tag = "3")]
+    pub(super) pass: i32,
+    /// That pass is finished below this register.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(super) position: Bytes,
+    /// The node that has taken it.
+    #[prost(uint32, optional, tag = "5")]
+    pub(super) worker: Option<u32>,
+    /// Raised by every save. It shows other nodes that the worker is alive.
+    #[prost(uint64, tag = "6")]
+    pub(super) revision: u64,
+    #[prost(message, required, tag = "7")]
+    pub(super) tally: RangeTally,
+    /// Whether the worker is serving clients, whose requests also need the other nodes.
+    #[prost(bool, tag = "8")]
+    pub(super) has_clients: bool,
+    /// Why the last worker could not finish it.
+    #[prost(string, tag = "9")]
+    pub(super) error: String,
+}
+
+/// The estimated work of restoring a register.
+pub(super) fn restore_work(compared: &Compared) -> u64 {
+    RESTORE_WORK + compared.head().map_or(0, |head| head.body_bytes)
+}
+
+impl RangeTally {
+    pub(super) const fn add(&mut self, other: Self) {
+        self.seen += other.seen;
+        self.work += other.work;
+        self.restored += other.restored;
+        self.bytes += other.bytes;
+    }
+}
+
+impl RebuildPlan {
+    /// Divides the index of one counting drive into ranges of about equal work.
+    pub(super) async fn create(
+        set: &Set,
+        drives: &[DriveId],
+        throttle: &Throttle,
+    ) -> Result<Self, StoreError> {
+        let mut comparison = Comparison::new(set, Gap { first: Bytes::new(), end: None });
+        for slot in preference::for_page(&set.drives).into_iter().skip(1) {
+            comparison.leave_out(slot, "one index is enough");
+        }
+        let drives = drives.iter().map(|drive| drive.to_bytes().to_vec()).collect();
+        let mut plan = Self { id: set.drives.random.next_u64(), drives, ..Self::default() };
+        let bounds_max = 2 * RANGES_PER_NODE * node_count(set);
+        let mut step = RANGE_TASKS_MIN * set.drives.knobs.move_task_bytes;
+        let mut filled = 0;
+        while let page = comparison.next().await
+            && !page.is_empty()
+        {
+            throttle.wait_for(0).await;
+            for compared in page {
+                if filled >= step {
+                    plan.bounds.push(compared.key.encode_register(compared.version).into());
+                    filled = 0;
+                }
+                if plan.bounds.len() == bounds_max {
+                    plan.bounds = plan.bounds.into_iter().skip(1).step_by(2).collect();
+                    step = step.saturating_mul(2);
+                }
+                filled += restore_work(&compared);
+                plan.work += restore_work(&compared);
+                plan.registers += 1;
+            }
+        }
+        match comparison.failures() {
+            failures if failures.len() < usize::from(set.drives.n()) => Ok(plan),
+            _ => Err(set.drives.below_quorum(1, 0, &[])),
+        }
+    }
+
+    pub(super) async fn read(set: &Set) -> Result<Option<Self>, StoreError> {
+        let key = RegisterKey::document(PLAN_DOCUMENT);
+        let found = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await?;
+        Ok(found.as_ref().and_then(task_documents::decode))
+    }
+
+    /// Stores the plan, unless another node has replaced `earlier` meanwhile.
+    pub(super) async fn store(&self, set: &Set, earlier: Option<&Self>) -> Result<(), StoreError> {
+        write(set, PLAN_DOCUMENT, Some(self), |stored| stored == earlier).await.map(drop)
+    }
+
+    /// Removes the stored plan and all its ranges, unless the set is still being rebuilt.
+    pub(super) async fn remove_finished(set: &Set) -> Result<(), StoreError> {
+        let Some(plan) = Self::read(set).await? else { return Ok(()) };
+        if set.membership().rebuilding().next().is_some() {
+            return Ok(());
+        }
+        let tasks = RangeTask::list(set).await?;
+        let removals: Vec<_> = tasks.iter().map(|task| task.remove(set)).collect();
+        cork::gathered(try_join_all(removals)).await?;
+        write(set, PLAN_DOCUMENT, None, |stored| stored == Some(&plan)).await.map(drop)
+    }
+
+    pub(super) fn includes(&self, drive: DriveId) -> bool {
+        self.drives.iter().any(|it| it[..] == drive.to_bytes())
+    }
+
+    /// The slots of its drives, if all of them are online and still being rebuilt.
+    pub(super) fn ready_slots(&self, set: &Set) -> Option<Vec<usize>> {
+        let members = set.membership();
+        let is_ready = |slot: &usize| {
+            self.includes(members.drives[*slot].drive) && !set.drives.health.is_down(*slot)
+        };
+        let slots: Vec<usize> = members.rebuilding().filter(is_ready).collect();
+        (!slots.is_empty() && slots.len() == self.drives.len()).then_some(slots)
+    }
+
+    pub(super) fn ranges(&self) -> Vec<Gap> {
+        let firsts = [Bytes::new()].into_iter().chain(self.bounds.iter().cloned());
+        let ends = self.bounds.iter().cloned().map(Some).chain([None]);
+        firsts.zip(ends).map(|(first, end)| Gap { first, end }).collect()
+    }
+
+    /// The state of each range, given the stored documents.
+    pub(super) fn tasks(&self, stored: &[RangeTask]) -> Vec<RangeTask> {
+        let task = |index| {
+            let found = stored.iter().find(|it| it.plan == self.id && it.index == index);
+            found.cloned().unwrap_or(RangeTask { plan: self.id, index, ..RangeTask::default() })
+        };
+        (0..=self.bounds.len() as u32).map(task).collect()
+    }
+}
+
+impl RangeTask {
+    /// A scan of documents needs the registry's stamp, of which the drives name the newest.
+    pub(super) async fn list(set: &Set) -> Result<Vec<Self>, StoreError> {
+        let mut stamp = BucketStamp::REGISTRY;
+        loop {
+            match task_documents::list(set, stamp, RANGE_PREFIX).await {
+                Err(StoreError::BucketChanged { current }) if current.epoch > stamp.epoch => {
+                    stamp = current;
+                }
+                listed => return listed,
+            }
+        }
+    }
+
+    async fn remove(&self, set: &Set) -> Result<bool, StoreError> {
+        self.write(set, None, |stored| stored == Some(self)).await
+    }
+
+    /// Stores `next` for this range if `replaces` accepts the stored document.
+    pub(super) async fn write(
+        &self,
+        set: &Set,
+        next: Option<&Self>,
+        replaces: impl Fn(Option<&Self>) -> bool + Send + Sync,
+    ) -> Result<bool, StoreError> {
+        write(set, &format!("{RANGE_PREFIX}{:03}", self.index), next, replaces).await
+    }
+}
+
+/// The number of nodes with drives in the set.
+pub(super) fn node_count(set: &Set) -> usize {
+    let mut nodes: Vec<_> = set.drives.members.now().slots.iter().map(|slot| slot.node).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes.len()
+}
+
+async fn write<T: Message + Default>(
+    set: &Set,
+    name: &str,
+    next: Option<&T>,
+    replaces: impl Fn(Option<&T>) -> bool + Send + Sync,
+) -> Result<bool, StoreError> {
+    let operation = OperationId::draw(set.drives.random.as_ref());
+    let decide = task_documents::replace_if(operation, next, replaces);
+    let key = RegisterKey::document(name);
+    Box::pin(set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide)).await
+}

@@ -1,0 +1,265 @@
+//! One pass over one key range: the indexes are compared, and each register that a new drive lacks
+//! is restored in a task of its own.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_drive_api::Gap;
+use holdfast_types::view::ShortView;
+use parking_lot::Mutex;
+
+use crate::{
+    error::StoreError,
+    repair::{
+        compare::{Compared, Comparison},
+        quarantine::QuarantinedVersion,
+    },
+    task::TaskGroup,
+};
+
+use super::{
+    Rebuild, display_name,
+    key_repair::Repaired,
+    plan::{COMPARE_WORK, RebuildPass, restore_work},
+};
+
+/// Failed registers of a range that are remembered. With more, the whole proof is repeated.
+const FAILED_MAX: usize = 1024;
+
+pub(super) struct RangeScan {
+    rebuild: Arc<Rebuild>,
+    pass: RebuildPass,
+    range: Gap,
+    state: Mutex<ScanState>,
+}
+
+#[derive(Default)]
+struct ScanState {
+    /// The first register that has not been compared.
+    next: Bytes,
+    /// Registers in flight, and those that failed because a new drive went offline.
+    unfinished: BTreeSet<Bytes>,
+    failures: ScanFailures,
+}
+
+/// The registers that could not be restored.
+#[derive(Default)]
+pub(super) struct ScanFailures {
+    pub(super) count: usize,
+    /// The first of them.
+    pub(super) registers: Vec<Bytes>,
+    pub(super) last_error: String,
+    /// The new drives that lack any of them.
+    pub(super) slots: BTreeSet<usize>,
+}
+
+/// A register that new drives lack.
+struct Lacking {
+    compared: Compared,
+    /// Whether every drive of the set has shown what it holds of it.
+    is_shown: bool,
+    /// In the proof, what the other drives lack of it.
+    short: Option<ShortView>,
+}
+
+impl RangeScan {
+    pub(super) fn new(rebuild: Arc<Rebuild>, pass: RebuildPass, range: Gap) -> Arc<Self> {
+        let state = Mutex::new(ScanState { next: range.first.clone(), ..ScanState::default() });
+        Arc::new(Self { rebuild, pass, range, state })
+    }
+
+    /// The register from which another scan would have to continue.
+    pub(super) fn position(&self) -> Bytes {
+        let state = self.state.lock();
+        state.unfinished.first().unwrap_or(&state.next).clone()
+    }
+
+    /// Fails if a new drive goes offline. Otherwise the range is finished, and the inner result
+    /// says whether enough drives have shown their indexes (INV-MEMBER-2).
+    pub(super) async fn run(
+        self: Arc<Self>,
+    ) -> Result<(ScanFailures, Result<(), StoreError>), StoreError> {
+        let mut comparison = Comparison::new(&self.rebuild.set, self.range.clone());
+        let mut repairs = TaskGroup::default();
+        let scanned = self.scan(&mut comparison, &mut repairs).await;
+        while repairs.next().await.is_some() {}
+        scanned?;
+        self.check_online(&comparison)?;
+        let shown = self.rebuild.slots.iter().try_for_each(|slot| comparison.check(*slot));
+        let failures = std::mem::take(&mut self.state.lock().failures);
+        Ok((failures, shown))
+    }
+
+    async fn scan(
+        self: &Arc<Self>,
+        comparison: &mut Comparison,
+        repairs: &mut TaskGroup<()>,
+    ) -> Result<(), StoreError> {
+        let throttle = &self.rebuild.all.throttle;
+        while let page = comparison.next().await
+            && !page.is_empty()
+        {
+            throttle.wait_for(0).await;
+            self.check_online(comparison)?;
+            let usual_margin = self.usual_margin();
+            let mut next = Vec::new();
+            for compared in page {
+                next = compared.key.encode_register(compared.version);
+                let is_proof = self.pass == RebuildPass::Proof;
+                let short = is_proof.then(|| self.short(comparison, &compared)).flatten();
+                let is_due = self.rebuild.slots.iter().any(|slot| compared.is_lacking(*slot))
+                    && (self.pass != RebuildPass::Urgent || compared.margin() < usual_margin);
+                if !is_due {
+                    self.count(&compared, Repaired::Whole(0), short);
+                    continue;
+                }
+                let turn = throttle.turn().await;
+                self.check_online(comparison)?;
+                let register = Bytes::from(next.clone());
+                self.state.lock().begin(register.clone());
+                let lacking = Lacking { is_shown: comparison.is_shown(&compared), compared, short };
+                let scan = self.clone();
+                repairs.spawn(async move {
+                    Box::pin(scan.restore(register, lacking)).await;
+                    drop(turn);
+                });
+                while repairs.try_next().is_some() {}
+            }
+            next.push(0);
+            self.state.lock().next = next.into();
+            self.rebuild.publish();
+        }
+        Ok(())
+    }
+
+    async fn restore(&self, register: Bytes, lacking: Lacking) {
+        let Lacking { compared, is_shown, short } = lacking;
+        let repaired = match self.rebuild.repair(&compared).await {
+            Err(error) if is_shown => self.rebuild.judge_failed(&compared, error).await,
+            repaired => repaired,
+        };
+        match repaired {
+            Ok(repaired) => self.count(&compared, repaired, short),
+            Err(error) => {
+                tracing::debug!(key = ?compared.key, %error, "rebuild: key deferred");
+                let failures = &mut self.state.lock().failures;
+                failures.count += 1;
+                failures
+                    .slots
+                    .extend(self.rebuild.slots.iter().filter(|it| compared.is_lacking(**it)));
+                failures.last_error = format!("{}: {error}", display_name(&compared.key));
+                if failures.registers.len() < FAILED_MAX {
+                    failures.registers.push(register.clone());
+                }
+                if self.offline_slot().is_some() {
+                    return;
+                }
+            }
+        }
+        self.state.lock().unfinished.remove(&register);
+        self.rebuild.publish();
+    }
+
+    fn offline_slot(&self) -> Option<usize> {
+        let Rebuild { set, slots, .. } = &*self.rebuild;
+        slots.iter().copied().find(|slot| set.drives.health.is_down(*slot))
+    }
+
+    /// Without a new drive, every further register would fail and the position would skip them.
+    fn check_online(&self, comparison: &Comparison) -> Result<(), StoreError> {
+        let mut failures = comparison.failures();
+        failures.retain(|(slot, _)| self.rebuild.slots.contains(slot));
+        if failures.is_empty() && self.state.lock().failures.count > 0 {
+            failures.extend(self.offline_slot().map(|slot| (slot, "it is offline".to_owned())));
+        }
+        match failures.is_empty() {
+            true => Ok(()),
+            false => Err(self.rebuild.set.drives.below_quorum(1, 0, &failures)),
+        }
+    }
+
+    /// The spare shards of a version of full width that only the new drives lack.
+    fn usual_margin(&self) -> i32 {
+        i32::from(self.rebuild.set.quorum().parity()) - self.rebuild.slots.len() as i32
+    }
+
+    fn count(&self, compared: &Compared, repaired: Repaired, short: Option<ShortView>) {
+        let is_proof = self.pass == RebuildPass::Proof;
+        let mut progress = self.rebuild.progress.lock();
+        progress.tally.seen += 1;
+        let is_restored = matches!(repaired, Repaired::Whole(1..));
+        // The margin includes the new drives if the urgent pass has restored the register.
+        let was_urgent = compared.margin() < self.usual_margin() + self.rebuild.slots.len() as i32;
+        let is_credited = is_restored || (self.pass == RebuildPass::All && !was_urgent);
+        progress.tally.work += if is_credited { restore_work(compared) } else { COMPARE_WORK };
+        match repaired {
+            Repaired::Whole(bytes) => {
+                progress.tally.bytes += bytes;
+                progress.tally.restored += u64::from(bytes > 0);
+                if is_proof {
+                    progress.count_version(short);
+                }
+            }
+            // A version that nobody can restore is quarantined, and does not hold up the drives.
+            Repaired::Lost(census, error) if is_proof => {
+                let why = format!("too few shards are left to restore it: {error}");
+                let Rebuild { all, set, .. } = &*self.rebuild;
+                if let Some(head) = compared.head() {
+                    let now = set.drives.clock.wall_micros();
+                    let entry = QuarantinedVersion::new(head.operation, now, &census, why.clone());
+                    all.quarantine.enter(compared.key.clone(), compared.version, entry);
+                }
+                let key = display_name(&compared.key);
+                progress.count_version(Some(ShortView { key, good: census.good.into(), why }));
+            }
+            Repaired::Lost(..) | Repaired::Void => {}
+        }
+    }
+
+    /// What a version still lacks on other drives, and why.
+    fn short(&self, comparison: &Comparison, compared: &Compared) -> Option<ShortView> {
+        let Rebuild { set, slots, .. } = &*self.rebuild;
+        let whole = compared.whole(compared.head()?.operation);
+        let lacking = (0..usize::from(set.drives.n()))
+            .filter(|slot| !slots.contains(slot) && !whole.contains(slot));
+        let why: Vec<String> = lacking
+            .map(|slot| {
+                let cause =
+                    comparison.silence(slot, compared).unwrap_or("its shard is not there yet");
+                format!("{}: {cause}", set.drives.place(slot))
+            })
+            .collect();
+        if why.is_empty() {
+            return None;
+        }
+        let good = u32::from(set.drives.n()) - why.len() as u32;
+        Some(ShortView { key: display_name(&compared.key), good, why: why.join("; ") })
+    }
+}
+
+impl ScanState {
+    fn begin(&mut self, register: Bytes) {
+        self.next = register.clone();
+        self.unfinished.insert(register);
+    }
+}
+
+impl ScanFailures {
+    /// Fails with a description unless there are none.
+    pub(super) fn check(&self) -> Result<(), String> {
+        match self.count {
+            0 => Ok(()),
+            count => Err(format!("{count} versions are not restored yet: {}", self.last_error)),
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.slots.extend(other.slots);
+        self.registers.extend(other.registers);
+        self.registers.truncate(FAILED_MAX);
+        if other.count > 0 {
+            self.last_error = other.last_error;
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! [`ReencodeShortcut`]: re-encodes a narrow version that a returned drive lacks.
+//!
+//! Healing it first would read it once more, for shards that its re-encoding then discards.
+
+use std::collections::HashMap;
+
+use holdfast_register::HolderMask;
+use holdfast_types::{BucketId, ClusterLevel, Entry, Footprint, Keyspace, RegisterKey, VersionId};
+use tokio::sync::OnceCell;
+
+use crate::set::Set;
+
+use super::{
+    Reencoder,
+    version::{NarrowVersion, check_space},
+};
+
+/// Serves one page of the healer's repair records.
+pub(in crate::repair) struct ReencodeShortcut<'a> {
+    reencoder: &'a Reencoder,
+    set: &'a Set,
+    /// The names of the buckets, or `None` if nothing can be re-encoded now.
+    names: OnceCell<Option<HashMap<BucketId, String>>>,
+}
+
+impl<'a> ReencodeShortcut<'a> {
+    pub(in crate::repair) fn new(reencoder: &'a Reencoder, set: &'a Set) -> Self {
+        Self { reencoder, set, names: OnceCell::new() }
+    }
+
+    /// Whether an entry should be re-encoded. Healing is faster, so it comes first if the `holders`
+    /// have fewer spare shards than usual.
+    pub(in crate::repair) fn suits(
+        &self,
+        key: &RegisterKey,
+        entry: &Entry,
+        holders: HolderMask,
+    ) -> bool {
+        key.space == Keyspace::Object
+            && Footprint::of_version(0, entry).narrow_versions > 0
+            && holders.count() >= entry.body_shards() + self.set.quorum().parity()
+            && self.reencoder.uploads.sets.level() >= ClusterLevel::INTEGRITY
+            && self.reencoder.obstacle(self.set).is_none()
+    }
+
+    /// Returns whether the version was replaced.
+    pub(in crate::repair) async fn reencode(&self, key: &RegisterKey, version: VersionId) -> bool {
+        let Self { reencoder, set, .. } = *self;
+        let names = self.names.get_or_init(|| Box::pin(self.prepare())).await;
+        let Some(bucket) = names.as_ref().and_then(|names| names.get(&key.bucket)) else {
+            return false;
+        };
+        let narrow = NarrowVersion { reencoder, set, bucket, key, version };
+        let outcome = Box::pin(narrow.reencode()).await;
+        if let Err(error) = &outcome {
+            tracing::debug!(?key, %error, "a version is healed before it is re-encoded");
+        }
+        let is_replaced = outcome == Ok(true);
+        if is_replaced {
+            reencoder.report(set, |view| view.done += 1);
+            set.drives.note_healed();
+        }
+        is_replaced
+    }
+
+    async fn prepare(&self) -> Option<HashMap<BucketId, String>> {
+        if self.reencoder.is_backing_up().await.ok()? {
+            return None;
+        }
+        check_space(self.set, 0).await.ok()?;
+        self.reencoder.bucket_names().await.ok()
+    }
+}

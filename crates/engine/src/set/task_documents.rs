@@ -1,0 +1,55 @@
+//! Documents through which nodes share work: protobuf messages below one prefix, which a node takes
+//! and finishes with conditional writes. Pool moves and rebuilds use them.
+
+use bytes::Bytes;
+use holdfast_register::Candidate;
+use holdfast_types::{BucketStamp, EntryKind, Keyspace, OperationId};
+use prost::Message;
+
+use crate::error::StoreError;
+
+use super::{
+    Set,
+    draft::{Draft, DraftDecision},
+    scan::{ScanPosition, prefix_end},
+};
+
+/// A document that cannot be decoded counts as absent.
+pub(crate) fn decode<T: Message + Default>(found: &Candidate) -> Option<T> {
+    let live = Some(&found.entry).filter(|entry| entry.kind == EntryKind::Put)?;
+    T::decode(&live.metadata[..]).ok()
+}
+
+/// The decision of a conditional write that stores `next`, or removes the document, if `replaces`
+/// accepts the stored one. The write returns whether it did.
+pub(crate) fn replace_if<T: Message + Default>(
+    operation: OperationId,
+    next: Option<&T>,
+    replaces: impl Fn(Option<&T>) -> bool + Send + Sync,
+) -> impl Fn(Option<&Candidate>) -> Result<DraftDecision<bool>, StoreError> + Send + Sync {
+    let draft = match next {
+        Some(next) => Draft::record(operation, next.encode_to_vec().into()),
+        None => Draft::tombstone(operation),
+    };
+    move |current| match replaces(current.and_then(decode).as_ref()) {
+        true => Ok(DraftDecision::Write(draft.clone(), true)),
+        false => Ok(DraftDecision::Keep(false)),
+    }
+}
+
+/// The documents below `prefix`. Open writes are not resolved, which would outbid their writers.
+pub(crate) async fn list<T: Message + Default>(
+    set: &Set,
+    stamp: BucketStamp,
+    prefix: &str,
+) -> Result<Vec<T>, StoreError> {
+    let end = prefix_end(prefix.as_bytes()).map(Bytes::from);
+    let mut next = Some(ScanPosition { name: prefix.to_owned().into(), ..ScanPosition::default() });
+    let mut documents = Vec::new();
+    while let Some(start) = next {
+        let page = set.scan_registers(stamp, Keyspace::Document, start, end.clone()).await?;
+        documents.extend(page.registers.iter().filter_map(|(_, found)| decode(found)));
+        next = page.next;
+    }
+    Ok(documents)
+}
