@@ -17,6 +17,7 @@ use holdfast_types::{
     EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId, codec::Reader, limits,
 };
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::{
     drives::cork,
@@ -39,7 +40,14 @@ use super::{
 /// Keys that a pass works on at once, as far as the node's throttle allows.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Versions, uploads or parts of one key that it works on at once.
+/// Versions, uploads or parts of one key that it copies at once: as many as a node has large
+/// bodies in flight. Only their entries are written one after the other.
+const COPIES_OF_KEY_AT_ONCE: usize = 32;
+
+/// Registers of all keys that it copies at once, which bounds the memory for their inline shards.
+const COPIES_AT_ONCE: usize = 512;
+
+/// Registers of one key that it clears at once.
 const REGISTERS_AT_ONCE: usize = 8;
 
 /// Keys that may fail before a pass ends: their cause is most likely not their own. Keys that
@@ -128,12 +136,13 @@ impl<'a> Pass<'a> {
     /// Brings the target's registers up to the source's.
     pub(super) async fn copy(self) -> Result<PassOutcome, StoreError> {
         let mut outcome = PassOutcome::default();
+        let permits = &Semaphore::new(COPIES_AT_ONCE);
         for space in self.spaces {
             let mut keys = self.compare(*space).await?;
             keys.retain(|key| !outcome.behind.contains_key(&key.name));
             let pass = &self;
             let syncs = stream::iter(keys).map(|key: KeyPairs| async move {
-                let synced = pass.sync_key(&key).await;
+                let synced = pass.sync_key(&key, permits).await;
                 (key, synced)
             });
             let mut syncs = syncs.buffer_unordered(KEYS_AT_ONCE);
@@ -245,7 +254,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns whether the key is in sync. It is not while clients are busy with it.
-    async fn sync_key(&self, key: &KeyPairs) -> Result<bool, StoreError> {
+    async fn sync_key(&self, key: &KeyPairs, permits: &Semaphore) -> Result<bool, StoreError> {
         let copier = &self.copier(key)?;
         let source_of = |pair: &RegisterPair| pair.source.filter(|_| self.is_wanted(&pair.key));
         let differs = |pair: &&RegisterPair| {
@@ -272,6 +281,7 @@ impl<'a> Pass<'a> {
             let pair = pairs[at];
             let source = source_of(pair).map(|source| source.operation);
             async move {
+                let _permit = permits.acquire().await;
                 let synced = Box::pin(self.sync(copier, pair, source.is_some())).await;
                 if let (Err(error), Some(source)) = (&synced, source)
                     && !is_outdated(error)
@@ -281,7 +291,7 @@ impl<'a> Pass<'a> {
                 synced
             }
         };
-        let syncs = stream::iter(0..pairs.len()).map(sync).buffer_unordered(REGISTERS_AT_ONCE);
+        let syncs = stream::iter(0..pairs.len()).map(sync).buffer_unordered(COPIES_OF_KEY_AT_ONCE);
         syncs.try_fold(true, |all, is_synced| async move { Ok(all && is_synced) }).await
     }
 

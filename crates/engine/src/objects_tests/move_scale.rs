@@ -241,3 +241,42 @@ async fn the_first_write_to_an_empty_bucket_is_kept_at_any_step_of_its_move() {
         assert_eq!(read_whole(&pools.mover, "k").await, b"first", "after {millis} ms");
     }
 }
+
+/// The time in which a node that copies `at_once` registers moves 96 objects, as so many keys or
+/// as the versions of one. Each message takes 1 ms, and each read of a shard `read_millis`.
+async fn time_to_move(is_one_key: bool, at_once: usize, read_millis: u64) -> Duration {
+    let mut pools = Pools::new(4).await;
+    pools.cluster.level = ClusterLevel::POOLS;
+    versions::set_versioning(&pools.gateway, "Enabled").await.unwrap();
+    for seed in 0..96 {
+        let key = format!("k{}", if is_one_key { 0 } else { seed });
+        put_object(&pools.gateway, &key, pattern(seed, 140_000), None).await.unwrap();
+    }
+    let before = versions::listed(&pools.gateway).await;
+    delay_calls(&pools.cluster.nodes, 1);
+    delay_reads(&pools.cluster.nodes, read_millis);
+    pools.aim([0, 1]).await;
+    let began = Instant::now();
+    finish(&*node(&pools, 1, at_once).await).await;
+    let took = began.elapsed();
+    assert_eq!(versions::listed(&pools.gateway).await, before);
+    println!("one key: {is_one_key}, {at_once} at once, reads of {read_millis} ms: {took:?}");
+    took
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bodies_of_one_key_move_about_as_fast_as_those_of_many() {
+    let many_keys = time_to_move(false, 32, 500).await;
+    let one_key = time_to_move(true, 32, 500).await;
+    let narrow = time_to_move(true, 8, 500).await;
+    assert!(2 * one_key < 3 * many_keys && 2 * one_key < narrow);
+}
+
+/// Without slow bodies, the writes of one key set the pace: two round trips to copy a version, and
+/// two to clear it. A round trip takes up to 2 ms, because timers round up.
+#[tokio::test(start_paused = true)]
+async fn a_version_adds_four_round_trips_to_a_move() {
+    let many_keys = time_to_move(false, 32, 0).await;
+    let one_key = time_to_move(true, 32, 0).await;
+    assert!(one_key < many_keys + 96 * 4 * Duration::from_millis(2));
+}

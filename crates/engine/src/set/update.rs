@@ -28,6 +28,9 @@ use super::{
     write::{back_off, pause},
 };
 
+/// A mover's write waits behind its other copies of the key, for the time of this many calls.
+const COPY_QUEUE_CALLS: u32 = 4;
+
 /// One conditional write.
 pub(super) struct Updating<'a, D> {
     pub(super) set: &'a Set,
@@ -79,7 +82,9 @@ impl Updating<'_, IndexedDecider<'_>> {
         let drives = &self.set.drives;
         // Who waits for drives keeps nobody else from the key.
         drives.writable().await?;
-        let lock = self.set.coordination.locks.take(self.key, drives.knobs.call).await;
+        let call = drives.knobs.call;
+        let most = if self.original.is_some() { COPY_QUEUE_CALLS * call } else { call };
+        let lock = self.set.coordination.locks.take_in_turn(self.key, call, most).await;
         let _lock = lock.ok_or(StoreError::ConditionalConflict)?;
         let route = drives.route(self.key)?;
         let route = if self.original.is_some() { route.unguarded() } else { route };
