@@ -18,7 +18,7 @@
 //! | 0x81 | operation id | where its shard lies, and how many entries name it |
 //! | 0x82..=0x84 | pending items, see `record.rs` | small |
 //!
-//! A removed key is kept in a run as "removed" until it merges with the oldest run. Keys have at
+//! A removed key is kept in a run as "removed" while an older run may hold it. Keys have at
 //! most some 2.2 KiB, values at most [`VALUE_BYTES_MAX`].
 
 use bytes::Bytes;

@@ -11,7 +11,10 @@
 
 use std::sync::Arc;
 
-use super::{MergeIter, Run, RunEnv, RunError, RunId, RunItem, RunWriter};
+use super::{
+    MergeIter, Run, RunContent, RunEnv, RunError, RunId, RunItem, RunSet, RunWriter,
+    removals::RemovalSieve,
+};
 
 /// What an item costs a step beside key and value.
 const ITEM_OVERHEAD_BYTES: usize = 48;
@@ -26,7 +29,7 @@ pub struct Merging {
 
 enum Stage {
     Planned(Box<MergeIter>),
-    Writing(Box<(MergeIter, RunWriter)>),
+    Writing(Box<(MergeIter, RunWriter, RemovalSieve)>),
     /// From this block on it is still to be read back.
     Reading(Arc<Run>, usize),
     /// Nothing when nothing was left.
@@ -68,13 +71,16 @@ impl Merging {
 
     /// Does the next step. Blocks. `true` when the merge is whole.
     ///
+    /// `set` is the drive's current one. A merge does not keep the older runs between its steps,
+    /// because their files could not be removed then.
+    ///
     /// # Errors
     /// [`RunError`]: what was written is removed, and the inputs are as they were.
-    pub fn step(&mut self) -> Result<bool, RunError> {
+    pub fn step(&mut self, set: &RunSet) -> Result<bool, RunError> {
         let mut left = self.env.sizes.step_bytes;
         while left > 0 && !matches!(self.stage, Stage::Whole(_)) {
             let stage = std::mem::replace(&mut self.stage, Stage::Whole(None));
-            self.stage = self.advance(stage, &mut left).inspect_err(|_| {
+            self.stage = self.advance(stage, set, &mut left).inspect_err(|_| {
                 self.env.discard(self.id);
             })?;
         }
@@ -82,14 +88,14 @@ impl Merging {
     }
 
     /// Goes on until the stage changes, or nothing is left of the step's bytes.
-    fn advance(&self, stage: Stage, left: &mut u64) -> Result<Stage, RunError> {
+    fn advance(&self, stage: Stage, set: &RunSet, left: &mut u64) -> Result<Stage, RunError> {
         match stage {
             Stage::Planned(items) => {
                 let items_max = self.inputs.iter().map(|run| run.meta().items).sum();
                 let writer = RunWriter::create(self.env.clone(), self.id, items_max)?;
-                Ok(Stage::Writing(Box::new((*items, writer))))
+                Ok(Stage::Writing(Box::new((*items, writer, RemovalSieve::new()))))
             }
-            Stage::Writing(work) => self.write(work, left),
+            Stage::Writing(work) => self.write(work, set, left),
             Stage::Reading(run, block) => self.read_back(run, block, left),
             whole @ Stage::Whole(_) => Ok(whole),
         }
@@ -97,19 +103,27 @@ impl Merging {
 
     fn write(
         &self,
-        mut work: Box<(MergeIter, RunWriter)>,
+        mut work: Box<(MergeIter, RunWriter, RemovalSieve)>,
+        set: &RunSet,
         left: &mut u64,
     ) -> Result<Stage, RunError> {
-        let (items, writer) = &mut *work;
+        let (items, writer, sieve) = &mut *work;
+        let older = self.inputs.last().and_then(|oldest| set.older_than(oldest));
         while *left > 0 {
             let Some((item, is_kept)) = items.next_key()? else {
-                let (_, writer) = *work;
+                let (_, writer, _) = *work;
                 let Some(meta) = writer.finish()? else { return Ok(Stage::Whole(None)) };
                 let run = Run::open(self.env.clone(), meta)?;
                 return Ok(Stage::Reading(Arc::new(run), 0));
             };
             *left = left.saturating_sub(cost_of(&item));
-            if is_kept {
+            let is_needless = match (older, &item.content) {
+                (Some(older), RunContent::Removed) if is_kept => {
+                    sieve.can_drop(&item.key, older)?
+                }
+                _ => false,
+            };
+            if is_kept && !is_needless {
                 writer.add(&item)?;
             }
         }
@@ -137,8 +151,8 @@ impl Merging {
 
 fn cost_of(item: &RunItem) -> u64 {
     let value = match &item.content {
-        super::RunContent::Value { bytes, .. } => bytes.len(),
-        super::RunContent::Removed => 0,
+        RunContent::Value { bytes, .. } => bytes.len(),
+        RunContent::Removed => 0,
     };
     (item.key.len() + value + ITEM_OVERHEAD_BYTES) as u64
 }

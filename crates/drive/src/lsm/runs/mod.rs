@@ -30,6 +30,7 @@
 //! | [`merging`] | [`Merging`]: a merge in steps of bounded size |
 //! | [`store`] | [`RunStore`]: the files: write, merge, swap, remove |
 //! | [`plan`] | which runs to merge, a pure function |
+//! | `removals` | which removals a merge drops, and merges for their sake |
 
 pub(crate) mod cache;
 mod decoded;
@@ -43,6 +44,7 @@ mod paged;
 pub(crate) mod plan;
 pub(crate) mod reader;
 mod reframe;
+pub(crate) mod removals;
 pub(crate) mod section;
 pub mod set;
 mod spare;

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
@@ -35,6 +35,16 @@ pub struct Run {
     rotten: Mutex<Vec<RottenRange>>,
     /// Whether it keeps nothing in memory that grows with its length, not even `rotten`.
     is_paged: bool,
+    pub(super) scanned: ScannedRemovals,
+}
+
+/// How often scans have read past the removals of one run since it was opened.
+#[derive(Default, Debug)]
+pub(crate) struct ScannedRemovals {
+    /// Those that hid an item of an older run.
+    pub hiding: AtomicU64,
+    /// Those that hid nothing.
+    pub needless: AtomicU64,
 }
 
 pub(crate) struct RunFile {
@@ -82,7 +92,8 @@ impl Run {
             Err(error) if error.means_rot() => None,
             other => other?,
         };
-        let run = Self { meta, seal, body, env, rotten: Mutex::default(), is_paged };
+        let scanned = ScannedRemovals::default();
+        let run = Self { meta, seal, body, env, rotten: Mutex::default(), is_paged, scanned };
         if !run.is_readable() {
             run.note(run.whole_range());
         }
@@ -365,7 +376,7 @@ fn boxed(fences: impl FenceIndex + 'static) -> Box<dyn FenceIndex> {
 
 /// Walks a run's items in key order.
 pub struct RunCursor {
-    run: Arc<Run>,
+    pub(super) run: Arc<Run>,
     block: usize,
     items: Option<BlockItems>,
     start: Bytes,

@@ -12,6 +12,7 @@ use super::{
     ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
     filter::{Probe, filtered_part},
     plan::plan_merge,
+    removals::plan_removal_merge,
 };
 
 /// The runs of a drive at one moment, newest first. Immutable: a new run or a merge makes a new set,
@@ -102,12 +103,26 @@ impl RunSet {
             let sizes: Vec<u64> = stretch.iter().map(|run| run.meta().bytes).collect();
             let is_due = |run: &Arc<Run>| run.needs_rewrite() && may_begin(run.meta().bytes);
             let rewrite = || stretch.iter().position(is_due).map(|at| at..at + 1);
-            if let Some(window) = plan_merge(&sizes, fan_in, &may_begin).or_else(rewrite) {
+            let loads: Vec<_> = stretch.iter().map(|run| run.removal_load()).collect();
+            let by_size = plan_merge(&sizes, fan_in, &may_begin);
+            let planned = by_size.or_else(|| plan_removal_merge(&loads, &may_begin));
+            if let Some(window) = planned.or_else(rewrite) {
                 let reaches_oldest = start + window.end == self.runs.len();
                 return Some((stretch[window].to_vec(), reaches_oldest));
             }
         }
         None
+    }
+
+    /// The runs that are older than `run`; `None` if it is not in the set.
+    pub(super) fn older_than(&self, run: &Arc<Run>) -> Option<&[Arc<Run>]> {
+        let at = self.runs.iter().position(|other| Arc::ptr_eq(other, run))?;
+        Some(&self.runs[at + 1..])
+    }
+
+    /// How often scans have read past removals in these runs.
+    pub(crate) fn removals_scanned(&self) -> u64 {
+        self.runs.iter().map(|run| run.removal_load()).map(|it| it.hiding + it.needless).sum()
     }
 
     /// What is held for `key`.
@@ -179,7 +194,7 @@ pub enum Merge {
     Read,
     /// A merge that reaches the oldest run, or an index built anew: removals are left out.
     DropRemovals,
-    /// A merge above older runs: removals stay.
+    /// A merge above older runs: removals are passed on.
     KeepRemovals,
 }
 
@@ -302,6 +317,7 @@ impl MergeIter {
             heads.iter().zip(0..).filter_map(|(head, at)| Some((&head.item.as_ref()?.key, at)));
         let Some((_, first)) = keys.min() else { return Ok(None) };
         let mut newest: Option<RunItem> = None;
+        let mut hides_item = false;
         for head in &mut heads[first..] {
             let Some(item) = &head.item else { continue };
             if newest.as_ref().is_some_and(|newest| newest.key != item.key) {
@@ -310,7 +326,11 @@ impl MergeIter {
             let span = (&start[..], end.as_deref());
             let next = head.next_item(|met| passes_by(*merge, span, known, met))?;
             let item = std::mem::replace(&mut head.item, next);
+            hides_item = newest.is_some();
             newest = newest.or(item);
+        }
+        if *merge == Merge::Read && newest.as_ref().is_some_and(|item| !is_live(item)) {
+            heads[first].cursor.run.note_scanned_removal(hides_item);
         }
         Ok(newest)
     }

@@ -193,7 +193,7 @@ impl RunStore {
         known: &RotRanges,
     ) -> Result<Option<Arc<Run>>, RunError> {
         let mut merging = self.begin_merge(inputs.to_vec(), reaches_oldest, known);
-        while !merging.step()? {}
+        while !merging.step(&self.set())? {}
         Ok(merging.merged().cloned())
     }
 

@@ -10,11 +10,15 @@ use holdfast_types::{
 };
 
 use crate::{
-    device::sim::{Mishap, SimDisk},
+    device::{
+        Access,
+        sim::{Mishap, SimDisk},
+    },
     lsm::rot::RotRanges,
 };
 
 use super::{
+    filter::Probe,
     format::{BlockItems, push_item},
     store::RunStore,
     *,
@@ -183,7 +187,7 @@ fn a_merge_is_done_in_steps() {
     let bytes: u64 = inputs.iter().map(|run| run.meta().bytes).sum();
     let mut merging = store.begin_merge(inputs, oldest, &RotRanges::default());
     let (mut steps, mut written, mut most) = (0, 0, 0);
-    while !merging.step().unwrap() {
+    while !merging.step(&store.set()).unwrap() {
         steps += 1;
         let len = disk.len_of(&merging.id().path()).unwrap();
         most = most.max(len - written);
@@ -225,7 +229,7 @@ fn what_does_not_read_back_is_not_used() {
     };
     disk.garble(Some(RUNS_FOLDER));
     let mut merging = begin();
-    while !is_unsound(merging.step()) {}
+    while !is_unsound(merging.step(&store.set())) {}
     check_nothing_changed();
     let written = store.write([item(b"a", 9, None)], 1);
     assert!(matches!(written, Err(RunError::Unsound { .. })), "{written:?}");
@@ -238,10 +242,10 @@ fn what_does_not_read_back_is_not_used() {
     for at in (20_000..len).step_by(len as usize / 50).chain([len - 161, len - 1]) {
         let mut merging = begin();
         while disk.len_of(&merging.id().path()) != Some(len) {
-            assert!(!merging.step().unwrap());
+            assert!(!merging.step(&store.set()).unwrap());
         }
         disk.rot(&merging.id().path(), at, 1);
-        while !is_unsound(merging.step()) {}
+        while !is_unsound(merging.step(&store.set())) {}
         check_nothing_changed();
     }
 }
@@ -513,5 +517,36 @@ fn keys_that_a_rebuilt_frame_cannot_locate_are_never_called_absent() {
         } else {
             assert!(matches!(found, Err(RunError::Rotten(_))), "{found:?}");
         }
+    }
+}
+
+/// Goal: a merge above an older run drops exactly the removals that hide nothing, and none that a
+/// corrupt run may need (INV-RUN-3). Method: the old run has every hundredth removed key; then one
+/// byte of its blocks, filter or footer is changed.
+#[test]
+fn a_merge_drops_only_removals_that_no_older_run_needs() {
+    let key = |n: u32| format!("\u{80}{n:06}").into_bytes();
+    let kept = (0..5_000).step_by(100).map(|n| (key(n), Some(vec![1; 99])));
+    let others = (0..5_000).map(|n| ([key(n), vec![0]].concat(), Some(vec![2; 9])));
+    let old: Model = kept.chain(others).collect();
+    let removed: Model = (0..5_000).map(|n| (key(n), None)).collect();
+    for before_end in [None, Some(100), Some(1_000), Some(100_000)] {
+        let disk = SimDisk::new(1 << 30);
+        let written = store(&disk);
+        let meta = add(&written, 1, &old).meta().clone();
+        add(&written, 2, &removed);
+        if let Some(bytes) = before_end {
+            let file = disk.open(&meta.id.path(), Access::Cached).unwrap();
+            let mut byte = [0];
+            file.read_at(meta.bytes - bytes, &mut byte).unwrap();
+            file.write_at(meta.bytes - bytes, &[!byte[0]]).unwrap();
+        }
+        let store = open_sized(&disk, &written.set().metas(), RunSizes::default());
+        let merge = || store.merge(&store.set().runs()[..1], false, &RotRanges::default());
+        // The first attempt reports a corrupt block.
+        let merged = merge().or_else(|_| merge()).unwrap().unwrap();
+        assert_eq!(merged.meta().removals, if before_end.is_some() { 5_000 } else { 50 });
+        let hides = |key: Vec<u8>| merged.get(&key, Probe::of(&key), ReadMode::Waits).unwrap();
+        assert!((0..5_000).step_by(100).all(|n| hides(key(n)).is_some()));
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     lsm::{
         checkpoint::Checkpoint,
         rot::RotRange,
-        runs::{Merging, Run, RunError, RunId, plan::may_begin_beside},
+        runs::{Merging, Run, RunError, RunId, plan::may_begin_beside, removals::REMOVALS_MIN},
     },
     state::{
         core::Core,
@@ -49,8 +49,9 @@ pub(crate) struct Merges {
     failed: Vec<(Vec<RunId>, Setback)>,
     /// Naming a merged run failed.
     unnamed: Setback,
-    /// Changes of the runs, the manifest and the runs to rewrite, when nothing could be merged.
-    nothing_at: Option<(u64, u64, usize)>,
+    /// Changes of the runs, the manifest, the runs to rewrite and the scanned removals, when
+    /// nothing could be merged.
+    nothing_at: Option<(u64, u64, usize, u64)>,
     /// Inputs of so many bytes are not left until the next manifest comes by itself.
     tidy_bytes: u64,
     /// One more manifest is due, so that neither names the inputs of the last merge.
@@ -91,8 +92,9 @@ impl Merges {
     pub fn jobs(&mut self, core: &Core) -> Vec<Job<LsmOutcome>> {
         self.plan(core);
         let steps = std::mem::take(&mut self.resting).into_iter().map(|mut merging| {
+            let runs = core.saved.store.runs.clone();
             Job::new("merge runs", move || {
-                LsmOutcome::Merged(match merging.step() {
+                LsmOutcome::Merged(match merging.step(&runs.set()) {
                     Ok(true) => Merged::Whole(merging),
                     Ok(false) => Merged::More(merging),
                     Err(error) => Merged::Failed(merging.id(), error),
@@ -105,7 +107,8 @@ impl Merges {
     fn plan(&mut self, core: &Core) {
         let (runs, last, now) = (&core.saved.store.runs, &core.saved.last, core.micros());
         let rewrites = runs.set().runs().iter().filter(|run| run.needs_rewrite()).count();
-        let state = (runs.changes(), last.sequence, rewrites);
+        let scanned = runs.set().removals_scanned() / REMOVALS_MIN;
+        let state = (runs.changes(), last.sequence, rewrites, scanned);
         if self.nothing_at == Some(state) && self.failed.is_empty() {
             return;
         }
