@@ -178,9 +178,12 @@ pub struct Scan {
     pub limit: u32,
     /// Whether entries carry their metadata. Part lists are never carried.
     pub metadata: bool,
-    /// Allows the drive to leave out settled tombstones, and to end the page early; see
-    /// [`crate::ScanPage::skipped`] and [`crate::ScanPage::next`]. Older drives ignore it.
+    /// Allows the drive to leave out settled tombstones; see [`crate::ScanPage::skipped`]. Older
+    /// drives ignore it.
     pub skip_deleted: bool,
+    /// With `skip_deleted` and fronts, also allows the drive to leave out the keys whose latest
+    /// version is a settled delete marker. Older drives ignore it.
+    pub skip_markers: bool,
     /// Asks for all versions of each key instead of its front, and for those of the key `start`
     /// from this one on. `limit` then counts versions, and the page may end within a key; see
     /// [`crate::ScanPage::next_version`]. Older drives have no versions, and ignore it.

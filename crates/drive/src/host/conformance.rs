@@ -220,6 +220,7 @@ impl Rig {
                 limit: 1,
                 metadata: true,
                 skip_deleted: false,
+                skip_markers: false,
                 versions_from: None,
                 digest: false,
             };

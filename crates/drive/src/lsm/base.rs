@@ -18,6 +18,12 @@ use crate::{
 /// Old versions of a key that a scan reads past before it seeks the next key, which costs as much.
 const PASSED_MAX: usize = 16;
 
+/// Removed keys at which a page ends, even if it is empty: about a millisecond.
+pub const REMOVED_MAX: usize = 4096;
+
+/// Fewest removed or deleted keys in a row that are worth a seek.
+pub(crate) const STRETCH_MIN: usize = 128;
+
 /// Which versions of each key a scan reads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Depth {
@@ -72,6 +78,8 @@ pub enum Missing {
         limit: usize,
         /// Which versions.
         depth: Depth,
+        /// How many times [`REMOVED_MAX`] removed keys a page of [`Depth::All`] may pass.
+        budgets: usize,
     },
     /// A page of [`Depth::Fronts`] for a scan that returns only a digest.
     Digest {
@@ -93,6 +101,63 @@ pub struct BasePage {
     pub more: bool,
     /// The items that end a front, rising: what their key has behind them is left out.
     pub cuts: Vec<Bytes>,
+    /// The removed keys that were read.
+    pub removed: RemovedKeys,
+}
+
+/// The removed keys that a page has read past.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RemovedKeys {
+    /// How many there were.
+    pub count: usize,
+    /// The first and the last key of each long stretch, rising. Their numbers add up to its length.
+    pub marks: Vec<(Bytes, usize)>,
+    /// Set if they ended the page: the first key that it does not cover.
+    pub stopped_at: Option<Bytes>,
+}
+
+impl RemovedKeys {
+    /// Where the range continues after a page of these `items`; `None` at its end.
+    pub fn next<V>(&self, items: &[(Bytes, V)], more: bool) -> Option<Bytes> {
+        let behind_last = || items.last().filter(|_| more).map(|(key, _)| set::behind(key));
+        self.stopped_at.clone().or_else(behind_last)
+    }
+}
+
+/// Counts the removed keys of a page while it is read.
+#[derive(Default)]
+struct RemovedCounter {
+    keys: RemovedKeys,
+    /// The first and last key of the current stretch, and its length.
+    stretch: Option<(Bytes, Bytes, usize)>,
+}
+
+impl RemovedCounter {
+    fn add(&mut self, key: Bytes) {
+        self.keys.count += 1;
+        self.stretch = Some(match self.stretch.take() {
+            Some((first, _, length)) => (first, key, length + 1),
+            None => (key.clone(), key, 1),
+        });
+    }
+
+    fn end_stretch(&mut self) {
+        if let Some((first, last, length @ STRETCH_MIN..)) = self.stretch.take() {
+            self.keys.marks.extend([(first, 1), (last, length - 1)]);
+        }
+    }
+
+    /// Whether the page has used its budget, and `key` is not a further version of the last key.
+    fn is_spent_before(&self, key: &[u8]) -> bool {
+        self.keys.count >= REMOVED_MAX
+            && self.stretch.as_ref().is_none_or(|(_, last, _)| key_of(last) != key_of(key))
+    }
+
+    fn finish(mut self, page: BasePage, stopped_at: Option<Bytes>) -> BasePage {
+        self.end_stretch();
+        let more = page.more || stopped_at.is_some();
+        BasePage { more, removed: RemovedKeys { stopped_at, ..self.keys }, ..page }
+    }
 }
 
 /// A [`BasePage`] with its values decoded. An I/O thread does that, so that the drive's lock is
@@ -102,18 +167,27 @@ pub(crate) struct DecodedPage {
     pub items: Vec<(Bytes, Arc<Value>)>,
     pub more: bool,
     pub cuts: Vec<Bytes>,
+    pub removed: RemovedKeys,
+}
+
+impl DecodedPage {
+    /// See [`BasePage::next`].
+    pub(crate) fn next(&self) -> Option<Bytes> {
+        self.removed.next(&self.items, self.more)
+    }
 }
 
 impl TryFrom<BasePage> for DecodedPage {
     type Error = BaseError;
 
-    fn try_from(BasePage { items: stored, more, cuts }: BasePage) -> Result<Self, BaseError> {
+    fn try_from(page: BasePage) -> Result<Self, BaseError> {
+        let BasePage { items: stored, more, cuts, removed } = page;
         let mut items = Vec::with_capacity(stored.len());
         for (key, bytes) in stored {
             let value = decode(&key, &bytes)?;
             items.push((key, value));
         }
-        Ok(Self { items, more, cuts })
+        Ok(Self { items, more, cuts, removed })
     }
 }
 
@@ -134,7 +208,8 @@ pub trait Base: Send + Sync {
     /// When it cannot be known.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError>;
 
-    /// Records from `start` (inclusive) to `end` (exclusive), at most `limit`.
+    /// Records from `start` (inclusive) to `end` (exclusive), at most `limit`. A page that has
+    /// passed [`REMOVED_MAX`] removed keys ends early; see [`BasePage::next`].
     ///
     /// # Errors
     /// When they cannot be known.
@@ -231,6 +306,12 @@ impl RunsBase {
 }
 
 impl BasePage {
+    /// Where the range continues; `None` at its end.
+    #[must_use]
+    pub fn next(&self) -> Option<Bytes> {
+        self.removed.next(&self.items, self.more)
+    }
+
     /// Adds a register. Returns whether it is the last of its key's front.
     fn add(&mut self, item: RunItem, ends: &mut FrontEnds) -> bool {
         let RunContent::Value { bytes, .. } = item.content else { return false };
@@ -251,10 +332,28 @@ impl Base for RunsBase {
         if let Some(index) = &self.index
             && let Some((items, more)) = index.scan(&set, start, end, limit)?
         {
-            return Ok(BasePage { items, more, cuts: Vec::new() });
+            return Ok(BasePage { items, more, ..BasePage::default() });
         }
-        let (items, more) = set::page(&mut set.iter(start, end), limit)?;
-        Ok(BasePage { items: items.into_iter().filter_map(pair).collect(), more, cuts: Vec::new() })
+        let mut items = set.iter(start, end);
+        let mut page = BasePage::default();
+        let mut removed = RemovedCounter::default();
+        while let Some((item, is_held)) = items.next_key()? {
+            if removed.keys.count >= REMOVED_MAX {
+                return Ok(removed.finish(page, Some(item.key)));
+            }
+            // Many removed keys may follow, so they are left to the next page.
+            if page.items.len() == limit {
+                page.more = true;
+                break;
+            }
+            if is_held {
+                removed.end_stretch();
+                page.items.extend(pair(item));
+            } else {
+                removed.add(item.key);
+            }
+        }
+        Ok(removed.finish(page, None))
     }
 
     fn scan_fronts(
@@ -272,16 +371,28 @@ impl Base for RunsBase {
         let mut ends = FrontEnds::default();
         // Versions read behind the front that ended last.
         let mut passed: Option<usize> = None;
-        while let Some(item) = items.next_item()? {
+        let mut removed = RemovedCounter::default();
+        while let Some((item, is_held)) = items.next_key()? {
             let is_old = |cut: &Bytes| key_of(cut) == key_of(&item.key);
             match passed.filter(|_| page.cuts.last().is_some_and(is_old)) {
                 Some(PASSED_MAX..) => items = set.iter(&behind_key(&item.key), end),
                 Some(count) => passed = Some(count + 1),
-                None if page.items.len() == limit => return Ok(BasePage { more: true, ..page }),
-                None => passed = page.add(item, &mut ends).then_some(0),
+                None if page.items.len() == limit => {
+                    page.more = true;
+                    break;
+                }
+                // Only between keys, because a listing of fronts cannot continue within one.
+                None if removed.is_spent_before(&item.key) => {
+                    return Ok(removed.finish(page, Some(item.key)));
+                }
+                None if is_held => {
+                    removed.end_stretch();
+                    passed = page.add(item, &mut ends).then_some(0);
+                }
+                None => removed.add(item.key),
             }
         }
-        Ok(page)
+        Ok(removed.finish(page, None))
     }
 
     fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {

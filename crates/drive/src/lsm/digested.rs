@@ -35,7 +35,8 @@ pub(crate) struct DigestedKey<'a> {
 }
 
 impl DigestedPage {
-    /// Returns the page unchanged if any register is malformed or not plain.
+    /// Returns the page unchanged if any register is malformed or not plain, or if the page has
+    /// passed a long stretch of removed keys.
     pub(crate) fn new(stored: BasePage) -> Result<Self, BasePage> {
         let mut input = DigestInput::for_keys(stored.items.len());
         let mut rows = Vec::with_capacity(stored.items.len());
@@ -48,6 +49,8 @@ impl DigestedPage {
             rows.push((start..input.bytes().len(), metadata_bytes(&record.state)));
             is_added
         });
+        let all_plain =
+            all_plain && stored.removed.marks.is_empty() && stored.removed.stopped_at.is_none();
         if all_plain { Ok(Self { stored, input, rows }) } else { Err(stored) }
     }
 

@@ -27,6 +27,8 @@ pub struct Prefetched {
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
     /// The start and end of a range, and its first page.
     digested: Option<Box<(Bytes, Option<Bytes>, DigestedPage)>>,
+    /// The deleted keys that earlier attempts have read and cached. Later attempts jump over them.
+    pub(crate) deleted_cached: usize,
 }
 
 impl Prefetched {
@@ -55,9 +57,9 @@ impl Prefetched {
                 let held = base.key(&span)?;
                 prefetched.add_span(span, held);
             }
-            Missing::Page { start, end, limit, depth } => {
+            Missing::Page { start, end, limit, depth, budgets } => {
                 let page = match depth {
-                    Depth::All => base.scan(&start, end.as_deref(), limit)?,
+                    Depth::All => scan_within(base, &start, end.as_deref(), limit, budgets)?,
                     Depth::Fronts => base.scan_fronts(&start, end.as_deref(), limit)?,
                 };
                 prefetched.pages.insert((start, end, depth), Arc::new(page.try_into()?));
@@ -156,6 +158,28 @@ impl Prefetched {
         let key = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice), depth);
         self.pages.get(&key)
     }
+}
+
+/// A page that goes on for up to `budgets` times the removed keys that end an ordinary one.
+fn scan_within(
+    base: &dyn Base,
+    start: &[u8],
+    end: Option<&[u8]>,
+    limit: usize,
+    budgets: usize,
+) -> Result<BasePage, BaseError> {
+    let mut page = base.scan(start, end, limit)?;
+    for _ in 1..budgets {
+        let room = limit.saturating_sub(page.items.len());
+        let Some(next) = page.removed.stopped_at.take_if(|_| room > 0) else { break };
+        let rest = base.scan(&next, end, room)?;
+        page.items.extend(rest.items);
+        page.more = rest.more;
+        page.removed.count += rest.removed.count;
+        page.removed.marks.extend(rest.removed.marks);
+        page.removed.stopped_at = rest.removed.stopped_at;
+    }
+    Ok(page)
 }
 
 #[cfg(test)]

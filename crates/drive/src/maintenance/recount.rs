@@ -200,11 +200,11 @@ impl Recount {
             // It is counted: whoever goes on from here does not count it twice.
             self.walk_on([&register[..], &[0]].concat().into());
         }
-        match page.next {
+        match page.next.clone() {
             Some(next) => self.walk_on(next),
             None => self.end_walk(core, erasing)?,
         }
-        Ok(Some(page.items.len()))
+        Ok(Some(page.cost()))
     }
 
     fn walk_on(&mut self, at: Bytes) {
@@ -242,11 +242,11 @@ impl Recount {
             return self.end_tally(core);
         }
         let page = core.table.layers.scan(&at, Some(&END), PAGE)?;
-        let next = page.next.unwrap_or_else(|| Bytes::from_static(&END));
+        let next = page.next.clone().unwrap_or_else(|| Bytes::from_static(&END));
         if let Some(tally) = &mut core.table.usage.tally {
             tally.take(&page.items, next);
         }
-        Ok(Some(page.items.len()))
+        Ok(Some(page.cost()))
     }
 
     fn end_tally(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
@@ -288,7 +288,7 @@ fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
         if let Some(census) = &mut core.table.census {
             census.take(&page, next);
         }
-        return Ok(Some(page.items.len()));
+        return Ok(Some(page.cost()));
     }
     core.check_room()?;
     let (start, end) = census.places();
@@ -299,7 +299,7 @@ fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     for (operation, count) in wrong {
         core.record(&Record::References { operation, count }, false)?;
     }
-    let looked_at = page.items.len();
+    let looked_at = page.cost();
     let goes_on = core.table.census.as_mut().is_some_and(|census| census.go_on(page.next));
     if !goes_on {
         (core.table.census, core.table.is_named_right) = (None, true);

@@ -101,7 +101,7 @@ impl UnlocatedShards {
             mark_missing(core, register, operation)?;
         }
         self.next.clone_from(&page.next);
-        Ok(page.items.len())
+        Ok(page.cost())
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
     lsm::digested::{digest_plain, metadata_bytes},
     lsm::front::{key_of, name_of, version_of},
     lsm::layers::{
-        BaseError, Depth, Layers,
+        BaseError, Depth, Layers, PAGES_MAX,
         deleted::{LiveWalk, WalkItem},
         plain::{PlainPage, PlainValue},
         prefix_end,
@@ -39,11 +39,8 @@ const SCAN_KEYS_MAX: u32 = 4096;
 /// with one record more than that.
 const SCAN_BYTES_MAX: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 32;
 
-/// Tombstones read one by one at which a page ends: a few milliseconds.
+/// Deleted or removed keys read one by one at which a page ends: a few milliseconds.
 const DELETED_READ_MAX: usize = 4096;
-
-/// Pages read by I/O threads at which a page ends: well below the rounds that a request may wait.
-const PAGES_MAX: usize = 16;
 
 /// Bytes of the names of skipped ranges at which a page ends.
 const SKIPPED_BYTES_MAX: usize = SCAN_BYTES_MAX / 8;
@@ -117,7 +114,8 @@ impl Decide<Box<ScanReply>> for Scan {
         let depth = if self.versions_from.is_some() { Depth::All } else { Depth::Fronts };
         let mut found = FoundKeys::new(self);
         if self.skip_deleted && layers.rot().is_empty() {
-            found.read_live(layers, LiveWalk::new(depth, start, end.map(Bytes::from)), basis)?;
+            let walk = LiveWalk::new(depth, start, end.map(Bytes::from));
+            found.read_live(layers, walk.skipping_markers(self.skip_markers), basis)?;
         } else {
             found.read_all(layers, depth, start, end.as_deref(), basis)?;
         }
@@ -143,7 +141,7 @@ impl FoundKeys {
         }
     }
 
-    /// Reads every key, tombstones included.
+    /// Reads every key, tombstones included. Stops early behind many removed keys.
     fn read_all(
         &mut self,
         layers: &Layers,
@@ -152,8 +150,11 @@ impl FoundKeys {
         end: Option<&[u8]>,
         basis: &mut BasisBatch,
     ) -> Result<(), Rejection> {
+        let mut removed = 0;
         loop {
-            let mut page = layers.scan_counting(depth, &start, end, self.limit + 1)?;
+            let wanted = (self.limit + 1).max(8 * removed);
+            let mut page = layers.scan_counting(depth, &start, end, wanted)?;
+            removed += page.removed;
             basis.add(page.basis);
             self.keys.reserve(page.items.len());
             if let Some(gap) = &page.gap {
@@ -171,6 +172,11 @@ impl FoundKeys {
             match page.next {
                 Some(next) if !self.is_full() => {
                     debug_assert!(next > start, "a scan goes forward");
+                    // The end of a corrupt range need not be a key.
+                    let stop = self.stop_before(&next).ok().flatten();
+                    if let Some(stop) = stop.filter(|_| removed >= DELETED_READ_MAX) {
+                        return self.stop_at(stop);
+                    }
                     start = next;
                 }
                 _ => return Ok(()),
@@ -195,21 +201,23 @@ impl FoundKeys {
             return Ok(());
         }
         let mut is_skipping = false;
+        let budget = DELETED_READ_MAX.saturating_sub(layers.deleted_cached());
         while let Some(position) = walk.position().filter(|_| !self.is_full()) {
-            let name = name_in(&position)?;
-            let may_stop = name > self.scan.start;
-            if may_stop && walk.deleted_read() >= DELETED_READ_MAX {
-                return self.stop_at(name);
+            let mut stop = self.stop_before(&position)?;
+            if let Some(stop) = stop.take_if(|_| walk.deleted_read() >= budget.max(1)) {
+                return self.stop_at(stop);
             }
             // Where many keys are deleted, a page of `limit` records holds few that are not. Pages
             // also grow with each wait, because the walk starts again after it.
             let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
             let wanted = (self.limit + 1 - self.count).max(grown);
-            let (step, batch) = match walk.step(layers, wanted) {
-                Err(BaseError::Waits(_)) if may_stop && layers.pages_prefetched() >= PAGES_MAX => {
-                    return self.stop_at(name);
+            let (step, batch) = match (walk.step(layers, wanted), stop) {
+                (Err(BaseError::Waits(_)), Some(stop))
+                    if layers.pages_prefetched() >= PAGES_MAX =>
+                {
+                    return self.stop_at(stop);
                 }
-                step => step?,
+                (step, _) => step?,
             };
             basis.add(batch);
             self.keys.reserve(step.len());
@@ -221,7 +229,7 @@ impl FoundKeys {
                     WalkItem::Deleted { start, end } => {
                         let first = name_bound(&start)?;
                         if self.skipped_bytes >= SKIPPED_BYTES_MAX && first > self.scan.start {
-                            return self.stop_at(first);
+                            return self.stop_at((first, VersionId::NULL));
                         }
                         self.skip(Gap { first, end: Some(name_bound(&end)?) }, is_skipping);
                         is_skipping = true;
@@ -324,13 +332,28 @@ impl FoundKeys {
         self.skipped.push(range);
     }
 
-    /// Ends the page before `name`, of which only some registers may have been read.
-    fn stop_at(&mut self, name: Bytes) -> Result<(), Rejection> {
+    /// The name and version at which a page ends that has read up to `position`; `None` if the
+    /// next page would begin where this one did.
+    fn stop_before(&self, position: &Bytes) -> Result<Option<(Bytes, VersionId)>, Rejection> {
+        let key = RegisterKey::decode(&mut Reader::new(position)).map_err(unreadable)?;
+        let version = self.scan.versions_from.and_then(|_| {
+            let rest = position.get(key.encode().len()..)?;
+            let version = u128::from_be_bytes(*rest.first_chunk()?);
+            // A longer position is behind that version's register.
+            Some(VersionId(version.saturating_add((rest.len() > size_of::<u128>()).into())))
+        });
+        let stop = (key.name, version.unwrap_or_default());
+        let start = (self.scan.start.clone(), self.scan.versions_from.unwrap_or_default());
+        Ok((stop > start).then_some(stop))
+    }
+
+    /// Ends the page before a version, or before a name of which only some registers may be read.
+    fn stop_at(&mut self, (name, version): (Bytes, VersionId)) -> Result<(), Rejection> {
         let last = self.keys.last().map(|key| name_in(&key.register)).transpose()?;
-        if last.as_ref() == Some(&name) {
+        if version.is_null() && last.as_ref() == Some(&name) {
             self.keys.pop();
         }
-        self.next = Some((name, VersionId::NULL));
+        self.next = Some((name, version));
         Ok(())
     }
 

@@ -345,6 +345,7 @@ fn scans_and_pending_items_page_in_order() {
             limit: 2,
             metadata: false,
             skip_deleted: false,
+            skip_markers: false,
             versions_from: None,
             digest: false,
         };
@@ -388,6 +389,7 @@ fn pages_end_by_bytes_as_well() {
         limit: 5,
         metadata,
         skip_deleted: false,
+        skip_markers: false,
         versions_from: None,
         digest: false,
     };

@@ -3,10 +3,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_drive::{DriveOptions, device::sim::SimDisk, drive::run_jobs};
+use holdfast_drive::{
+    DriveOptions,
+    device::sim::SimDisk,
+    drive::run_jobs,
+    lsm::{base::REMOVED_MAX, manifest::ManifestStore, runs::RunMeta},
+};
 use holdfast_drive_api::{
-    DigestInput, DriveError, DriveReply, DriveRequest, DriveResult, Install, ListPending,
-    PendingKind, Scan, ScanPage, Scope, Settle, ShardSource,
+    DigestInput, DriveError, DriveReply, DriveRequest, DriveResult, Install, ListIndex,
+    ListPending, MemberReply, MemberRequest, PendingKind, Scan, ScanPage, Scope, Settle,
+    ShardSource,
 };
 use holdfast_register::{HolderMask, Recheck, Refusal};
 use holdfast_types::{
@@ -21,6 +27,8 @@ use crate::rig::*;
 struct Subject {
     rig: Rig,
     ballots: u64,
+    /// Whether background jobs run.
+    is_tended: bool,
 }
 
 /// The live names that a scan found, and what that cost.
@@ -44,6 +52,7 @@ fn live_scan(start: Bytes, limit: u32) -> Scan {
         limit,
         metadata: false,
         skip_deleted: true,
+        skip_markers: false,
         versions_from: None,
         digest: false,
     }
@@ -52,7 +61,11 @@ fn live_scan(start: Bytes, limit: u32) -> Scan {
 impl Subject {
     fn new() -> Self {
         let options = DriveOptions { memtable_bytes_max: 256 << 10, ..options() };
-        Self { rig: Rig::with(std::sync::Arc::new(SimDisk::new(1 << 30)), options), ballots: 0 }
+        Self {
+            rig: Rig::with(std::sync::Arc::new(SimDisk::new(1 << 30)), options),
+            ballots: 0,
+            is_tended: true,
+        }
     }
 
     fn send(&mut self, request: DriveRequest) {
@@ -67,7 +80,10 @@ impl Subject {
         self.send(DriveRequest::Accept(Box::new(accept(name, entry, ShardSource::NoData))));
         self.settle(name, self.ballots, 0b011);
         if self.ballots.is_multiple_of(200) {
-            run_jobs(&mut self.rig.drive);
+            match self.is_tended {
+                true => run_jobs(&mut self.rig.drive),
+                false => self.rig.drive.flush(),
+            }
         }
     }
 
@@ -140,6 +156,36 @@ impl Subject {
         })))
     }
 
+    /// Writes the memtable to a run, and drops any merge that is due.
+    fn checkpoint_without_merging(&mut self) {
+        self.rig.drive.begin_checkpoint();
+        for _ in 0..4 {
+            self.rig.drive.flush();
+            for job in self.rig.drive.tick().into_iter().filter(|job| job.name != "merge runs") {
+                self.rig.drive.job_done(job.run());
+            }
+            self.rig.look_up();
+        }
+    }
+
+    fn runs(&self) -> Vec<RunMeta> {
+        ManifestStore::open(self.rig.disk.clone(), DRIVE).unwrap().1.runs
+    }
+
+    /// Deletes the keys with these numbers, and purges them once their tombstones are in a run.
+    fn purge_from_runs(&mut self, numbers: std::ops::Range<u64>) {
+        let first = self.ballots + 1;
+        numbers.clone().for_each(|n| self.write(&name(n), EntryKind::Tombstone));
+        self.checkpoint_without_merging();
+        for (n, ballot) in numbers.zip(first..) {
+            self.send(purge(&name(n), ballot));
+            if n.is_multiple_of(200) {
+                self.rig.drive.flush();
+            }
+        }
+        self.checkpoint_without_merging();
+    }
+
     fn delete_and_purge(&mut self, name: &str) {
         self.write(name, EntryKind::Tombstone);
         self.rig.call(purge(name, self.ballots)).unwrap();
@@ -180,6 +226,76 @@ fn listing_behind_tombstones_takes_constant_work() {
         deleted.insert(name(n).into());
         assert_cheap(subject.list(16, &deleted));
     }
+}
+
+/// A drive with the default memtable, whose background jobs the test runs.
+fn untended() -> Subject {
+    Subject { rig: Rig::sim().1, ballots: 0, is_tended: false }
+}
+
+/// Purged keys stayed in the runs until a merge reached the oldest run, and the first listing after
+/// each restart read all of them.
+#[test]
+fn purged_keys_are_merged_away_above_a_large_old_run() {
+    let mut subject = untended();
+    for n in 0..500 {
+        subject.ballots += 1;
+        let metadata = vec![0; 16 << 10].into();
+        let entry = Entry { metadata, ..entry(subject.ballots, Geometry::EMPTY) };
+        // On both sides of the purged keys, so that only the filter can exclude those.
+        let name = format!("{}/{n}", ["a", "z"][n % 2]);
+        subject.send(DriveRequest::Accept(Box::new(accept(&name, entry, ShardSource::NoData))));
+        subject.settle(&name, subject.ballots, 0b111);
+        subject.rig.drive.flush();
+    }
+    subject.checkpoint_without_merging();
+    let old = subject.runs();
+    subject.purge_from_runs(0..3_000);
+    subject.rig.reopen();
+    run_jobs(&mut subject.rig.drive);
+    assert_eq!(subject.runs(), old, "only the old run is left, and it was not rewritten");
+    subject.rig.reopen();
+    let mut listed = Listed::default();
+    assert_eq!(subject.page("q/".into(), 1, &mut listed).keys[0].name, "z/1");
+    assert_eq!(listed.pages_read, 1);
+}
+
+/// Goal: every kind of scan does a limited share of work behind removed keys that no merge has
+/// dropped, finds what is behind them, and a listing reads them only once.
+#[test]
+fn scans_are_bounded_behind_purged_keys() {
+    const PURGED: usize = 4 * REMOVED_MAX;
+    let mut subject = untended();
+    subject.write("z", EntryKind::Put);
+    subject.purge_from_runs(0..PURGED as u64);
+    subject.write("zz", EntryKind::Tombstone);
+    for (skip_deleted, all_versions) in [(false, false), (false, true), (true, true), (true, false)]
+    {
+        subject.rig.drive.flush();
+        subject.rig.reopen();
+        let versions_from = all_versions.then_some(VersionId::NULL);
+        let mut listed = Listed::default();
+        let mut start = Bytes::new();
+        let page = loop {
+            let scan = Scan { skip_deleted, versions_from, ..live_scan(start, 1) };
+            let page = subject.scan(scan, &mut listed);
+            let Some(next) = page.next.clone().filter(|_| page.keys.is_empty()) else { break page };
+            start = next;
+        };
+        assert_eq!(page.keys[0].name, "z");
+        assert!((4..=5).contains(&listed.requests), "{} requests", listed.requests);
+    }
+    let mut listed = Listed::default();
+    assert_eq!(subject.page(Bytes::new(), 1, &mut listed).keys[0].name, "z");
+    assert_eq!(listed.pages_read, 1);
+
+    let list = ListIndex { scope: scope(), start: Bytes::from_static(&[1]), end: None, limit: 9 };
+    let listed = subject.rig.call(DriveRequest::Member(MemberRequest::ListIndex(list)));
+    let Ok(DriveReply::Member(MemberReply::Index(page))) = listed else { panic!("{listed:?}") };
+    assert!(page.lines.is_empty() && page.next.is_some());
+    let list = ListPending { kind: PendingKind::Tombstones, age_micros: 0, after: None, limit: 9 };
+    let listed = subject.rig.call(DriveRequest::ListPending(list));
+    assert!(matches!(&listed, Ok(DriveReply::Pending(items)) if items.len() == 1), "{listed:?}");
 }
 
 /// Goal: skipping never hides a live key. Method: random spans of keys are written and deleted, and

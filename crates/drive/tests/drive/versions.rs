@@ -164,6 +164,7 @@ impl Subject {
                 limit,
                 metadata: true,
                 skip_deleted,
+                skip_markers: false,
                 versions_from: all_versions.then_some(from),
                 digest: false,
             };
@@ -173,6 +174,49 @@ impl Subject {
             }
         }
         pages
+    }
+
+    /// The names that a listing shows if it may skip delete markers, and its number of requests.
+    fn list_skipping_markers(&mut self, limit: u32) -> (Vec<Bytes>, usize) {
+        let mut names: Vec<Bytes> = Vec::new();
+        let mut start = Bytes::new();
+        for requests in 1.. {
+            let scan = Scan {
+                scope: scope(),
+                space: Keyspace::Object,
+                start,
+                end: None,
+                limit,
+                metadata: false,
+                skip_deleted: true,
+                skip_markers: true,
+                versions_from: None,
+                digest: false,
+            };
+            let Ok(DriveReply::Page(page)) = self.call(DriveRequest::Scan(scan.clone())) else {
+                panic!("no page")
+            };
+            // A front that the runs have ended stays in the page, even if it was purged since.
+            let is_purged = |view: &KeyView| {
+                let state = KeyState { registers: view.registers.clone(), ..KeyState::default() };
+                view.more && view.registers.keys().all(|it| it.is_null()) && is_skippable(&state)
+            };
+            let shown = page.keys.iter().filter(|key| !is_purged(&key.view));
+            names.extend(shown.map(|key| key.name.clone()));
+            let behind = || [&page.keys.last().unwrap().name[..], &[0]].concat().into();
+            let next: Option<Bytes> = page.more.then(|| page.next.clone().unwrap_or_else(behind));
+            let held = self.keys.range(String::from_utf8_lossy(&scan.start).into_owned()..);
+            let held = held.filter(|(_, state)| !state.registers.is_empty());
+            let held = held.map(|(name, _)| Bytes::from(name.clone()));
+            for name in held.take_while(|name| next.as_ref().is_none_or(|end| name < end)) {
+                let is_skipped = page.skipped.iter().any(|range| range.holds(&name));
+                let is_shown = || page.keys.iter().any(|key| key.name == name);
+                assert!(is_skipped || is_shown(), "INV-LIST-3: {name:?}");
+            }
+            let Some(next) = next else { return (names, requests) };
+            start = next;
+        }
+        unreachable!("the last page ends the listing")
     }
 
     fn check_reads(&mut self, random: &SeededRandom) {
@@ -299,4 +343,86 @@ fn ten_thousand_versions_cost_what_one_does() {
         assert!(many[at].1 <= blocks * runs * one[at].1, "{many:?} in {runs} runs, {one:?}");
     }
     assert!(runs <= 6, "with {runs} runs, the limits would allow reading all versions");
+}
+
+/// Goal: a listing gets none of the keys behind delete markers, and reads them only once.
+#[test]
+fn delete_markers_are_skipped_and_read_once() {
+    let mut subject = Subject::new();
+    for n in 0..9_000 {
+        let name = format!("k{n:04}");
+        if n % 3 == 0 {
+            subject.write(&name, Some(VersionId::NULL), (EntryKind::Put, 0), true);
+        }
+        subject.write(&name, None, (EntryKind::DeleteMarker, 0), true);
+        if n % 1_000 == 0 {
+            subject.checkpoint();
+        }
+    }
+    subject.put("z");
+    let (names, requests) = subject.list_skipping_markers(2);
+    assert!(names == ["z"] && (2..=4).contains(&requests), "{names:?} in {requests}");
+    assert_eq!(subject.list_skipping_markers(2), (vec!["z".into()], 1));
+}
+
+/// Whether a drive may leave this key out (INV-LIST-5).
+fn is_skippable(state: &KeyState) -> bool {
+    let mut heads = state.registers.iter().map(|(version, it)| (*version, it.head().unwrap()));
+    let null = state.registers.get(&VersionId::NULL).and_then(|it| it.head());
+    let is_settled = |held: &Held, kind| held.settled && held.entry.kind == kind;
+    match heads.find(|(version, _)| !version.is_null()) {
+        None => null.is_none_or(|null| is_settled(null, EntryKind::Tombstone)),
+        Some((_, newest)) => {
+            let is_below = |null: &Held| null.settled && null.entry.order < newest.entry.order;
+            is_settled(newest, EntryKind::DeleteMarker) && null.is_none_or(is_below)
+        }
+    }
+}
+
+/// Goal: cached ranges hide no key that has changed since. Method: long spans of keys get delete
+/// markers or are purged, and single keys get any kind of write.
+#[test]
+fn skipping_delete_markers_shows_exactly_the_other_keys() {
+    let random = SeededRandom::new(5);
+    let below = |bound: u64| random.next_u64() % bound;
+    let mut subject = Subject::new();
+    for round in 0..60 {
+        let first = below(900);
+        let is_purge = below(3) == 0;
+        for name in (first..first + below(400)).map(|n| format!("k{n:04}")) {
+            let held = subject.keys.get(&name).into_iter().flat_map(|it| it.registers.keys());
+            match is_purge {
+                true => held
+                    .copied()
+                    .collect::<Vec<_>>()
+                    .into_iter()
+                    .for_each(|it| subject.purge(&name, it)),
+                false => _ = subject.write(&name, None, (EntryKind::DeleteMarker, 0), true),
+            }
+        }
+        if below(2) == 0 {
+            subject.checkpoint();
+        }
+        for _ in 0..3 {
+            let name = format!("k{:04}", below(1_300));
+            let held = subject.keys.get(&name).into_iter().flat_map(|it| it.registers.keys());
+            let newest = held.copied().find(|version| !version.is_null());
+            let kinds = [EntryKind::Put, EntryKind::DeleteMarker, EntryKind::Tombstone];
+            let kind = kinds[below(3) as usize];
+            let version = match (below(2), kind) {
+                (0, EntryKind::Tombstone) => newest.or(Some(VersionId::NULL)),
+                (0, _) => None,
+                _ => Some(VersionId::NULL),
+            };
+            subject.write(&name, version, (kind, 0), below(4) > 0);
+            let shown = subject.keys.iter().filter(|(_, state)| !is_skippable(state));
+            let shown: Vec<Bytes> = shown.map(|(name, _)| name.clone().into()).collect();
+            let (names, _) = subject.list_skipping_markers([2, 16, 1_000][below(3) as usize]);
+            let odd = subject.keys.iter().find(|(name, _)| {
+                let name = Bytes::copy_from_slice(name.as_bytes());
+                names.contains(&name) != shown.contains(&name)
+            });
+            assert_eq!(names, shown, "round {round}: {odd:?}");
+        }
+    }
 }

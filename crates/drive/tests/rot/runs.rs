@@ -49,6 +49,7 @@ impl Rig {
                 limit,
                 metadata: false,
                 skip_deleted: false,
+                skip_markers: false,
                 versions_from: None,
                 digest: false,
             };

@@ -40,7 +40,7 @@ const CHECK_VALID_MICROS: u64 = 1_000_000;
 /// The buckets of all sets, as one request sees them or as upkeep does.
 #[derive(Clone)]
 pub(crate) struct Buckets {
-    pub(super) sets: Arc<Sets>,
+    pub(crate) sets: Arc<Sets>,
     pub(super) remembered: Arc<RememberedBuckets>,
     heartbeat: Arc<Heartbeat>,
     /// Who changes a bucket's settings, one after the other.

@@ -89,9 +89,19 @@ async fn is_empty(
     let mut scans = Vec::new();
     for set in subject.sets_in(moves, &[window.from, window.to])? {
         for space in BUCKET_SPACES {
-            scans.push(set.scan_registers(stamp, space, ScanPosition::default(), None));
+            scans.push(async move {
+                // Pages end early behind many purged keys.
+                let mut next = Some(ScanPosition::default());
+                while let Some(start) = next {
+                    let page = set.scan_registers(stamp, space, start, None).await?;
+                    if !page.registers.is_empty() {
+                        return Ok(false);
+                    }
+                    next = page.next;
+                }
+                Ok::<bool, StoreError>(true)
+            });
         }
     }
-    let pages = try_join_all(scans).await?;
-    Ok(pages.iter().all(|page| page.registers.is_empty() && page.next.is_none()))
+    Ok(!try_join_all(scans).await?.contains(&false))
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::future::{Either, ready};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
+    BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, OperationId, RegisterKey,
+    VersionId, limits,
 };
 
 use crate::{
@@ -22,12 +23,15 @@ use crate::{
     replica::register_of,
     set::{
         Set,
+        scan::OpenOnes,
         version_scan::{ScannedVersion, rank_of},
     },
+    settings::Versioning,
 };
 
 use super::list_merge::{
-    MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch, split_name, version_name,
+    MARKERS_MAX, MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch, split_name,
+    version_name,
 };
 
 /// Lists over all sets.
@@ -53,7 +57,12 @@ impl Lists {
             let is_object = candidate.entry.kind == EntryKind::Put;
             is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        let fetch = |set, stamp, fetch| fetch_keys(set, stamp, Keyspace::Object, fetch, &look);
+        // A name that one drive skips and an older one shows costs a read of its own.
+        let can_skip = self.buckets.sets.level() >= ClusterLevel::INTEGRITY;
+        let fetch = |set, live: &LiveBucket, fetch| {
+            let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;
+            fetch_keys(set, live.stamp, (Keyspace::Object, skip_markers), fetch, &look)
+        };
         let page = self.merged(&list.bucket, query_of(list, NameMapping::Objects), fetch).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
@@ -69,7 +78,9 @@ impl Lists {
             let rank = if is_position { marker } else { self.rank_of_marker(list, marker).await? };
             query.after_name = Some(version_name(&list.after, rank));
         }
-        let fetch = |set, stamp, fetch| fetch_versions(set, stamp, fetch, list.with_attributes);
+        let fetch = |set, live: &LiveBucket, fetch| {
+            fetch_versions(set, live.stamp, fetch, list.with_attributes)
+        };
         let page = self.merged(&list.bucket, query, fetch).await?;
         let next = page.last.filter(|_| page.truncated).map(|last| match page.items.last() {
             Some((name, (version, marker))) if *name == last => {
@@ -120,7 +131,9 @@ impl Lists {
             let visible = state.filter(UploadState::is_visible);
             Ok(visible.map(|state| state.info(name, upload)))
         };
-        let fetch = |set, stamp, fetch| fetch_keys(set, stamp, Keyspace::Upload, fetch, &look);
+        let fetch = |set, live: &LiveBucket, fetch| {
+            fetch_keys(set, live.stamp, (Keyspace::Upload, false), fetch, &look)
+        };
         let page = self.merged(&list.bucket, query, fetch).await?;
         let uploads = page.items.into_iter().map(|(_, upload)| upload).collect();
         Ok(UploadPage { uploads, prefixes: page.prefixes, truncated: page.truncated })
@@ -134,7 +147,7 @@ impl Lists {
         &self,
         bucket: &str,
         query: Query,
-        fetch: impl Fn(Set, BucketStamp, ScanFetch) -> F + Send + Sync,
+        fetch: impl Fn(Set, &LiveBucket, ScanFetch) -> F + Send + Sync,
     ) -> Result<MergedPage<T>, StoreError>
     where
         F: Future<Output = Result<FetchedNames<T>, StoreError>> + Send,
@@ -145,13 +158,12 @@ impl Lists {
         let mut merger = Merger::new(query.clone(), sets.len());
         while let MergeStep::Fetch(fetches) = merger.step() {
             let scan = |live: LiveBucket| {
-                let stamp = live.stamp;
                 let range = &range;
                 let one = |asked: &ScanFetch| {
                     let set = sets[asked.source];
                     let next = self.first_owned(&live, set, &query, &asked.start);
                     if next.as_ref() == Some(&asked.start) {
-                        return Either::Left(fetch(set.clone(), stamp, asked.clone()));
+                        return Either::Left(fetch(set.clone(), &live, asked.clone()));
                     }
                     Either::Right(ready(Ok(FetchedNames { items: Vec::new(), next, markers: 0 })))
                 };
@@ -231,13 +243,18 @@ fn query_of(list: &ListObjects, names: NameMapping) -> Query {
 async fn fetch_keys<T>(
     set: Set,
     stamp: BucketStamp,
-    space: Keyspace,
+    (space, skip_markers): (Keyspace, bool),
     fetch: ScanFetch,
     look: &(impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Sync),
 ) -> Result<FetchedNames<T>, StoreError> {
-    let page = set.scan(stamp, space, fetch.start, fetch.end, fetch.limit).await?;
+    let open = match stamp.phase {
+        BucketPhase::Deleting => OpenOnes::Leave,
+        _ if skip_markers => OpenOnes::ResolveSkippingMarkers,
+        _ => OpenOnes::Resolve,
+    };
+    let page = set.scan_with(stamp, space, (fetch.start, fetch.end), fetch.limit, open).await?;
     let mut items = Vec::with_capacity(page.entries.len());
-    let mut markers = 0;
+    let mut markers = if skip_markers && page.has_skipped_many { MARKERS_MAX } else { 0 };
     for (key, candidate) in page.entries {
         markers += usize::from(candidate.entry.kind == EntryKind::DeleteMarker);
         let found = look(&key, &candidate)?;

@@ -9,7 +9,8 @@
 //!
 //! INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
 //! smallest page end is ever emitted. INV-LIST-2: a page is truncated only when one more key or
-//! prefix was seen, or after [`MARKERS_MAX`] delete markers. It is full unless it may end early.
+//! prefix was seen, or after [`MARKERS_MAX`] deleted keys of a versioned bucket. It is full unless
+//! it may end early.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -30,7 +31,7 @@ const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
 /// After this many delete markers, a page ends as soon as it may. Each costs about as much as a
 /// listed key, so this is the work of a few full pages.
-const MARKERS_MAX: usize = 4_000;
+pub(super) const MARKERS_MAX: usize = 4_000;
 
 /// How scanned names relate to the object keys that prefix, delimiter and markers are about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -316,11 +317,13 @@ impl<T> Merger<T> {
     /// page does not pay for the deleted or moved keys behind its end.
     fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
-        // Keys spread evenly over the sets; an eighth more saves most second rounds.
+        // A set's part of a page deviates from its share by about the square root of that, so
+        // three times as much saves nearly all second rounds. The only set needs no such margin.
         let share = missing.div_ceil(self.sources.len().max(1));
         let most =
             if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };
-        let limit = (share + share / 8).clamp(FETCH_NAMES_MIN, most);
+        let limit =
+            (share + 3 * share.isqrt()).min(missing + missing / 8).clamp(FETCH_NAMES_MIN, most);
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
             let next = slot.next.as_ref().filter(|_| slot.ready.is_empty());
             let start = next.filter(|next| smallest.is_none_or(|name| *next <= name))?.clone();
@@ -540,6 +543,32 @@ mod tests {
         merger.feed(0, names, Some("z".into()));
         assert_eq!(merger.step(), MergeStep::Done);
         assert!(merger.into_page().truncated);
+    }
+
+    /// Keys go to the sets by a hash, so some sets have more of a page than their share.
+    #[test]
+    fn a_page_over_several_sets_nearly_always_takes_one_round() {
+        const PAGES: usize = 100;
+        for (limit, sets) in [(100, 4), (1_000, 2), (1_000, 16), (100, 16)] {
+            let mut rounds = 0;
+            for page in 0..PAGES {
+                let mut names = vec![Vec::new(); sets];
+                for name in (0..3 * limit + 500).map(|n| Bytes::from(format!("{page}/{n:05}"))) {
+                    names[xxhash_rust::xxh3::xxh3_64(&name) as usize % sets].push(name);
+                }
+                let mut merger = Merger::new(Query { limit, ..Query::default() }, sets);
+                while let MergeStep::Fetch(fetches) = merger.step() {
+                    rounds += 1;
+                    for ScanFetch { source, start, limit, .. } in fetches {
+                        let rest = names[source].iter().filter(|name| **name >= start);
+                        let found: Vec<_> = rest.take(limit).map(|it| (it.clone(), ())).collect();
+                        let next = found.last().map(|(name, ())| successor(name));
+                        merger.feed(source, found, next);
+                    }
+                }
+            }
+            assert!(rounds <= PAGES * 11 / 10, "{limit} keys, {sets} sets: {rounds} rounds");
+        }
     }
 
     #[test]

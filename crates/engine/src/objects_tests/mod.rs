@@ -19,6 +19,7 @@ mod key_ring;
 mod level;
 mod list;
 mod list_digests;
+mod list_markers;
 mod list_moved;
 mod lock;
 mod long_link;

@@ -193,4 +193,6 @@ pub(crate) struct ScanResult {
     /// Continue with this name as `start`; `None` when the range is exhausted. A page may be empty
     /// and yet not the last one: everything in it was gone.
     pub(crate) next: Option<Bytes>,
+    /// Whether a drive ended its page early, because it had read past many deleted keys.
+    pub(crate) has_skipped_many: bool,
 }

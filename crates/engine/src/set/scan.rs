@@ -40,6 +40,8 @@ const DIGEST_KEYS_MIN: usize = 64;
 pub(crate) enum OpenOnes {
     /// They are resolved.
     Resolve,
+    /// As [`Self::Resolve`], and drives may leave out the keys behind delete markers (INV-LIST-5).
+    ResolveSkippingMarkers,
     /// They are resolved by the completion that has frozen them, and only drives that are frozen are
     /// heard.
     Frozen(FrozenUpload),
@@ -104,8 +106,11 @@ impl Scanning<'_> {
     pub(super) async fn run(self) -> Result<ScanResult, StoreError> {
         let quorum = self.set.quorum();
         let heard = self.pages(true, self.range.takes_digests()).await?;
+        let stopped =
+            |(_, page): &(usize, ScanPage)| page.next.is_some() && !page.skipped.is_empty();
+        let has_skipped_many = heard.pages.iter().any(stopped);
         if heard.are_unanimous() && !shows_skipped_name(&heard.pages) {
-            return self.judge_unanimous(heard.pages).await;
+            return Ok(ScanResult { has_skipped_many, ..self.judge_unanimous(heard.pages).await? });
         }
         let mut pages = self.merge(heard).await?;
         let longest = pages.rest.iter().map(vec::IntoIter::len).max();
@@ -124,7 +129,7 @@ impl Scanning<'_> {
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
         debug_assert!(entries.is_sorted_by(|(one, _), (next, _)| one.name < next.name));
-        Ok(ScanResult { entries, next: pages.end.map(|end| end.name) })
+        Ok(ScanResult { entries, next: pages.end.map(|end| end.name), has_skipped_many })
     }
 
     /// As [`Self::run`], when every drive holds the keys of the first page.
@@ -157,7 +162,7 @@ impl Scanning<'_> {
             };
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
-        Ok(ScanResult { entries, next: end.map(|end| end.name) })
+        Ok(ScanResult { entries, next: end.map(|end| end.name), has_skipped_many: false })
     }
 
     /// Pages of at least R drives, with what they skipped and another one shows.
@@ -337,7 +342,7 @@ impl Scanning<'_> {
         let route = self.set.drives.route(key)?;
         let route = match &self.range.open {
             OpenOnes::Frozen(frozen) => route.of_completion(frozen),
-            OpenOnes::Resolve | OpenOnes::Leave | OpenOnes::Peek => route,
+            _ => route,
         };
         let question = Question { scope: self.range.scope, route, version, inline: false };
         Ok(self.set.look_for_client(&question, false, None).await?.map(|found| found.candidate))
@@ -361,8 +366,10 @@ fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
 impl ScanRange {
     /// Whether this is a long page of a client's list.
     const fn takes_digests(&self) -> bool {
-        matches!((self.space, &self.open), (Keyspace::Object, OpenOnes::Resolve))
-            && self.limit >= DIGEST_KEYS_MIN
+        matches!(
+            (self.space, &self.open),
+            (Keyspace::Object, OpenOnes::Resolve | OpenOnes::ResolveSkippingMarkers)
+        ) && self.limit >= DIGEST_KEYS_MIN
     }
 
     fn request(&self, drives: &SetDrives, skip_deleted: bool, digest: bool) -> DriveRequest {
@@ -374,6 +381,7 @@ impl ScanRange {
             limit: self.limit as u32,
             metadata: !matches!((self.space, &self.open), (Keyspace::Feed, OpenOnes::Leave)),
             skip_deleted,
+            skip_markers: skip_deleted && matches!(self.open, OpenOnes::ResolveSkippingMarkers),
             versions_from: self.versions_from,
             digest,
         })

@@ -104,6 +104,7 @@ fn drop_optional_fields(request: &mut DriveRequest) {
         DriveRequest::Scan(scan) => {
             scan.digest = false;
             scan.skip_deleted = false;
+            scan.skip_markers = false;
             scan.versions_from = None;
         }
         DriveRequest::Read(read) => read.known = None,

@@ -267,6 +267,7 @@ fn scanned(scan: &Scan) -> v1::Scan {
         limit: scan.limit,
         metadata: scan.metadata,
         skip_deleted: scan.skip_deleted,
+        skip_markers: scan.skip_markers,
         versions_from: scan.versions_from.map(value::version),
         digest: scan.digest,
     }
@@ -448,6 +449,7 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         limit: message.limit,
         metadata: message.metadata,
         skip_deleted: message.skip_deleted,
+        skip_markers: message.skip_markers,
         versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
         digest: message.digest,
     })

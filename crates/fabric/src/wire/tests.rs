@@ -162,6 +162,7 @@ fn requests() -> Vec<DriveRequest> {
             limit: 5,
             metadata: yes,
             skip_deleted: !yes,
+            skip_markers: yes,
             versions_from: yes.then_some(version),
             digest: yes,
         }));

@@ -105,10 +105,8 @@ fn scan(base: &RunsBase, space: &[u8], pages: u64) -> Result<Timed> {
     for _ in 0..pages {
         let page = timer.time(|| base.scan(&start, Some(&end), PAGE))?;
         records += page.items.len() as u64;
-        match page.items.last() {
-            Some((last, _)) if page.more => start = [&last[..], b"\0"].concat(),
-            _ => break,
-        }
+        let Some(next) = page.next() else { break };
+        start = next.to_vec();
     }
     let pages = timer.count();
     Ok(timer.end(records / pages.max(1)))

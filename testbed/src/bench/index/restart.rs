@@ -95,6 +95,7 @@ fn list(subject: &mut Subject) -> Result<Timed> {
             limit: PAGE,
             metadata: true,
             skip_deleted: false,
+            skip_markers: false,
             versions_from: None,
             digest: false,
         };

@@ -10,25 +10,33 @@
 //! ```
 //!
 //! A write into a range drops it. Ranges are short, so the next walk reads few records again.
+//!
+//! Removed keys that no merge has dropped yet count as tombstones. Walks that also skip the keys
+//! behind delete markers have a cache of their own.
 
 use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_types::{EntryKind, VersionId};
+use holdfast_register::Held;
+use holdfast_types::{EntryKind, RegisterKey, VersionId, codec::Reader};
+use itertools::Itertools;
 
-use crate::{lsm::front::SCOPE_BYTES, value::Value};
+use crate::{
+    lsm::{
+        base::STRETCH_MIN,
+        front::{SCOPE_BYTES, behind_key, key_of, version_of},
+    },
+    value::Value,
+};
 
 use super::{
-    BaseError, Depth, Layers,
+    BaseError, Depth, Layers, Page,
     plain::{PlainPage, PlainScan},
     successor,
 };
 
 /// Tombstones of one range, until the cache is full.
 const RANGE_TOMBSTONES: usize = 256;
-
-/// Fewest tombstones of a range without a neighbour: reading fewer costs less than a seek.
-const RANGE_TOMBSTONES_MIN: usize = 128;
 
 /// Memory of all ranges: some 5 million tombstones before ranges are joined.
 const RANGES_BYTES_MAX: usize = 4 << 20;
@@ -77,7 +85,7 @@ pub(crate) enum WalkItem {
     Live(Bytes, Arc<Value>),
     /// The versions of a key behind this register are left out.
     Cut(Bytes),
-    /// Nothing but settled tombstones from `start` up to, not including, `end`.
+    /// Nothing but deleted keys from `start` up to, not including, `end`.
     Deleted { start: Bytes, end: Bytes },
 }
 
@@ -88,27 +96,79 @@ pub(crate) struct LiveWalk {
     position: Option<Bytes>,
     end: Option<Bytes>,
     deleted_read: usize,
+    /// Whether a key counts as deleted if its latest version is a settled delete marker.
+    skips_markers: bool,
+}
+
+/// Collects the consecutive deleted keys of one page into ranges.
+struct RangeBuilder<'a> {
+    ranges: &'a mut DeletedRanges,
+    /// Counts the keys of the ranges that were added.
+    cached: &'a mut usize,
+    basis: u64,
+    /// The start of the current range, and what it has so far.
+    current: Option<(Bytes, DeletedRange)>,
 }
 
 /// Whether a register is the settled tombstone of a key without versions. Other tombstones are not
 /// skipped, because readers compare the ballots of all versions of a key.
 fn is_deleted(register: &[u8], value: &Value) -> bool {
-    let Value::Register(record) = value else { return false };
-    let head = record.state.head();
-    head.is_some_and(|held| held.settled && held.entry.kind == EntryKind::Tombstone)
+    settled_head(value).is_some_and(|held| held.entry.kind == EntryKind::Tombstone)
         && register.ends_with(&VersionId::NULL.0.to_be_bytes())
+}
+
+fn settled_head(value: &Value) -> Option<&Held> {
+    let Value::Register(record) = value else { return None };
+    record.state.head().filter(|held| held.settled)
+}
+
+/// Whether a key's whole front is a skipped tombstone, or a settled delete marker with at most an
+/// older, settled `null`.
+///
+/// A marker below a tombstone is shown, because that tombstone may be the only sign that a marker
+/// on another drive was deleted (INV-LIST-5). So is a marker that is `null` itself, because its
+/// tombstone would be skipped.
+fn is_deleted_key(front: &[(Bytes, Option<Arc<Value>>)]) -> bool {
+    if let [(register, Some(value))] = front {
+        return is_deleted(register, value);
+    }
+    let [before @ .., (register, Some(marker)), (cut, None)] = front else { return false };
+    let version = version_of(register);
+    let is_older_null = |(register, value): &(Bytes, Option<Arc<Value>>)| {
+        let head = value.as_deref().and_then(settled_head);
+        version_of(register).is_null()
+            && head.is_some_and(|held| VersionId::NULL.rank(held.entry.order) > version)
+    };
+    // A front can also end at a version that was purged since, and then says nothing of the rest.
+    cut == register
+        && settled_head(marker).is_some_and(|held| held.entry.kind == EntryKind::DeleteMarker)
+        && before.iter().all(is_older_null)
 }
 
 impl DeletedRanges {
     /// Notes that a register was written.
     pub(super) fn note_write(&mut self, register: &Bytes, value: &Value, basis: u64) {
-        let range = self.last_from(register).filter(|(_, range)| *register < range.end);
-        match (range.map(|(start, _)| start.clone()), is_deleted(register, value)) {
-            (Some(start), false) => drop(self.remove(&start)),
-            (Some(_), true) => self.basis = self.basis.max(basis),
-            (None, true) => self.note_unread(register),
-            (None, false) => {}
+        if !self.invalidate(register, Some(value), basis) && is_deleted(register, value) {
+            self.note_unread(register);
         }
+    }
+
+    /// Drops the range of a changed register, unless that has become a skipped tombstone. Returns
+    /// whether the register was in a range.
+    pub(super) fn invalidate(
+        &mut self,
+        register: &Bytes,
+        value: Option<&Value>,
+        basis: u64,
+    ) -> bool {
+        let range = self.last_from(register).filter(|(_, range)| *register < range.end);
+        let Some(start) = range.map(|(start, _)| start.clone()) else { return false };
+        if value.is_some_and(|value| is_deleted(register, value)) {
+            self.basis = self.basis.max(basis);
+        } else {
+            self.remove(&start);
+        }
+        true
     }
 
     fn note_unread(&mut self, register: &Bytes) {
@@ -184,7 +244,7 @@ impl DeletedRanges {
         let before = self.last_from(&start).filter(|(_, before)| before.end == start);
         let before = before.map(|(start, before)| (start.clone(), before.tombstones));
         let behind = self.ranges.get(&range.end).map(|behind| behind.tombstones);
-        if range.tombstones < RANGE_TOMBSTONES_MIN && before.is_none() && behind.is_none() {
+        if range.tombstones < STRETCH_MIN && before.is_none() && behind.is_none() {
             return false;
         }
         let fits = |one: usize, other: usize| one + other <= RANGE_TOMBSTONES;
@@ -239,7 +299,16 @@ impl LiveWalk {
     /// A walk from `start`, which begins with an encoded key, up to `end` in the same bucket.
     pub(crate) fn new(depth: Depth, start: Bytes, end: Option<Bytes>) -> Self {
         let position = Some(start).filter(|start| end.as_ref().is_none_or(|end| start < end));
-        Self { depth, position, end, deleted_read: 0 }
+        Self { depth, position, end, deleted_read: 0, skips_markers: false }
+    }
+
+    /// Makes a walk over fronts skip the keys behind delete markers too.
+    pub(crate) fn skipping_markers(self, skips: bool) -> Self {
+        Self { skips_markers: skips && self.depth == Depth::Fronts, ..self }
+    }
+
+    const fn ranges<'a>(&self, layers: &'a Layers) -> &'a DeletedRanges {
+        if self.skips_markers { &layers.marked } else { &layers.deleted }
     }
 
     /// Where the next step begins; `None` at the end.
@@ -247,7 +316,7 @@ impl LiveWalk {
         self.position.clone()
     }
 
-    /// Tombstones that it read one by one.
+    /// Deleted and removed keys that it read one by one.
     pub(crate) const fn deleted_read(&self) -> usize {
         self.deleted_read
     }
@@ -264,7 +333,7 @@ impl LiveWalk {
         digest: bool,
     ) -> Result<Option<PlainPage<'a>>, BaseError> {
         let Some(start) = self.position() else { return Ok(None) };
-        let is_skipped = layers.deleted.end_before(&start).is_some_and(|end| start < *end);
+        let is_skipped = self.ranges(layers).end_before(&start).is_some_and(|end| start < *end);
         if is_skipped || self.depth != Depth::Fronts {
             return Ok(None);
         }
@@ -276,7 +345,7 @@ impl LiveWalk {
 
     /// The start of the first deleted range between `position` and the end of the walk.
     fn next_range(&self, layers: &Layers, position: &[u8]) -> Option<Bytes> {
-        let (start, _) = layers.deleted.starting_at(position).next()?;
+        let (start, _) = self.ranges(layers).starting_at(position).next()?;
         self.end.as_ref().is_none_or(|end| start < end).then(|| start.clone())
     }
 
@@ -293,56 +362,134 @@ impl LiveWalk {
         debug_assert!(layers.rot().is_empty(), "a gap would pass for an empty range");
         let Some(position) = self.position() else { return Ok((Vec::new(), 0)) };
         let is_inside = |next: &Bytes| self.end.as_ref().is_none_or(|end| next < end);
-        if let Some(end) = layers.deleted.jump(&position, self.end.as_ref()) {
+        let ranges = self.ranges(layers);
+        if let Some(end) = ranges.jump(&position, self.end.as_ref()) {
             self.position = Some(end.clone()).filter(is_inside);
-            return Ok((vec![WalkItem::Deleted { start: position, end }], layers.deleted.basis));
+            return Ok((vec![WalkItem::Deleted { start: position, end }], ranges.basis));
         }
         let known = self.next_range(layers, &position);
         let until = known.as_deref().or(self.end.as_deref());
         let mut page = layers.scan_at(self.depth, &position, until, wanted)?;
+        if self.skips_markers {
+            end_between_keys(&mut page, &position);
+        }
+        self.position = page.next.clone().or(known);
+        let ranges = if self.skips_markers { &mut layers.marked } else { &mut layers.deleted };
+        // The first range starts with the page and the last ends with it, so that they adjoin
+        // their neighbours.
+        let empty = DeletedRange { end: position.clone(), tombstones: 0 };
+        let current = Some((position.clone(), empty));
+        let cached = &mut layers.prefetched.deleted_cached;
+        let mut builder = RangeBuilder { ranges, cached, basis: page.basis, current };
+        let passed = self.pass(&mut page, &position, &mut builder);
+        // At the end of the walk it ends with its last tombstone, so that new keys do not drop it.
+        builder.close(self.position());
+        Ok((passed, page.basis))
+    }
+
+    /// Sorts the registers of a page that begins at `from` into live and deleted ones.
+    fn pass(
+        &mut self,
+        page: &mut Page,
+        from: &Bytes,
+        builder: &mut RangeBuilder<'_>,
+    ) -> Vec<WalkItem> {
         let mut passed = Vec::with_capacity(page.items.len());
-        let items = page.take_with_cuts();
-        self.position = page.next.or(known);
-        let ranges = &mut layers.deleted;
-        let mut add = |run: Option<(Bytes, usize)>, end: Option<Bytes>| {
-            if let Some(((start, tombstones), end)) = run.zip(end)
-                && ranges.add(start, DeletedRange { end, tombstones })
-            {
-                ranges.basis = ranges.basis.max(page.basis);
+        // A removed register stands before its whole key, of which a front shows only a part.
+        let marks = mem::take(&mut page.removed_marks).into_iter();
+        let mut marks = marks.map(|(register, count)| (key_start(&register), count)).peekable();
+        let mut items = page.take_with_cuts().peekable();
+        let mut front: Vec<(Bytes, Option<Arc<Value>>)> = Vec::new();
+        loop {
+            let key = items.peek().map(|(register, _)| key_start(register));
+            let is_before = |(at, _): &(Bytes, usize)| key.as_ref().is_none_or(|key| at <= key);
+            for (at, count) in marks.peeking_take_while(is_before) {
+                self.deleted_read += count;
+                if at >= *from {
+                    builder.extend(&at, at.clone(), count);
+                }
             }
-        };
-        // The start and the length of the current run of tombstones. The first starts with the
-        // page and the last ends with it, so that they adjoin their neighbours.
-        let mut run = Some((position, 0));
-        for (register, value) in items {
-            if !value.as_ref().is_some_and(|value| is_deleted(&register, value)) {
-                add(run.take(), passed.last().and_then(WalkItem::deleted_end));
-                passed.push(match value {
+            let Some(key) = key else { return passed };
+            front.extend(items.peeking_take_while(|(register, _)| key_of(register) == key));
+            // Ranges with delete markers consist of whole keys, so that any write drops them.
+            let marked_end = (self.skips_markers && key >= *from && is_deleted_key(&front))
+                .then(|| Bytes::from(behind_key(&front[0].0)))
+                .filter(|end| self.position.as_ref().is_none_or(|next| end <= next));
+            if let Some(end) = marked_end {
+                front.clear();
+                self.skip(key, end, builder, &mut passed);
+            }
+            for (register, value) in front.drain(..) {
+                let item = match value {
+                    Some(value) if !self.skips_markers && is_deleted(&register, &value) => {
+                        let end = successor(&register);
+                        self.skip(register, end, builder, &mut passed);
+                        continue;
+                    }
                     Some(value) => WalkItem::Live(register, value),
                     None => WalkItem::Cut(register),
-                });
-                continue;
-            }
-            if run.as_ref().is_some_and(|(_, count)| *count >= RANGE_TOMBSTONES) {
-                add(run.take(), Some(register.clone()));
-            }
-            run.get_or_insert_with(|| (register.clone(), 0)).1 += 1;
-            self.deleted_read += 1;
-            let behind = successor(&register);
-            match passed.last_mut() {
-                Some(WalkItem::Deleted { end, .. }) => *end = behind,
-                _ => passed.push(WalkItem::Deleted { start: register, end: behind }),
+                };
+                builder.close(None);
+                passed.push(item);
             }
         }
-        // The last range ends with its last tombstone, so that new keys behind it do not drop it.
-        add(run, self.position().or_else(|| passed.last().and_then(WalkItem::deleted_end)));
-        Ok((passed, page.basis))
+    }
+
+    fn skip(
+        &mut self,
+        start: Bytes,
+        end: Bytes,
+        builder: &mut RangeBuilder<'_>,
+        passed: &mut Vec<WalkItem>,
+    ) {
+        self.deleted_read += 1;
+        builder.extend(&start, end.clone(), 1);
+        match passed.last_mut() {
+            Some(WalkItem::Deleted { end: previous, .. }) => *previous = end,
+            _ => passed.push(WalkItem::Deleted { start, end }),
+        }
     }
 }
 
-impl WalkItem {
-    fn deleted_end(&self) -> Option<Bytes> {
-        if let Self::Deleted { end, .. } = self { Some(end.clone()) } else { None }
+impl RangeBuilder<'_> {
+    /// Adds `count` deleted keys from `start` to `end`. Nothing live lies before them and behind
+    /// those that were added last.
+    fn extend(&mut self, start: &Bytes, end: Bytes, count: usize) {
+        if self.current.as_ref().is_some_and(|(_, range)| range.tombstones >= RANGE_TOMBSTONES) {
+            self.close(Some(start.clone()));
+        }
+        let before = self.current.take().map(|(first, range)| (first, range.tombstones));
+        let (first, tombstones) = before.unwrap_or_else(|| (start.clone(), 0));
+        self.current = Some((first, DeletedRange { end, tombstones: tombstones + count }));
+    }
+
+    /// Ends the current range at `end`, or with its last key.
+    fn close(&mut self, end: Option<Bytes>) {
+        let Some((start, range)) = self.current.take() else { return };
+        let range = DeletedRange { end: end.unwrap_or(range.end), ..range };
+        let count = range.tombstones;
+        if start < range.end && self.ranges.add(start, range) {
+            *self.cached += count;
+            self.ranges.basis = self.ranges.basis.max(self.basis);
+        }
+    }
+}
+
+/// The encoded key of a register.
+fn key_start(register: &Bytes) -> Bytes {
+    register.slice(..key_of(register).len())
+}
+
+/// Leaves the key within which a page ends to the next page, unless it is the first one.
+fn end_between_keys(page: &mut Page, from: &Bytes) {
+    let Some(next) = &page.next else { return };
+    let Ok(key) = RegisterKey::decode(&mut Reader::new(next)) else { return };
+    let key = Bytes::from(key.encode());
+    let is_whole = page.cuts.last().is_some_and(|cut| key_of(cut) == key);
+    if !is_whole && key > *from {
+        page.items.truncate(page.items.partition_point(|(register, _)| *register < key));
+        page.removed_marks.retain(|(register, _)| *register < key);
+        page.next = Some(key);
     }
 }
 

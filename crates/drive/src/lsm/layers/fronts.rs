@@ -18,7 +18,7 @@ use crate::{
 
 use super::{
     BaseError, BasePage, DecodedPage, Depth, Found, Layers, MemtableEntry, Missing, Page,
-    VersionSpan, prefix_end, successor,
+    VersionSpan, prefix_end,
 };
 
 /// Each further lookup in the base asks for this many times as many versions of a key.
@@ -152,7 +152,7 @@ impl Layers {
         limit: usize,
         below: &DecodedPage,
     ) -> Page {
-        let base_end = below.items.last().filter(|_| below.more).map(|(last, _)| successor(last));
+        let base_end = below.next();
         let until = base_end.as_deref().or(end);
         let mut page =
             Page { items: Vec::with_capacity(below.items.len().max(limit)), ..Page::default() };
@@ -165,8 +165,8 @@ impl Layers {
                 ControlFlow::Continue(behind) => position = behind,
                 ControlFlow::Break(stopped) => {
                     let next = stopped.or(base_end).map(|next| next.max(position.into()));
-                    page.next = next.filter(|next| end.is_none_or(|end| next[..] < *end));
-                    return page;
+                    let next = next.filter(|next| end.is_none_or(|end| next[..] < *end));
+                    return page.end_at(next, below);
                 }
             }
         }
@@ -208,8 +208,7 @@ impl Page {
                 return ControlFlow::Break(Some(register.clone()));
             };
             *entries_left = left;
-            self.basis = self.basis.max(found.basis);
-            self.items.extend(found.value.map(|value| (register.clone(), value)));
+            self.add(register, found);
             if is_last || base_cuts.binary_search(register).is_ok() {
                 self.cuts.push(register.clone());
                 return ControlFlow::Continue(behind_key(register));

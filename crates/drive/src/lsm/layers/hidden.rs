@@ -71,6 +71,7 @@ impl Layers {
 
     pub(crate) fn rot_changed(&mut self) {
         self.deleted.clear();
+        self.marked.clear();
         self.base.pass_by(&self.rot);
         self.base_changed();
     }

@@ -39,6 +39,13 @@ use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
 /// Records of one page asked from the base: a page of a list is a few of them.
 const PAGE_RECORDS: usize = 1024;
 
+/// Pages read by I/O threads at which a scan ends: well below the rounds that a request may wait.
+pub(crate) const PAGES_MAX: usize = 16;
+
+/// A request that cannot end early doubles the budget of removed keys with each further page, up
+/// to this many times. Its rounds then cover ten million of them.
+const BUDGET_DOUBLINGS_MAX: usize = 6;
+
 /// A value and the batch that answers resting on it wait for.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
@@ -61,9 +68,39 @@ pub struct Page {
     pub gap: Option<Gap>,
     /// Registers that end a front, rising: what their key has behind them is left out.
     pub cuts: Vec<Bytes>,
+    /// About how many removed keys were read.
+    pub removed: usize,
+    /// Some of the removed keys, rising, each with the number of those that it stands for.
+    pub removed_marks: Vec<(Bytes, usize)>,
 }
 
 impl Page {
+    /// The records that it has cost, removed ones included.
+    #[must_use]
+    pub const fn cost(&self) -> usize {
+        self.items.len() + self.removed
+    }
+
+    /// Adds what the newest layer has for a key.
+    fn add(&mut self, key: &Bytes, found: Found) {
+        self.basis = self.basis.max(found.basis);
+        if let Some(value) = found.value {
+            self.items.push((key.clone(), value));
+        } else {
+            self.removed += 1;
+            self.removed_marks.push((key.clone(), 1));
+        }
+    }
+
+    /// Ends the page at `next`, and adds the removed keys of the base before that.
+    fn end_at(mut self, next: Option<Bytes>, below: &DecodedPage) -> Self {
+        let is_inside = |(key, _): &&(Bytes, usize)| next.as_ref().is_none_or(|next| key < next);
+        self.removed += below.removed.count;
+        self.removed_marks.extend(below.removed.marks.iter().take_while(is_inside).cloned());
+        self.removed_marks.sort();
+        Self { next, ..self }
+    }
+
     /// Takes the items and cuts in order. A cut has no value, and follows the item of its register.
     pub(crate) fn take_with_cuts(
         &mut self,
@@ -104,6 +141,8 @@ pub(crate) struct Layers {
     pending: Arc<Value>,
     /// Where scans find nothing but settled tombstones.
     pub deleted: DeletedRanges,
+    /// Where they find nothing but those and keys behind delete markers.
+    marked: DeletedRanges,
 }
 
 impl Layers {
@@ -124,6 +163,7 @@ impl Layers {
             publisher: BasePublisher::default(),
             pending: Arc::new(Value::Pending),
             deleted: DeletedRanges::default(),
+            marked: DeletedRanges::default(),
         }
     }
 
@@ -157,6 +197,11 @@ impl Layers {
         self.prefetched.page_count()
     }
 
+    /// The deleted keys that walks have cached for the decision being made, in all its attempts.
+    pub(crate) const fn deleted_cached(&self) -> usize {
+        self.prefetched.deleted_cached
+    }
+
     /// The memtable.
     #[must_use]
     pub const fn memtable(&self) -> &Memtable {
@@ -171,8 +216,13 @@ impl Layers {
 
     /// Puts or removes a key. `was_absent` tells that nothing was held for it.
     pub fn put(&mut self, key: Bytes, value: Option<Value>, basis: u64, was_absent: bool) {
-        if let Some(value @ Value::Register(_)) = &value {
-            self.deleted.note_write(&key, value, basis);
+        match &value {
+            Some(value @ Value::Register(_)) => {
+                self.deleted.note_write(&key, value, basis);
+                self.marked.invalidate(&key, Some(value), basis);
+            }
+            None => _ = self.marked.invalidate(&key, None, basis),
+            Some(_) => {}
         }
         let value = value.map(|value| match value {
             Value::Pending => self.pending.clone(),
@@ -198,6 +248,7 @@ impl Layers {
             }
         })?;
         self.deleted.note_write(register, entry.value.as_deref()?, entry.basis);
+        self.marked.invalidate(register, entry.value.as_deref(), entry.basis);
         outcome
     }
 
@@ -295,7 +346,9 @@ impl Layers {
             return Ok(Arc::default());
         }
         let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
-        Err(BaseError::Waits(Missing::Page { start, end, limit, depth }))
+        let doublings = self.pages_prefetched().saturating_sub(PAGES_MAX);
+        let budgets = 1 << doublings.min(BUDGET_DOUBLINGS_MAX);
+        Err(BaseError::Waits(Missing::Page { start, end, limit, depth, budgets }))
     }
 
     /// Makes sure that look-ups of all these keys will be answered.
@@ -454,7 +507,7 @@ impl Layers {
         below: &DecodedPage,
     ) -> Page {
         // Each layer is looked at up to some key; the page ends at the lowest of them.
-        let mut next = below.items.last().filter(|_| below.more).map(|(key, _)| successor(key));
+        let mut next = below.next();
         let flushing = self.flushing.as_deref();
         for layer in flushing.into_iter().chain([&self.memtable]) {
             let beyond = layer.range(start, next.as_deref().or(end)).nth(limit);
@@ -465,20 +518,17 @@ impl Layers {
         // comparison dear: one for a key of two layers, none where only one is left.
         let above = self.above(start, until);
         let inside = |key: &[u8]| next.as_ref().is_none_or(|next| key < &next[..]);
-        let below = below.items.iter().take_while(|(key, _)| inside(key));
+        let stored = below.items.iter().take_while(|(key, _)| inside(key));
         let mut page = Page::default();
-        for held in above.merge_join_by(below, |(key, _), (at, _)| (*key).cmp(at)) {
+        for held in above.merge_join_by(stored, |(key, _), (at, _)| (*key).cmp(at)) {
             match held {
                 EitherOrBoth::Right(item) => page.items.push(item.clone()),
                 EitherOrBoth::Left((key, slot)) | EitherOrBoth::Both((key, slot), _) => {
-                    page.basis = page.basis.max(slot.basis);
-                    let value = slot.value.clone();
-                    page.items.extend(value.map(|value| (key.clone(), value)));
+                    page.add(key, slot.found());
                 }
             }
         }
-        page.next.clone_from(&next);
-        page
+        page.end_at(next.clone(), below)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     value::Value,
 };
 
-use super::{BaseError, Depth, Layers, Missing, PAGE_RECORDS, successor};
+use super::{BaseError, Depth, Layers, Missing, PAGE_RECORDS};
 
 /// A request for the first `wanted` registers of a range. No range of the drive may be corrupt.
 pub(crate) struct PlainScan<'a> {
@@ -51,11 +51,13 @@ impl<'a> PlainScan<'a> {
         }
         if let Some(page) = layers.prefetched.page(&self.start, end, Depth::Fronts) {
             let below = page.items.iter().map(|(key, value)| (key, PlainValue::Decoded(value)));
-            return Ok(self.merge(below, end_of(&page.items, page.more)));
+            // The general path caches long stretches of removed keys.
+            let is_plain = page.removed.marks.is_empty();
+            return Ok(is_plain.then(|| self.merge(below, page.next())).flatten());
         }
         if let Some(page) = layers.prefetched.digested(&self.start, end) {
             let below = page.keys().map(|(key, value)| (key, PlainValue::Digested(value)));
-            return Ok(self.merge(below, end_of(&page.stored.items, page.stored.more)));
+            return Ok(self.merge(below, page.stored.next()));
         }
         let in_memtables = || self.merge(std::iter::empty(), None);
         if layers.base.is_empty() {
@@ -100,9 +102,4 @@ impl<'a> PlainScan<'a> {
         });
         (is_complete && all_plain).then_some(PlainPage { registers, basis })
     }
-}
-
-/// The position after a page of the base, if more follows.
-fn end_of<V>(items: &[(Bytes, V)], more: bool) -> Option<Bytes> {
-    items.last().filter(|_| more).map(|(last, _)| successor(last))
 }

@@ -23,7 +23,7 @@ impl Base for Below {
             self.0.iter().filter(inside).map(|(k, v)| (k.clone(), v.clone())).collect();
         let more = items.len() > limit;
         items.truncate(limit);
-        Ok(BasePage { items, more, cuts: Vec::new() })
+        Ok(BasePage { items, more, ..BasePage::default() })
     }
 
     fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {

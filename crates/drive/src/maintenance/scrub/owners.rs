@@ -151,10 +151,7 @@ fn who_names(
                 names(key, &record, sought, &mut found);
             }
         }
-        start = match page.items.last().filter(|_| page.more) {
-            Some((key, _)) => [key, &[0_u8][..]].concat().into(),
-            None => std::mem::replace(&mut end, last.clone()),
-        };
+        start = page.next().unwrap_or_else(|| std::mem::replace(&mut end, last.clone()));
     }
     Ok(found)
 }
