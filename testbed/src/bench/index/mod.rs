@@ -20,6 +20,7 @@
 //! | [`subject`] | the drive, and its threads |
 //! | [`meter`] | CPU, memory, bytes on disk, latencies |
 //! | [`grow`], [`full`], [`restart`], [`below`], [`replay`] | the steps |
+//! | [`purged`] | a listing behind purged keys |
 //! | [`report`] | what they found, as table and JSON |
 
 use std::{
@@ -42,6 +43,7 @@ mod entries;
 mod full;
 mod grow;
 mod meter;
+mod purged;
 mod replay;
 mod report;
 mod restart;
@@ -81,6 +83,9 @@ pub struct Args {
     /// Number of repair records to create. All but every hundredth are then processed.
     #[arg(long, default_value_t = 100_000)]
     repairs: u64,
+    /// Measure only a listing after a restart, behind this many purged keys and behind none.
+    #[arg(long)]
+    purged: Option<u64>,
     /// Keep the drive's files afterwards.
     #[arg(long)]
     keep: bool,
@@ -161,6 +166,14 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     fs::create_dir_all(&args.dir).with_context(|| format!("make {}", args.dir.display()))?;
     if fs::read_dir(&args.dir)?.next().is_some() {
         bail!("{} is not empty: name a new folder", args.dir.display());
+    }
+    if let Some(count) = args.purged {
+        let report = purged::run(args, count)?;
+        if !args.keep {
+            fs::remove_dir_all(&args.dir)?;
+        }
+        say!("{}", if args.json { serde_json::to_string(&report)? } else { report.to_string() });
+        return Ok(ExitCode::SUCCESS);
     }
     let mut reports = Vec::new();
     for entries in &args.entries {

@@ -15,6 +15,7 @@ fn args(dir: &std::path::Path, index: Kept) -> Args {
         repairs: 300,
         memtable: 32 << 20,
         full: None,
+        purged: None,
         keep: true,
         json: true,
         step: None,
@@ -78,4 +79,11 @@ fn the_steps_run_and_count() {
         let json = serde_json::to_string(&report).unwrap();
         assert!(serde_json::from_str::<Report>(&json).is_ok());
     }
+}
+
+#[test]
+fn a_listing_behind_purged_keys_takes_one_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let report = purged::run(&args(folder.path(), Kept::Off), 5_000).unwrap();
+    assert_eq!(report.behind_purged.first_requests, 1);
 }
