@@ -140,6 +140,9 @@ pub struct DeviceFacts {
     pub log_spare_bytes: Option<u64>,
     /// The footprint of the drive's objects. `None` while it is counting, and from older releases.
     pub footprint: Option<Footprint>,
+    /// For how long its log or its reads have waited for the device without any completion. `None`
+    /// from older releases.
+    pub stalled_micros: Option<u64>,
 }
 
 /// What a drive answers.

@@ -162,12 +162,29 @@ struct MeterState {
     /// Calls under way, by number: when they began.
     under_way: BTreeMap<u64, u64>,
     next: u64,
+    /// By [`AwaitedIo`].
+    progress: [IoProgress; 2],
+}
+
+/// The kinds of I/O that requests wait for. Each has its own threads, and can hang alone.
+#[derive(Clone, Copy)]
+pub(crate) enum AwaitedIo {
+    Log = 0,
+    Read = 1,
+}
+
+#[derive(Default)]
+struct IoProgress {
+    in_progress: usize,
+    /// When a call last ended, or began while none was in progress.
+    last_micros: u64,
 }
 
 /// A call under way; it ends when this is dropped.
 pub struct Call {
     meter: Arc<Meter>,
     number: u64,
+    awaited: Option<AwaitedIo>,
 }
 
 impl Meter {
@@ -189,22 +206,51 @@ impl Meter {
         self.delay.around(call).await
     }
 
-    /// As [`Self::measure`], and returns the call's microseconds too.
+    /// Measures a read that a request waits for, and returns its microseconds too.
     pub(crate) async fn time<T>(self: &Arc<Self>, call: impl FnOnce() -> T) -> (T, u64) {
         let began = self.clock.monotonic_micros();
-        let result = self.measure(call).await;
+        let result = self.measure_awaited(AwaitedIo::Read, call).await;
         (result, self.clock.monotonic_micros().saturating_sub(began))
+    }
+
+    /// As [`Self::measure`], for a call that counts in [`Self::stalled_micros`].
+    pub(crate) async fn measure_awaited<T>(
+        self: &Arc<Self>,
+        kind: AwaitedIo,
+        call: impl FnOnce() -> T,
+    ) -> T {
+        let _call = self.begin_as(Some(kind));
+        self.delay.around(call).await
     }
 
     /// A call begins.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Call {
+        self.begin_as(None)
+    }
+
+    fn begin_as(self: &Arc<Self>, awaited: Option<AwaitedIo>) -> Call {
         let now = self.clock.monotonic_micros();
         let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
         state.under_way.insert(number, now);
-        Call { meter: Arc::clone(self), number }
+        if let Some(kind) = awaited {
+            let progress = &mut state.progress[kind as usize];
+            if progress.in_progress == 0 {
+                progress.last_micros = now;
+            }
+            progress.in_progress += 1;
+        }
+        Call { meter: Arc::clone(self), number, awaited }
+    }
+
+    /// For how long the log or the reads have had calls in progress without completing any.
+    pub(crate) fn stalled_micros(&self) -> u64 {
+        let now = self.clock.monotonic_micros();
+        let state = self.state.lock();
+        let busy = state.progress.iter().filter(|progress| progress.in_progress > 0);
+        busy.map(|progress| now.saturating_sub(progress.last_micros)).max().unwrap_or(0)
     }
 
     /// What was seen since this was asked last.
@@ -269,6 +315,11 @@ impl Drop for Call {
     fn drop(&mut self) {
         let now = self.meter.clock.monotonic_micros();
         let mut state = self.meter.state.lock();
+        if let Some(kind) = self.awaited {
+            let progress = &mut state.progress[kind as usize];
+            progress.in_progress -= 1;
+            progress.last_micros = now;
+        }
         if let Some(began) = state.under_way.remove(&self.number) {
             let took = now.saturating_sub(began);
             let bucket = (u64::BITS - took.leading_zeros()) as usize;
@@ -356,6 +407,28 @@ mod tests {
         let slow = after(Suspicion::default(), WINDOWS_IN, of(1_000_000), &[of(1_000)]);
         assert!(slow.is_suspect);
         assert!(!after(Suspicion::default(), 20, of(1_000), &[of(1_000_000)]).is_suspect);
+    }
+
+    #[test]
+    fn only_completions_of_the_same_kind_end_a_stall() {
+        let clock = ManualClock::at(1_000_000);
+        let meter = Meter::new(Arc::new(clock.clone()), Delay::default());
+        let _upload = meter.begin();
+        clock.advance_micros(100);
+        assert_eq!(meter.stalled_micros(), 0, "no request waits for an upload");
+        let slow_read = meter.begin_as(Some(AwaitedIo::Read));
+        clock.advance_micros(100);
+        let read = meter.begin_as(Some(AwaitedIo::Read));
+        assert_eq!(meter.stalled_micros(), 100);
+        drop(read);
+        assert_eq!(meter.stalled_micros(), 0);
+        let write = meter.begin_as(Some(AwaitedIo::Log));
+        clock.advance_micros(100);
+        drop(slow_read);
+        assert_eq!(meter.stalled_micros(), 100, "a read does not excuse the log");
+        drop(write);
+        clock.advance_micros(100);
+        assert_eq!(meter.stalled_micros(), 0);
     }
 
     /// Goal: the meter covers the quantile, forgets each window, and sees what is under way.

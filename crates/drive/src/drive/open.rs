@@ -244,6 +244,7 @@ fn recover(
         pins: Pins::default(),
         deleted_buckets: Vec::new(),
         unsynced: Unsynced::default(),
+        log_blocked_since: None,
         wants_scrub,
         previous,
         last_failure: None,

@@ -198,8 +198,16 @@ impl Parts {
                 volume_free_bytes: Some(core.volume_free_bytes()),
                 log_spare_bytes: Some(core.log_spare_bytes()),
                 footprint: core.table.footprints.total(),
+                stalled_micros: Some(self.stalled_micros()),
             }),
         }
+    }
+
+    /// For how long requests have waited for the device, or for a log segment, without progress.
+    fn stalled_micros(&self) -> u64 {
+        let now = self.core.micros();
+        let blocked = self.core.log_blocked_since.map_or(0, |since| now.saturating_sub(since));
+        blocked.max(self.meter.as_ref().map_or(0, |meter| meter.stalled_micros()))
     }
 
     /// What the device did, and what waits for it.

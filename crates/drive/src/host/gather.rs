@@ -214,8 +214,8 @@ impl AnswerSlot {
     }
 
     /// As drives take it, under way by `permit` of the drive's share.
-    pub(crate) fn completion(mut self, permit: SharePermit) -> Completion {
-        self.under_way = Some(permit);
+    pub(crate) fn completion(mut self, permit: Option<SharePermit>) -> Completion {
+        self.under_way = permit;
         Box::new(move |result| self.answer(result))
     }
 }
@@ -299,7 +299,7 @@ mod tests {
         };
         let share = DriveShare::new(1);
         let (gathering, gather) = Gathering::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
-        let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire().unwrap());
+        let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire());
         assert!(share.try_acquire().is_none());
         completion(Ok(DriveReply::Done));
         assert!(share.try_acquire().is_some(), "the drive's permit comes back with its answer");

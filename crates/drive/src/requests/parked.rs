@@ -310,7 +310,11 @@ impl<D: Decider> Parked<D> {
                 let (base, generation) = decider.core().table.layers.base();
                 self.jobs.push(LoadJob { number, generation, base, missing });
             }
-            _ => self.for_room.push_back(number),
+            _ => {
+                let core = decider.core();
+                core.log_blocked_since = core.log_blocked_since.or(Some(core.micros()));
+                self.for_room.push_back(number);
+            }
         }
         false
     }
@@ -371,11 +375,12 @@ impl<D: Decider> Parked<D> {
     /// A segment came, or none will: who waits for room is decided anew, in order.
     pub(crate) fn room_may_be(&mut self, decider: &mut D) {
         for _ in 0..self.for_room.len() {
-            let Some(number) = self.for_room.pop_front() else { return };
+            let Some(number) = self.for_room.pop_front() else { break };
             if let Some(waiting) = self.waiting.remove(&number) {
                 self.resume(decider, number, waiting);
             }
         }
+        decider.core().log_blocked_since.take_if(|_| self.for_room.is_empty());
     }
 
     /// Decides a parked task anew, which was taken out.
@@ -442,5 +447,6 @@ impl<D: Decider> Parked<D> {
         }
         let Self { for_room, waiting, .. } = self;
         for_room.retain(|number| waiting.contains_key(number));
+        decider.core().log_blocked_since.take_if(|_| for_room.is_empty());
     }
 }

@@ -99,6 +99,8 @@ pub(crate) struct Core {
     pub unsynced: Unsynced,
     /// A file is lost in which shards live: a pass of the scrub finds them.
     pub wants_scrub: bool,
+    /// While writes wait for room in the log: since when they do and no batch was written.
+    pub log_blocked_since: Option<u64>,
     /// The end of the previous opening.
     pub previous: crate::progress::DriveProgress,
     /// The last failure that was logged, and when.
@@ -212,6 +214,7 @@ impl Core {
         if outcome.chain.is_err() {
             return false;
         }
+        self.log_blocked_since = self.log_blocked_since.map(|_| self.micros());
         let dropped = self.unsynced.synced(outcome.number);
         self.release(dropped);
         true

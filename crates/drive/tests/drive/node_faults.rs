@@ -295,6 +295,11 @@ async fn a_hung_drive_holds_its_share_alone() {
     }
     let refused = one(&*node, 1, accept(90), TIMEOUT).await.unwrap_err();
     assert_eq!(refused.class(), ErrorClass::Overloaded, "two are still under way at the drive");
+    let facts = one(&*node, 1, DriveRequest::Facts, TIMEOUT).await;
+    let Ok(DriveReply::Facts(facts)) = facts else {
+        panic!("a health check is refused: {facts:?}")
+    };
+    assert!(facts.device.stalled_micros > Some(0), "{facts:?}");
     stage.disks[0].resume();
     let mut waits = 0;
     while !is_done(&one(&*node, 1, accept(100), TIMEOUT).await) {

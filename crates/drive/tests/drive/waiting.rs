@@ -286,8 +286,11 @@ fn a_full_log_waits_for_its_next_segment() {
     assert_eq!(answers.lock().unwrap().len() as u64, sent - 3);
     let job = rig.drive.log_jobs().expect("a segment is wanted at once");
     assert!(rig.drive.log_jobs().is_none(), "one at a time");
+    rig.clock.advance_micros(3_000);
+    assert_eq!(rig.drive.facts().device.stalled_micros, Some(3_000), "the job may hang");
     let outcome = job.run();
     rig.drive.job_done(outcome);
+    assert_eq!(rig.drive.facts().device.stalled_micros, Some(0));
     rig.drive.flush();
     assert_eq!(answers.lock().unwrap().len() as u64, sent);
     assert!(answers.lock().unwrap().iter().all(|(_, result)| result.is_ok()));

@@ -7,7 +7,8 @@
 //!                                        `--any answer--> it is there: its drives are slow, or hang (Wait::Stuck)
 //! ```
 //! Time counts while this process runs itself: on a machine with more work than processors the answer may have come, and its
-//! reader waits for its turn.
+//! reader waits for its turn. A node whose drives have all replied late just before is short of CPU
+//! time rather than paused, and may be silent until [`Wait::Stuck`].
 //!
 //! Without the probe a writer that needs one of the node's drives would wait as long as for a device that may yet come back,
 //! though the other drives could take the body in another shape.
@@ -17,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use holdfast_drive_api::DriveRequest;
 
-use super::{SetDrives, health::Wait, report::SetReport};
+use super::{SetDrives, health::Wait, progress, report::SetReport};
 
 /// Asks the node of the drives in `slots` for a sign of life. If none comes, they are stuck.
 pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
@@ -28,12 +29,19 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let node = drives.node_of(first);
     let mut answers = node.ask(drives.deadline(Wait::Call), batch);
     let mut heard = node.heard();
+    let interval = drives.deadline(Wait::Sign);
+    let is_busy = slots.iter().all(|slot| progress::is_busy(&drives, *slot));
+    let silence_max =
+        if is_busy { drives.deadline(Wait::Stuck).saturating_sub(interval) } else { interval };
+    let mut silence = Duration::ZERO;
     let is_gone = loop {
-        if awake(drives.deadline(Wait::Sign), answers.next()).await.is_some() {
+        if awake(interval, answers.next()).await.is_some() {
             break false;
         }
         let before = std::mem::replace(&mut heard, node.heard());
-        if heard.is_some() && heard == before {
+        let is_silent = heard.is_some() && heard == before;
+        silence = if is_silent { silence + interval } else { Duration::ZERO };
+        if is_silent && silence >= silence_max {
             break true;
         }
     };

@@ -19,7 +19,7 @@ use holdfast_drive_api::{
     node::{AnswerPart, Answers},
 };
 use holdfast_placement::SetLayout;
-use holdfast_register::Refusal;
+use holdfast_register::{HolderMask, Refusal};
 use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
 use tokio::time::Sleep;
 
@@ -30,7 +30,7 @@ use super::{
     cork::{self, CorkLane},
     health::{AnswerKind, Wait},
     placement::Route,
-    progress::DriveWork,
+    progress::{self, StallWatch},
     report::SetReport,
 };
 
@@ -290,16 +290,6 @@ impl OutgoingMessage {
     }
 }
 
-/// How far the wait for a message has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Waited {
-    Fresh,
-    /// Its node was asked for a sign of life.
-    Doubtful,
-    /// Drives that have not answered are stuck, or were busy until the call's deadline.
-    Gone,
-}
-
 /// One message to one node, while its answers come.
 struct SentMessage {
     drives: Arc<SetDrives>,
@@ -311,14 +301,12 @@ struct SentMessage {
     copies: Vec<Option<DriveRequest>>,
     /// Of answers whose latency is learnt: what it asks of all drives.
     kind: Option<AnswerKind>,
-    work: DriveWork,
     begun: u64,
-    /// How long after `begun` the drives that have not answered are next checked for progress.
-    check_after: Duration,
-    /// Ends [`Waited::Fresh`]. The messages of a round share it, because starting and cancelling a
-    /// timer each take a lock of the whole runtime.
+    /// When it is late. The messages of a round share the timer, because starting and cancelling
+    /// one each take a lock of the whole runtime.
     sign_due: Shared<Sleep>,
-    waited: Waited,
+    /// Of the drives that have not answered; `None` until it is late.
+    watches: Option<Vec<Arc<StallWatch>>>,
     /// Whether the last answers were news for the set's actor.
     has_reported: bool,
 }
@@ -337,15 +325,12 @@ impl SentMessage {
         let requests = batch.iter().map(|(_, request)| request);
         let kind = AnswerKind::of(&batch[0].1);
         let kind = kind.filter(|kind| requests.clone().all(|r| AnswerKind::of(r) == Some(*kind)));
-        let work = DriveWork::of(requests.clone());
         let mut copies = Vec::new();
         if is_first && requests.clone().any(is_unbound) {
             copies.extend(requests.map(|request| is_unbound(request).then(|| request.clone())));
         }
         let begun = drives.clock.monotonic_micros();
         let answers = cork::ask(node, lane, drives.deadline(Wait::Call), batch);
-        let waited = Waited::Fresh;
-        let check_after = drives.deadline(Wait::Stuck);
         Self {
             drives,
             round,
@@ -353,11 +338,9 @@ impl SentMessage {
             asked,
             copies,
             kind,
-            work,
             begun,
-            check_after,
             sign_due,
-            waited,
+            watches: None,
             has_reported: false,
         }
     }
@@ -400,8 +383,7 @@ impl SentMessage {
                 self.drives.health.sample(slot, kind, took);
             }
             if is_late && result.is_ok() {
-                let now = self.drives.clock.monotonic_micros();
-                self.drives.late_replies.record(slot, self.work, now);
+                progress::note_busy(&self.drives, slot);
             }
             self.has_reported |= self.drives.learn(slot, &result);
             match outdated(&result).and_then(|_| self.copies.get_mut(place)?.take()) {
@@ -425,7 +407,7 @@ impl SentMessage {
     /// count as down from then on, for those who come later; this caller still waits for them. The
     /// carrier keeps the deadline; twice that bounds one that does not.
     async fn next(&mut self) -> AnswerPart {
-        if self.waited == Waited::Fresh {
+        if self.watches.is_none() {
             let first = future::select(self.answers.next(), &mut self.sign_due).await;
             if let Either::Left((part, _)) = first {
                 return part.unwrap_or_else(|| self.silence());
@@ -436,50 +418,18 @@ impl SentMessage {
 
     async fn next_late(&mut self) -> AnswerPart {
         let drives = self.drives.clone();
-        if self.waited == Waited::Fresh {
-            self.waited = Waited::Doubtful;
-            // A drive whose siblings have answered is slow itself; its node is there.
-            if let Some(first) = self.asked[0].as_ref().filter(|_| self.is_unanswered()) {
-                drives.report(SetReport::Silent { slot: first.slot });
-            }
+        // A drive whose siblings have answered is slow itself; its node is there.
+        if let Some(first) =
+            self.asked[0].filter(|_| self.watches.is_none() && self.is_unanswered())
+        {
+            drives.report(SetReport::Silent { slot: first.slot });
         }
-        while self.waited == Waited::Doubtful {
-            if let Some(part) = self.next_by(self.check_after).await {
-                return part;
-            }
-            self.check_progress();
-        }
+        let late = self.asked.iter().flatten();
+        let late = late.fold(HolderMask::default(), |slots, it| slots.with(it.slot as u8));
+        self.watches =
+            Some(late.iter().map(|slot| progress::watch(&drives, slot.into())).collect());
         let part = tokio::time::timeout(drives.deadline(Wait::Carrier), self.answers.next()).await;
         part.ok().flatten().unwrap_or_else(|| self.silence())
-    }
-
-    /// Reports the drives that made no progress for [`Wait::Stuck`], and schedules the next check
-    /// of those that are only busy.
-    fn check_progress(&mut self) {
-        let drives = &self.drives;
-        let stuck_after = |slot: usize| {
-            let last = drives.late_replies.last_micros(slot, self.work);
-            Duration::from_micros(last.saturating_sub(self.begun)) + drives.deadline(Wait::Stuck)
-        };
-        let late = self.asked.iter().flatten().map(|asked| asked.slot);
-        let (stuck, busy): (Vec<usize>, Vec<usize>) =
-            late.partition(|slot| stuck_after(*slot) <= self.check_after);
-        if !stuck.is_empty() {
-            drives.take_for_stuck(stuck.into_iter(), "it has not responded for a long time");
-        }
-        let next_check = busy.into_iter().map(stuck_after).min();
-        match next_check {
-            Some(next) if next < drives.deadline(Wait::Call) => self.check_after = next,
-            _ => self.waited = Waited::Gone,
-        }
-    }
-
-    /// The next answers; `None` when `wait` since the message was sent is over.
-    async fn next_by(&mut self, wait: Duration) -> Option<AnswerPart> {
-        let spent = self.drives.clock.monotonic_micros().saturating_sub(self.begun);
-        let wait = wait.saturating_sub(Duration::from_micros(spent));
-        let part = tokio::time::timeout(wait, self.answers.next()).await.ok()?;
-        Some(part.unwrap_or_else(|| self.silence()))
     }
 
     fn is_unanswered(&self) -> bool {

@@ -49,7 +49,7 @@ use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
     BucketStamp, ErrorClass, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex,
+    ShardIndex, SharedLevel,
     seam::{Clock, Random},
     view::ACCEPT_COMMAND,
 };
@@ -66,7 +66,7 @@ use self::{
     members::{Members, Roll, Slot},
     missed_entries::MissedEntries,
     placement::{Placement, Route},
-    progress::LateReplies,
+    progress::LateDrives,
     report::{Reporter, SetReport},
     rot_reports::RotReports,
     size_hint::SizeHint,
@@ -83,10 +83,11 @@ pub(crate) struct SetDrives {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
+    pub(crate) level: SharedLevel,
     pub(crate) rot_reports: RotReports,
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
-    late_replies: LateReplies,
+    late: LateDrives,
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
     healed_micros: AtomicU64,
@@ -109,7 +110,7 @@ impl SetDrives {
         set: &SetLayout,
         actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let Seams { nodes, local, clock, random, knobs, .. } = seams.clone();
+        let Seams { nodes, local, clock, random, knobs, level } = seams.clone();
         Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),
@@ -120,10 +121,11 @@ impl SetDrives {
             clock,
             random,
             knobs,
+            level,
             rot_reports: RotReports::default(),
             missed_entries: MissedEntries::default(),
             size_hint: SizeHint::default(),
-            late_replies: LateReplies::default(),
+            late: LateDrives::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
             is_active: AtomicBool::new(false),

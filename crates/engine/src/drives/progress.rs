@@ -1,45 +1,108 @@
 //! Tells a busy drive from a stuck one.
 //!
-//! A drive with a long queue keeps completing requests, all of them late. A drive whose device
-//! hangs replies at once from memory, or not at all. So only late, successful replies count as
-//! progress. A slow network also makes replies from memory late, so only a completed write shows
-//! that writes progress.
+//! A late reply says nothing about the device: the drive may be working for other nodes, or either
+//! node may lack CPU time. While a request is late, the drive's own node is therefore asked for how
+//! long the device has completed nothing. The drive is stuck when that reaches [`Wait::Stuck`].
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::{
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use holdfast_drive_api::DriveRequest;
-use holdfast_types::quorum::DRIVES_MAX;
+use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
+use holdfast_types::{ClusterLevel, DriveState, ErrorClass, quorum::DRIVES_MAX};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
 
-/// What a message needs of its drives.
-#[derive(Clone, Copy)]
-pub(super) enum DriveWork {
-    /// Every reply waits for a sync of the log.
-    Write = 0,
-    /// Replies may come from memory.
-    Any = 1,
-}
+use crate::task;
 
-impl DriveWork {
-    pub(super) fn of<'a>(mut requests: impl Iterator<Item = &'a DriveRequest>) -> Self {
-        use DriveRequest::{Accept, Install, Prepare};
-        let all_write = requests.all(|it| matches!(it, Accept(_) | Install(_) | Prepare(_)));
-        if all_write { Self::Write } else { Self::Any }
-    }
-}
+use super::{SetDrives, health::Wait, report::SetReport};
 
-/// By slot and [`DriveWork`]: when the drive last completed a late request, on the monotonic clock.
+/// A drive is watched for as long as one of these exists.
+pub(super) struct StallWatch;
+
+/// What is known of late drives, by slot.
 #[derive(Default)]
-pub(super) struct LateReplies([[AtomicU64; 2]; DRIVES_MAX as usize]);
+pub(super) struct LateDrives {
+    watches: Mutex<[Weak<StallWatch>; DRIVES_MAX as usize]>,
+    /// Until when the drive counts as busy, on the monotonic clock.
+    busy_until_micros: [AtomicU64; DRIVES_MAX as usize],
+}
 
-impl LateReplies {
-    pub(super) fn record(&self, slot: usize, work: DriveWork, now_micros: u64) {
-        for shown in [work, DriveWork::Any] {
-            self.0[slot][shown as usize].fetch_max(now_micros, Relaxed);
+/// Watches a drive that is late. All requests that wait for it share one watch.
+pub(super) fn watch(drives: &Arc<SetDrives>, slot: usize) -> Arc<StallWatch> {
+    let mut watches = drives.late.watches.lock();
+    watches[slot].upgrade().unwrap_or_else(|| {
+        let watch = Arc::new(StallWatch);
+        watches[slot] = Arc::downgrade(&watch);
+        task::detach(check_progress(drives.clone(), slot, Arc::downgrade(&watch)));
+        watch
+    })
+}
+
+/// Notes that a drive has completed a request, but late.
+pub(super) fn note_busy(drives: &SetDrives, slot: usize) {
+    let until = drives.clock.monotonic_micros() + drives.deadline(Wait::Call).as_micros() as u64;
+    drives.late.busy_until_micros[slot].fetch_max(until, Relaxed);
+}
+
+/// Whether a drive has completed a late request within the last [`Wait::Call`].
+pub(super) fn is_busy(drives: &SetDrives, slot: usize) -> bool {
+    drives.clock.monotonic_micros() < drives.late.busy_until_micros[slot].load(Relaxed)
+}
+
+/// Starts [`Wait::Sign`] after the first late request was sent.
+async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWatch>) {
+    let interval = drives.deadline(Wait::Sign);
+    let limit = drives.deadline(Wait::Stuck);
+    let begun = task::after(Duration::ZERO);
+    while watch.strong_count() > 0 {
+        let mut pause = interval;
+        if !drives.health.is_stuck(slot) {
+            let reply = ask_facts(&drives, slot).await;
+            let late_for = task::after(interval) - begun;
+            match stalled_for(&drives, slot, &reply).unwrap_or(late_for) {
+                stalled if stalled < limit => pause = pause.min(limit.saturating_sub(stalled)),
+                _ if watch.strong_count() == 0 => return,
+                _ => drives.take_for_stuck([slot].into_iter(), "its device completes no I/O"),
+            }
         }
+        sleep(pause).await;
     }
+}
 
-    /// Zero if there was none.
-    pub(super) fn last_micros(&self, slot: usize, work: DriveWork) -> u64 {
-        self.0[slot][work as usize].load(Relaxed)
+/// Has the node's liveness probed while the reply is late, too.
+async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
+    let request = vec![(drives.slot(slot).drive, DriveRequest::Facts)];
+    let call = drives.node_of(slot).call(drives.deadline(Wait::Call), request);
+    let mut call = pin!(timeout(drives.deadline(Wait::Carrier), call));
+    loop {
+        if let Ok(replies) = timeout(drives.deadline(Wait::Sign), &mut call).await {
+            let reply = replies.ok().and_then(|mut replies| replies.pop());
+            return reply.unwrap_or_else(|| drives.silence(slot));
+        }
+        drives.report(SetReport::Silent { slot });
     }
+}
+
+/// For how long the device has completed nothing. `None` if it seems to hang without saying since
+/// when: the drive does not even report its facts, or an older release finds it suspect or its
+/// queue full. The time that requests have waited counts then.
+fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
+    let seems_hung = match reply {
+        Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {
+            Some(micros) => return Some(Duration::from_micros(micros)),
+            None => facts.state != DriveState::Healthy,
+        },
+        Ok(_) => false,
+        Err(error) if error.class() == ErrorClass::Overloaded => {
+            drives.level.get() < ClusterLevel::INTEGRITY
+        }
+        Err(error) => error.class() == ErrorClass::TimedOut,
+    };
+    (!seems_hung || is_busy(drives, slot)).then_some(Duration::ZERO)
 }

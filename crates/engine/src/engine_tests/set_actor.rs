@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_drive_api::DriveRequest;
 use holdfast_types::NodeIndex;
 
 use crate::{
-    Knobs, StoreError,
+    Knobs, StoreError, task,
     testing::{Cluster, pattern},
 };
 
@@ -60,40 +59,81 @@ async fn writers_that_wait_for_a_report_add_no_reports() {
     assert_eq!((drives.health.down_count(), drives.reports_sent()), (1, 1));
 }
 
-/// The drive in slot 0 replies to one request after 2 s, and never to `request`, which is sent
-/// after 0.1 s. Returns whether it is stuck after 2.7, 4 and 5.3 s.
-async fn stuck_behind_a_late_reply(world: &World, request: impl Future) -> Vec<bool> {
-    let drives = &world.engine.sets().first().drives;
-    let slot = drives.slot(0);
-    let node = &world.nodes[slot.node.get()];
-    node.set_delay(slot.drive, Duration::from_secs(2));
-    let late = drives.ask_slots(vec![(0, DriveRequest::Usage(Vec::new()))]);
-    let unanswered = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        node.set_delay(slot.drive, Duration::from_secs(3600));
-        request.await;
+fn accepts(world: &World) -> u64 {
+    let of_drives = world.drives().into_iter();
+    of_drives.map(|(node, drive)| node.with_drive(drive, |drive| drive.accepts)).sum()
+}
+
+/// Runs `work` and returns how long after its start a drive first counted as stuck, if one did.
+async fn first_stuck(world: &World, work: impl Future) -> Option<Duration> {
+    let health = &world.engine.sets().first().drives.health;
+    let begun = task::after(Duration::ZERO);
+    let mut found = None;
+    let watch = async {
+        while begun.elapsed() < Duration::from_secs(9) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            if (0..16).any(|slot| health.is_stuck(slot)) {
+                found.get_or_insert(begun.elapsed());
+            }
+        }
     };
-    let is_stuck_after = |millis| async move {
-        tokio::time::sleep(Duration::from_millis(millis)).await;
-        drives.health.is_stuck(0)
+    futures::future::join(work, watch).await;
+    found
+}
+
+/// This node sees no reply at all for 7 s, because the drives are busy with the work of others.
+#[tokio::test(start_paused = true)]
+async fn a_drive_that_works_for_other_nodes_is_not_stuck_and_gets_no_retries() {
+    for is_old_release in [false, true] {
+        let world = World::new(4, 4);
+        for (node, drive) in world.drives() {
+            node.set_queue(drive, Duration::from_secs(7));
+            node.with_drive(drive, |drive| drive.is_old_release = is_old_release);
+        }
+        let delete = async { world.delete("key").await.unwrap() };
+        assert_eq!(first_stuck(&world, Box::pin(delete)).await, None);
+        assert_eq!(accepts(&world), 16);
+    }
+}
+
+/// A node that lacks CPU time is slow with its facts too, and sends nothing for seconds.
+#[tokio::test(start_paused = true)]
+async fn the_drives_of_a_starved_node_are_not_stuck() {
+    let world = World::new(4, 4);
+    let node = &world.nodes[3];
+    let delay = |millis| {
+        let delay = Duration::from_millis(millis);
+        node.drives().into_iter().for_each(|drive| node.set_delay(drive, delay));
     };
-    let seen = join_all([2700, 4000, 5300].map(is_stuck_after));
-    futures::future::join3(late, unanswered, seen).await.2
+    let writes = async {
+        for (millis, is_heard) in [(600, true), (2_000, false), (5_000, true)] {
+            delay(millis);
+            node.set_busy(is_heard);
+            put_keys(&world, 1).await;
+            tokio::time::sleep(Duration::from_millis(millis.min(2_000))).await;
+        }
+    };
+    assert_eq!(first_stuck(&world, Box::pin(writes)).await, None);
+
+    delay(0);
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    node.set_busy(false);
+    delay(1_800_000);
+    let found = first_stuck(&world, Box::pin(put_keys(&world, 1))).await;
+    assert!(found.is_some_and(|after| after < Duration::from_millis(3_100)), "{found:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_drive_is_stuck_only_when_its_progress_stops() {
-    let world = World::new(4, 4);
-    let drives = &world.engine.sets().first().drives;
-    let request = drives.ask_slots(vec![(0, DriveRequest::Usage(Vec::new()))]);
-    assert_eq!(stuck_behind_a_late_reply(&world, request).await, [false, false, true]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_reply_from_memory_does_not_excuse_a_stuck_write() {
-    let world = World::new(4, 4);
-    let write = Box::pin(put_keys(&world, 1));
-    assert_eq!(stuck_behind_a_late_reply(&world, write).await, [false, true, true]);
+async fn a_hung_drive_is_stuck_after_three_seconds() {
+    for is_old_release in [false, true] {
+        let world = World::new(4, 4);
+        let drive = world.nodes[1].drives()[0];
+        world.nodes[1].set_delay(drive, Duration::from_secs(3600));
+        world.nodes[1].with_drive(drive, |drive| drive.is_old_release = is_old_release);
+        let found = first_stuck(&world, Box::pin(put_keys(&world, 1))).await.expect("it hangs");
+        assert!((3_000..3_100).contains(&found.as_millis()), "{found:?}");
+        assert_eq!(world.engine.sets().first().drives.health.down_count(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

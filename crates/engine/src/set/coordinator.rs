@@ -47,9 +47,6 @@ const BACKOFF_MICROS: u64 = 2_000;
 /// No wait is longer.
 const BACKOFF_MICROS_MAX: u64 = 500_000;
 
-/// A writer looks so much later than [`Wait::Stuck`]: by then the drives that hang count as down.
-const STUCK_SLACK: Duration = Duration::from_millis(20);
-
 /// Marks the replies to Install, which are not for the machine.
 const INSTALL_ROUND: u32 = u32::MAX;
 
@@ -471,30 +468,28 @@ impl<M: Machine> QuorumCoordinator<M> {
         Step::Wait
     }
 
-    /// The next node's answers; `None` when they are late enough for their drives to count as down, and
-    /// the drives left can write without them.
+    /// The next node's answers; `None` when the drives that owe them count as down, and the drives
+    /// left can write without them. Busy drives are waited for, because a retry only adds to their
+    /// work.
     async fn next_unless_stuck(&mut self) -> Option<(u32, Vec<(u8, DriveResult)>)> {
         let drives = self.drives().clone();
-        let timeout = drives.deadline(Wait::Stuck) + STUCK_SLACK;
-        let mut over = task::after(timeout);
+        let late_at = task::after(drives.deadline(Wait::Stuck));
+        let mut is_late = false;
         loop {
             let mut health_changed = std::pin::pin!(drives.health.on_change());
             health_changed.as_mut().enable();
-            if self.waits_for_stuck() {
+            if self.waits_for_stuck(is_late) {
                 return None;
             }
+            let wait = if is_late { drives.deadline(Wait::Carrier) } else { task::until(late_at) };
             let heard = tokio::select! {
-                heard = self.calls.next_within(task::until(over)) => heard,
+                heard = self.calls.next_within(wait) => heard,
                 () = health_changed => continue,
             };
-            if heard.is_none() {
-                drives.flush_reports().await;
-            }
-            let waiting = !self.calls.is_empty();
-            if heard.is_some() || !waiting || drives.is_writable() {
+            if heard.is_some() || self.calls.is_empty() {
                 return heard;
             }
-            over = task::after(timeout);
+            is_late = true;
         }
     }
 
@@ -505,10 +500,14 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.drives().asked(&self.route).any(is_unasked)
     }
 
-    /// Whether none but stuck drives have not answered, and the set can write without them.
-    fn waits_for_stuck(&self) -> bool {
+    /// Whether none but stuck drives have not answered, and the set can write without them. Once
+    /// the answers are late, drives that are down for another reason count, too.
+    fn waits_for_stuck(&self, is_late: bool) -> bool {
         let drives = self.drives();
-        let is_stuck = |shard| drives.health.is_stuck(self.slot(shard));
+        let health = drives.health.view();
+        let is_stuck = |shard| {
+            health.is_stuck(self.slot(shard)) || (is_late && health.is_down(self.slot(shard)))
+        };
         !self.unheard.is_empty() && self.unheard.iter().all(is_stuck) && drives.is_writable()
     }
 

@@ -22,6 +22,7 @@ use holdfast_drive_api::{
 use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, DriveState, ErrorClass, HybridTime, OperationId, seam::Clock};
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 
 use crate::task;
 
@@ -36,6 +37,10 @@ pub struct Faults {
     down: AtomicBool,
     /// Microseconds before a command is carried out; it is carried out even if nobody waits any more.
     delay: AtomicU64,
+    /// When the first request met the drive hanging.
+    hung_since: Mutex<Option<Instant>>,
+    /// Whether facts come without the delay, as when requests queue for a device that works.
+    is_queueing: AtomicBool,
     /// Answers to come that are dropped after the work was done.
     drop_answers: AtomicUsize,
     /// Microseconds each block of a shard stream takes.
@@ -164,7 +169,17 @@ impl MemoryNode {
 
     /// Commands take this long; one whose caller gave up is carried out all the same.
     pub fn set_delay(&self, drive: DriveId, delay: Duration) {
-        self.cell(drive).faults.delay.store(delay.as_micros() as u64, SeqCst);
+        let cell = self.cell(drive);
+        cell.faults.delay.store(delay.as_micros() as u64, SeqCst);
+        cell.faults.is_queueing.store(false, SeqCst);
+        *cell.faults.hung_since.lock() = None;
+    }
+
+    /// Commands wait this long behind the work of other nodes.
+    #[cfg(test)]
+    pub(crate) fn set_queue(&self, drive: DriveId, delay: Duration) {
+        self.set_delay(drive, delay);
+        self.cell(drive).faults.is_queueing.store(true, SeqCst);
     }
 
     /// Each block of a shard stream takes this long.
@@ -262,17 +277,25 @@ impl MemoryNode {
     async fn run(cell: Arc<Cell>, requests: Vec<(AnswerSlot, DriveRequest)>, is_heard: bool) {
         let delay = cell.faults.delay.load(SeqCst);
         let mut requests = requests;
-        if delay >= HANGS_MICROS {
+        let hangs = delay >= HANGS_MICROS;
+        if hangs || cell.faults.is_queueing.load(SeqCst) {
             // As a real one it tells from memory what it knows of itself.
             let is_answered =
                 |(_, request): &mut (AnswerSlot, DriveRequest)| *request == DriveRequest::Facts;
             for (reply, _) in requests.extract_if(.., is_answered) {
                 let mut result = cell.drive.lock().handle(DriveRequest::Facts);
-                if let Ok(DriveReply::Facts(facts)) = &mut result {
+                if hangs && let Ok(DriveReply::Facts(facts)) = &mut result {
                     facts.state = DriveState::Suspect;
+                    let now = task::after(Duration::ZERO);
+                    let stalled = now - cell.faults.hung_since.lock().unwrap_or(now);
+                    let micros = &mut facts.device.stalled_micros;
+                    *micros = micros.map(|_| stalled.as_micros() as u64);
                 }
                 reply.answer(result);
             }
+        }
+        if hangs && !requests.is_empty() {
+            cell.faults.hung_since.lock().get_or_insert(task::after(Duration::ZERO));
         }
         if delay > 0 {
             tokio::time::sleep(Duration::from_micros(delay)).await;

@@ -95,6 +95,7 @@ impl MemoryDrive {
         }
         if self.is_old_release {
             facts.device.footprint = None;
+            facts.device.stalled_micros = None;
         }
     }
 }

@@ -252,6 +252,7 @@ fn facts(facts: &DriveFacts) -> v1::DriveFacts {
         volume_free_bytes: facts.device.volume_free_bytes,
         log_spare_bytes: facts.device.log_spare_bytes,
         footprint: facts.device.footprint.into_iter().flat_map(Footprint::to_counters).collect(),
+        stalled_micros: facts.device.stalled_micros,
     }
 }
 
@@ -302,6 +303,7 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
             volume_free_bytes: message.volume_free_bytes,
             log_spare_bytes: message.log_spare_bytes,
             footprint: message.footprint.first_chunk().copied().map(Footprint::from_counters),
+            stalled_micros: message.stalled_micros,
         }),
     })
 }

@@ -332,6 +332,7 @@ fn facts(state: DriveState) -> DriveReply {
             lacks_inodes: true,
             volume_free_bytes: Some(15),
             log_spare_bytes: Some(10),
+            stalled_micros: Some(16),
             footprint: Some(holdfast_types::Footprint::from_counters([11, 12, 13, 14])),
             io: DriveIo {
                 reads: 1,

@@ -21,7 +21,7 @@ use crate::{
     device::{
         delay::Delay,
         io_pool::{IoPool, Priority},
-        suspect::Meter,
+        suspect::{AwaitedIo, Meter},
     },
     drive::{BackgroundJob, Drive, DriveFigures, Prefetched, ReadJob, RunSearcher, ShardDone},
     log::{
@@ -176,7 +176,7 @@ impl SharedDrive {
 
     fn send_read(&self, read: ReadJob) {
         let meter = Arc::clone(&self.meter);
-        let work = async move { meter.measure(|| read.run()).await };
+        let work = async move { meter.measure_awaited(AwaitedIo::Read, || read.run()).await };
         // A refused job is dropped, which answers it.
         if self.reads.submit(Priority::Foreground, work).is_err() {
             tracing::debug!("a read was rejected because the drive's queue is full");
@@ -322,7 +322,8 @@ async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
         let mut next = None;
         tell(cell, |cell| next = cell.next_batch());
         let Some(job) = next else { return };
-        let written = meter.measure(|| catch_unwind(AssertUnwindSafe(|| job.run()))).await;
+        let write = || catch_unwind(AssertUnwindSafe(|| job.run()));
+        let written = meter.measure_awaited(AwaitedIo::Log, write).await;
         tell(cell, |cell| cell.batch_written(written.ok()));
     }
 }
@@ -456,7 +457,7 @@ impl DriveCell {
             let meter = Arc::clone(&parts.meter);
             let run = || catch_unwind(AssertUnwindSafe(|| load.run()));
             let work = async move {
-                match meter.measure(run).await {
+                match meter.measure_awaited(AwaitedIo::Read, run).await {
                     Ok(outcome) => tell(&me, |cell| {
                         cell.with_drive("a look-up", |drive| drive.on_loaded(outcome));
                     }),

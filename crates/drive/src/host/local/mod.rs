@@ -71,21 +71,25 @@ impl LocalNode {
     }
 
     /// Permits for a batch: one for each operation, and the bytes that it brings into the log.
+    /// Health checks need none, because they must get through when the drives are busy or hung.
     async fn admit_batch(
         &self,
         batch: &[(DriveId, DriveRequest)],
-    ) -> Result<BatchPermits, &'static str> {
+    ) -> Result<Option<BatchPermits>, &'static str> {
         let bytes: usize = batch.iter().map(|(_, request)| log_bytes(request)).sum();
         if batch.len() > limits::BATCH_REQUESTS_MAX || bytes > self.shared.limits.inline_bytes {
             return Err("the request exceeds the node's size limit");
         }
+        if batch.iter().all(|(_, request)| matches!(request, DriveRequest::Facts)) {
+            return Ok(None);
+        }
         let operations = Self::admit(&self.shared.operations, batch.len()).await?;
         if bytes == 0 {
-            return Ok(BatchPermits { operations, log_bytes: None });
+            return Ok(Some(BatchPermits { operations, log_bytes: None }));
         }
         let permit = Self::admit(&self.shared.inline_bytes, bytes).await?;
         let by_request = batch.iter().map(|(_, request)| log_bytes(request)).collect();
-        Ok(BatchPermits { operations, log_bytes: Some((permit, by_request)) })
+        Ok(Some(BatchPermits { operations, log_bytes: Some((permit, by_request)) }))
     }
 
     /// Admits a batch and sends it to the drives.
@@ -97,7 +101,7 @@ impl LocalNode {
         let drives = batch.iter().map(|(drive, _)| *drive);
         match admitted.unwrap_or(Err(CROWDED)) {
             Ok(permits) => {
-                let (gathering, gather) = Gathering::new(drives, Some(permits), until);
+                let (gathering, gather) = Gathering::new(drives, permits, until);
                 self.dispatch(&self.shared.routes(), until_micros, batch, &gather);
                 gathering
             }
@@ -140,11 +144,12 @@ impl LocalNode {
                     continue;
                 }
             };
-            let Some(permit) = route.under_way.try_acquire() else {
+            let permit = route.under_way.try_acquire();
+            if permit.is_none() && !matches!(request, DriveRequest::Facts) {
                 // Its siblings are not held up by it.
                 reply.answer(Err(behind(drive)));
                 continue;
-            };
+            }
             let item = (request, reply.completion(permit));
             if !needs_grouping {
                 queue(route, route.drive.try_handle([item], deadline_micros));
