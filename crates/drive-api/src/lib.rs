@@ -40,7 +40,7 @@ pub use reply::{
 };
 pub use request::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
-    Scan, Scope, Settle, ShardSource, UploadHandle, Verify,
+    Scan, Scope, Settle, SettleBatch, SettleItem, ShardSource, UploadHandle, Verify,
 };
 pub use rot::{RotRange, RotStanding};
 pub use scrub::ScrubStatus;

@@ -1,5 +1,7 @@
 //! What a drive is asked: plain values, which travel unchanged to an actor of this process or, as messages, to another node.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
@@ -150,6 +152,34 @@ pub struct Settle {
     pub set_size: u8,
 }
 
+/// Many [`Settle`]s of one bucket, which all drives share. Needs protocol version 7. It may
+/// overtake a request that waits for a lookup; an entry that it misses is left to the resolver.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SettleBatch {
+    /// Bucket and set.
+    pub scope: Scope,
+    /// Drives of the set.
+    pub set_size: u8,
+    /// At most [`Self::ITEMS_MAX`].
+    pub items: Arc<[SettleItem]>,
+}
+
+impl SettleBatch {
+    /// Limits a request to about a megabyte, and a millisecond under the drive's lock.
+    pub const ITEMS_MAX: usize = 256;
+}
+
+/// One operation of a [`SettleBatch`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SettleItem {
+    /// From [`RegisterKey::encode_register`].
+    pub register: Bytes,
+    /// The operation chosen.
+    pub operation: OperationId,
+    /// As [`Settle::holders`].
+    pub holders: HolderMask,
+}
+
 /// Remove a settled tombstone that every drive of the set holds settled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Purge {
@@ -271,6 +301,8 @@ pub enum DriveRequest {
     Read(Read),
     /// -> [`crate::DriveReply::Done`]
     Settle(Settle),
+    /// -> [`crate::DriveReply::Done`], or the first error; the other items are still settled.
+    SettleBatch(SettleBatch),
     /// -> [`crate::DriveReply::Done`]
     Purge(Purge),
     /// -> [`crate::DriveReply::Page`]
@@ -319,7 +351,7 @@ impl DriveRequest {
             Self::Install(_) => "install",
             Self::Prepare(_) => "prepare",
             Self::Read(_) => "read",
-            Self::Settle(_) => "settle",
+            Self::Settle(_) | Self::SettleBatch(_) => "settle",
             Self::Purge(_) => "purge",
             Self::Scan(_) => "scan",
             Self::ListPending(_) => "list pending items",

@@ -129,6 +129,7 @@ impl Parts {
             DriveRequest::Accept(accept) => accept.decide(core, basis),
             DriveRequest::Install(install) => install.decide(core, basis),
             DriveRequest::Settle(settle) => settle.decide(core, basis),
+            DriveRequest::SettleBatch(batch) => batch.decide(core, basis),
             DriveRequest::Purge(purge) => purge.decide(core, basis),
             DriveRequest::ListPending(list) => list.decide(core, basis),
             DriveRequest::InstallBucket(scope) => scope.decide(core, basis),

@@ -1,7 +1,9 @@
 //! Accept, Install, Settle, Purge and buckets: what changes the drive's state.
 
 use bytes::Bytes;
-use holdfast_drive_api::{Accept, DriveReply, Guard, Install, Purge, Scope, Settle, ShardSource};
+use holdfast_drive_api::{
+    Accept, DriveReply, Guard, Install, Purge, Scope, Settle, SettleBatch, SettleItem, ShardSource,
+};
 use holdfast_register::{
     AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Refusal, Remembered, SettleVerdict,
     ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
@@ -10,7 +12,7 @@ use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, Versio
 
 use crate::{
     log::record::{NewShard, Record},
-    lsm::front::key_of,
+    lsm::{front::key_of, layers::Missing},
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -121,30 +123,59 @@ impl Decide for Install {
 /// The answer does not wait for the log: settling again is harmless.
 impl Decide for Settle {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
-        core.admit(&self.scope, false, &mut BasisBatch::default())?;
-        if !(1..=16).contains(&self.set_size) {
-            return Err(Rejection::invalid("settle: a set has 1 to 16 drives"));
-        }
+        let quorum = admit_settle(core, &self.scope, self.set_size)?;
         let register = Bytes::from(self.key.encode_register(self.version));
-        let (record, _) = core.table.register(&register)?;
-        let known_size = record.note_of(self.operation).map_or(0, |note| note.set_size);
-        let quorum = Quorum::of(self.set_size);
-        let verdict = decide_settle(Some(&record.state), quorum, self.operation, self.holders);
-        let drop_below = match verdict {
-            SettleVerdict::Mark { drop_below } => drop_below,
-            SettleVerdict::Ignore if known_size == self.set_size => return Ok(DriveReply::Done),
-            SettleVerdict::Ignore => false,
-        };
-        if record.at(self.operation).is_none() {
-            return Ok(DriveReply::Done);
-        }
-        // A shared register would be copied instead of changed in place.
-        drop(record);
-        let &Self { operation, holders, set_size, .. } = self;
-        let record = Record::Settle { register, operation, holders, set_size, drop_below };
-        core.record(&record, false)?;
+        let &Self { operation, holders, .. } = self;
+        settle(core, quorum, &SettleItem { register, operation, holders })?;
         Ok(DriveReply::Done)
     }
+}
+
+/// Settles what is in memory, and waits once for all other lookups. The items that are done by then
+/// change nothing when the batch is decided again (INV-WAIT-1).
+impl Decide for SettleBatch {
+    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
+        let quorum = admit_settle(core, &self.scope, self.set_size)?;
+        let mut missing = Vec::new();
+        let mut outcome = Ok(DriveReply::Done);
+        for item in &*self.items {
+            core.table.layers.forget_lookups();
+            match settle(core, quorum, item) {
+                Ok(()) => {}
+                Err(Rejection::Waits(Missing::Keys(keys))) => missing.extend(keys),
+                Err(stop) if stop.is_for_now() || core.commits.fenced().is_some() => {
+                    return Err(stop);
+                }
+                Err(failed) => outcome = outcome.and(Err(failed)),
+            }
+        }
+        if missing.is_empty() { outcome } else { Err(Rejection::Waits(Missing::Keys(missing))) }
+    }
+}
+
+fn admit_settle(core: &mut Core, scope: &Scope, set_size: u8) -> Result<Quorum, Rejection> {
+    core.admit(scope, false, &mut BasisBatch::default())?;
+    if !(1..=16).contains(&set_size) {
+        return Err(Rejection::invalid("settle: a set has 1 to 16 drives"));
+    }
+    Ok(Quorum::of(set_size))
+}
+
+fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Rejection> {
+    let &SettleItem { operation, holders, .. } = item;
+    let set_size = quorum.n();
+    let (record, _) = core.table.register(&item.register)?;
+    let Some(note) = record.note_of(operation) else { return Ok(()) };
+    let drop_below = match decide_settle(Some(&record.state), quorum, operation, holders) {
+        SettleVerdict::Mark { drop_below } => drop_below,
+        SettleVerdict::Ignore if note.set_size == set_size => return Ok(()),
+        SettleVerdict::Ignore => false,
+    };
+    // A shared register would be copied instead of changed in place.
+    drop(record);
+    let register = item.register.clone();
+    core.record(&Record::Settle { register, operation, holders, set_size, drop_below }, false)?;
+    Ok(())
 }
 
 /// Removes a settled tombstone. The answer does not wait for the log: purging again is harmless.

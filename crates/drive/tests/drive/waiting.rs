@@ -373,3 +373,44 @@ fn what_is_not_durable_yet_is_read_from_memory() {
     let Ok(DriveReply::View { inline, .. }) = &answers[2].1 else { panic!("{answers:?}") };
     assert_eq!(inline[0].bytes, expected);
 }
+
+/// Goal: a batch of Settles waits once for its registers and once for the places that it frees,
+/// however many it has, and survives a restart. Method: 100 overwritten keys in a cold run.
+#[test]
+fn a_batch_of_settles_shares_its_lookups() {
+    use holdfast_drive_api::{SettleBatch, SettleItem};
+
+    let disk = SimDisk::new(1 << 30);
+    let mut rig =
+        Rig::with(Arc::new(disk.clone()), DriveOptions { run_cache_bytes: 0, ..options() });
+    for n in 1..=200 {
+        rig.put(&(n % 100).to_string(), n, b"body").unwrap();
+    }
+    rig.drive.begin_checkpoint();
+    rig.drive.flush();
+    run_jobs(&mut rig.drive);
+    disk.set_cold(true);
+    let item = |n: u64| SettleItem {
+        register: key(&(n % 100).to_string()).encode_register(VersionId::NULL).into(),
+        operation: OperationId(n.into()),
+        holders: holdfast_register::HolderMask::full(1),
+    };
+    // The last operation is one that the drive does not have.
+    let batch = SettleBatch { scope: scope(), set_size: 1, items: (101..=201).map(item).collect() };
+    let answers = Answers::default();
+    rig.drive.handle(DriveRequest::SettleBatch(batch), slot(&answers, "settles"));
+    let mut lookups = 0;
+    while rig.drive.waiting() > 0 {
+        lookups += run_loads(&mut rig);
+    }
+    assert!((1..=2).contains(&lookups), "{lookups}");
+    assert_eq!(answers.lock().unwrap()[0].1, Ok(DriveReply::Done));
+    rig.drive.flush();
+    rig.reopen();
+    rig.drive.audit().unwrap();
+    for n in 101..=200_u64 {
+        let (view, _) = rig.read(&(n % 100).to_string());
+        let [held] = &view.registers[&VersionId::NULL].entries[..] else { panic!("{view:?}") };
+        assert!(held.settled && held.entry.operation == OperationId(n.into()));
+    }
+}

@@ -5,15 +5,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_drive_api::{DriveError, DriveRequest, Settle};
+use holdfast_drive_api::{DriveError, DriveRequest, Settle, SettleBatch, SettleItem};
 use holdfast_register::{HolderMask, Refusal};
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, OperationId, VersionId, limits, quorum::DRIVES_MAX,
+    BucketId, BucketPhase, BucketStamp, ClusterLevel, OperationId, VersionId, limits,
+    quorum::DRIVES_MAX,
 };
 
 use crate::drives::{SetDrives, messages::Calls, placement::Route};
 
-/// Notes of one batch: each is a request to every drive.
+/// Notes of one batch. Below cluster level 5, each is a request to every drive.
 pub(super) const BATCH_NOTES_MAX: usize = limits::BATCH_REQUESTS_MAX / DRIVES_MAX as usize;
 
 /// An operation that was chosen, and who holds its shards.
@@ -45,21 +46,11 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
 
 /// Returns the newer stamps of live buckets that drives have named.
 async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
-    let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
-    for note in notes {
-        let scope = drives.scope(note.scope);
-        for shard in drives.seen(&note.route).up.iter() {
-            let settle = Settle {
-                scope,
-                key: note.route.key.clone(),
-                version: note.version,
-                operation: note.operation,
-                holders: note.holders,
-                set_size: drives.n(),
-            };
-            requests.push((note.route.slot_of(shard), DriveRequest::Settle(settle)));
-        }
-    }
+    // Older releases do not know a batch, and level 5 keeps them out (INV-LEVEL-2).
+    let requests = match drives.level.get() >= ClusterLevel::INTEGRITY {
+        true => batched_requests(drives, notes),
+        false => single_requests(drives, notes),
+    };
     let mut calls = Calls::default();
     drives.send_slots(requests, &mut calls);
     let mut newer = BTreeMap::new();
@@ -75,4 +66,46 @@ async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, B
         }
     }
     newer
+}
+
+/// One request to each drive for the notes that have the same bucket stamp and the same drives.
+fn batched_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRequest)> {
+    let mut groups: Vec<((BucketStamp, HolderMask), Vec<SettleItem>)> = Vec::new();
+    for Chosen { route, scope, version, operation, holders } in notes {
+        let slots = drives.seen(route).up.iter().map(|shard| route.slot_of(shard) as u8);
+        let to = (*scope, slots.fold(HolderMask::default(), HolderMask::with));
+        let register = route.key.encode_register(*version).into();
+        let item = SettleItem { register, operation: *operation, holders: *holders };
+        match groups.iter_mut().rfind(|(group, _)| *group == to) {
+            Some((_, items)) if items.len() < SettleBatch::ITEMS_MAX => items.push(item),
+            _ => groups.push((to, vec![item])),
+        }
+    }
+    let mut requests = Vec::with_capacity(groups.len() * usize::from(drives.n()));
+    for ((stamp, slots), items) in groups {
+        let scope = drives.scope(stamp);
+        let batch = SettleBatch { scope, set_size: drives.n(), items: items.into() };
+        let request = |slot| (usize::from(slot), DriveRequest::SettleBatch(batch.clone()));
+        requests.extend(slots.iter().map(request));
+    }
+    requests
+}
+
+fn single_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRequest)> {
+    let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
+    for note in notes {
+        let scope = drives.scope(note.scope);
+        for shard in drives.seen(&note.route).up.iter() {
+            let settle = Settle {
+                scope,
+                key: note.route.key.clone(),
+                version: note.version,
+                operation: note.operation,
+                holders: note.holders,
+                set_size: drives.n(),
+            };
+            requests.push((note.route.slot_of(shard), DriveRequest::Settle(settle)));
+        }
+    }
+    requests
 }

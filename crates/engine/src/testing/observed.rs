@@ -19,6 +19,8 @@ pub struct MemoryDrive {
     pub loses_settles: bool,
     /// The space for shards that it reports, if that is limited.
     pub size_bytes: Option<u64>,
+    /// Requests of all kinds.
+    pub requests: u64,
     /// Accepts that succeeded.
     pub accepts: u64,
     /// Keys and repair records that it has listed, in full or as a digest.
@@ -44,6 +46,7 @@ impl MemoryDrive {
             is_old_release: false,
             loses_settles: false,
             size_bytes: None,
+            requests: 0,
             accepts: 0,
             listed: 0,
             keys_sent: 0,
@@ -57,7 +60,9 @@ impl MemoryDrive {
         if self.is_old_release {
             drop_optional_fields(&mut request);
         }
-        if self.loses_settles && matches!(request, DriveRequest::Settle(_)) {
+        self.requests += 1;
+        let is_settle = matches!(request, DriveRequest::Settle(_) | DriveRequest::SettleBatch(_));
+        if self.loses_settles && is_settle {
             return Ok(DriveReply::Done);
         }
         let mut reply = self.drive.call(request.clone())?;

@@ -422,6 +422,7 @@ fn weight(request: &DriveRequest) -> usize {
         DriveRequest::Prepare(p) => 2 * p.key.name.len(),
         DriveRequest::Read(r) => 2 * r.key.name.len(),
         DriveRequest::Settle(s) => 2 * s.key.name.len(),
+        DriveRequest::SettleBatch(s) => s.items.iter().map(|it| it.register.len() + 24).sum(),
         DriveRequest::Purge(p) => 2 * p.key.name.len(),
         DriveRequest::Verify(v) => 2 * v.key.name.len(),
         DriveRequest::Scan(s) => s.start.len() + s.end.as_ref().map_or(0, Bytes::len),

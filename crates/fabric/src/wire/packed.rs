@@ -6,13 +6,17 @@
 //! body     bucket stamp | set varint | set epoch varint | ahead of clock u8 | key blob
 //!            | version 16 | Accept: entry | Settle: operation 16, holders varint, set size u8
 //!            | Read: extent u8, inline u8, known u8, and if known: operation 16, ballot
+//! batch    of Settles, as a body: the same up to `ahead of clock` | set size u8 | count varint
+//!            | each: register blob, operation 16, holders varint
 //! shard    index u8 | inline u8: 0 no data, 1 the next of `CallRequest.shards`
 //! ```
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_drive_api::{Accept, DriveRequest, Read, Scope, Settle, ShardSource};
+use holdfast_drive_api::{
+    Accept, DriveRequest, Read, Scope, Settle, SettleBatch, SettleItem, ShardSource,
+};
 use holdfast_proto::{v1, value};
 use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
@@ -26,6 +30,7 @@ const REPEAT: u8 = 0;
 const ACCEPT: u8 = 1;
 const SETTLE: u8 = 2;
 const READ: u8 = 3;
+const SETTLE_BATCH: u8 = 4;
 
 /// A batch as a packed message; `None` if one of its requests has no packed form.
 pub(crate) fn call(
@@ -53,6 +58,10 @@ pub(crate) fn call(
                 out.id(settle.operation.to_bytes());
                 out.varint(settle.holders.0.into());
                 out.u8(settle.set_size);
+            }
+            DriveRequest::SettleBatch(settles) => {
+                out.u8(SETTLE_BATCH);
+                write_settle_batch(settles, &mut out);
             }
             DriveRequest::Read(read) => write_lookup(read, &mut out),
             _ => return None,
@@ -89,6 +98,7 @@ pub(super) fn read_batch(
             (ACCEPT, _) => read_accept(&mut input)?,
             (READ, _) => read_lookup(&mut input)?,
             (SETTLE, _) => read_settle(&mut input)?,
+            (SETTLE_BATCH, _) => read_settle_batch(&mut input)?,
             _ => return Err(CodecError::Unknown("request kind")),
         };
         if let DriveRequest::Accept(accept) = &mut request {
@@ -110,7 +120,8 @@ fn is_packable(request: &DriveRequest) -> bool {
             accept.guard.is_none()
                 && matches!(accept.source, ShardSource::NoData | ShardSource::Inline(_))
         }
-        other => matches!(other, DriveRequest::Settle(_) | DriveRequest::Read(_)),
+        DriveRequest::Settle(_) | DriveRequest::SettleBatch(_) | DriveRequest::Read(_) => true,
+        _ => false,
     }
 }
 
@@ -123,22 +134,30 @@ fn is_repeated(previous: &DriveRequest, request: &DriveRequest) -> bool {
     (entry, key, version, scope, guard) == (&it.entry, &it.key, &it.version, &it.scope, &it.guard)
 }
 
-fn write_register(scope: &Scope, key: &RegisterKey, version: VersionId, out: &mut Writer) {
+fn write_scope(scope: &Scope, out: &mut Writer) {
     scope.bucket.encode(out);
     out.varint(scope.set.0.into());
     out.varint(scope.set_epoch.0);
     out.u8(scope.ahead_of_clock.into());
+}
+
+fn read_scope(input: &mut Reader<'_>) -> Result<Scope, CodecError> {
+    Ok(Scope {
+        bucket: BucketStamp::decode(input)?,
+        set: SetIndex(input.narrow()?),
+        set_epoch: SetEpoch(input.varint()?),
+        ahead_of_clock: input.u8()? != 0,
+    })
+}
+
+fn write_register(scope: &Scope, key: &RegisterKey, version: VersionId, out: &mut Writer) {
+    write_scope(scope, out);
     out.blob(&key.encode());
     out.id(version.0.to_be_bytes());
 }
 
 fn read_register(input: &mut Reader<'_>) -> Result<(Scope, RegisterKey, VersionId), CodecError> {
-    let scope = Scope {
-        bucket: BucketStamp::decode(input)?,
-        set: SetIndex(input.narrow()?),
-        set_epoch: SetEpoch(input.varint()?),
-        ahead_of_clock: input.u8()? != 0,
-    };
+    let scope = read_scope(input)?;
     let key = value::read_key(input.blob()?).map_err(|_| CodecError::Unknown("key"))?;
     Ok((scope, key, VersionId(u128::from_be_bytes(input.array()?))))
 }
@@ -167,6 +186,38 @@ fn read_settle(input: &mut Reader<'_>) -> Result<DriveRequest, CodecError> {
         holders: HolderMask(input.narrow()?),
         set_size: input.u8()?,
     }))
+}
+
+pub(super) fn write_settle_batch(batch: &SettleBatch, out: &mut Writer) {
+    write_scope(&batch.scope, out);
+    out.u8(batch.set_size);
+    out.varint(batch.items.len() as u64);
+    for SettleItem { register, operation, holders } in &*batch.items {
+        out.blob(register);
+        out.id(operation.to_bytes());
+        out.varint(holders.0.into());
+    }
+}
+
+pub(super) fn read_settle_batch(input: &mut Reader<'_>) -> Result<DriveRequest, CodecError> {
+    let scope = read_scope(input)?;
+    let set_size = input.u8()?;
+    let count = input.narrow()?;
+    if count > SettleBatch::ITEMS_MAX {
+        return Err(CodecError::TooLong("batch of settles"));
+    }
+    let mut items = Vec::with_capacity(count);
+    for _ in 0..count {
+        let register = input.blob()?;
+        let (key, _version) = register.split_last_chunk::<16>().ok_or(CodecError::Truncated)?;
+        value::read_key(key).map_err(|_| CodecError::Unknown("key"))?;
+        items.push(SettleItem {
+            register: Bytes::copy_from_slice(register),
+            operation: OperationId::from_bytes(input.array()?),
+            holders: HolderMask(input.narrow()?),
+        });
+    }
+    Ok(DriveRequest::SettleBatch(SettleBatch { scope, set_size, items: items.into() }))
 }
 
 fn write_lookup(read: &Read, out: &mut Writer) {

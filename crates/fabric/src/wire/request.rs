@@ -12,7 +12,9 @@ use holdfast_proto::{WireError, v1, value};
 use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
     BucketId, DriveId, Entry, EntryId, HybridTime, Keyspace, OperationId, RegisterKey, ShardIndex,
-    VersionId, limits,
+    VersionId,
+    codec::{Reader, Writer},
+    limits,
 };
 
 use super::{
@@ -179,6 +181,11 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             holders: settle.holders.0.into(),
             set_size: settle.set_size.into(),
         }),
+        DriveRequest::SettleBatch(batch) => {
+            let mut out = Writer::with_capacity(128 * batch.items.len());
+            super::packed::write_settle_batch(batch, &mut out);
+            Kind::SettleBatch(out.into_bytes().into())
+        }
         DriveRequest::Purge(purge) => Kind::Purge(v1::Purge {
             scope: Some(scope(&purge.scope)),
             register: Some(register(&purge.key, purge.version, to)),
@@ -352,6 +359,10 @@ impl DecodedRecords {
                 known: read.known.as_ref().map(read_entry_id).transpose()?.map(Box::new),
             }),
             Kind::Settle(settle) => DriveRequest::Settle(self.settle(&settle)?),
+            Kind::SettleBatch(packed) => {
+                super::packed::read_settle_batch(&mut Reader::new(&packed))
+                    .map_err(|source| WireError::Record { field: "settles", source })?
+            }
             Kind::Purge(purge) => {
                 let (key, version) = self.register(purge.register.as_ref())?;
                 let scope = read_scope(purge.scope.as_ref())?;

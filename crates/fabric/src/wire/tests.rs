@@ -485,6 +485,35 @@ fn cut_and_scribbled_messages_are_errors_or_other_values_never_panics() {
     }
 }
 
+fn settle_batch(count: usize, register: Vec<u8>) -> DriveRequest {
+    let operation = OperationId(u128::MAX);
+    let holders = HolderMask(0x8003);
+    let item = holdfast_drive_api::SettleItem { register: register.into(), operation, holders };
+    let items = vec![item; count].into();
+    DriveRequest::SettleBatch(holdfast_drive_api::SettleBatch {
+        scope: scope(),
+        set_size: 16,
+        items,
+    })
+}
+
+#[test]
+fn a_batch_of_settles_is_encoded_once_and_checked() {
+    let register = || RegisterKey::bucket("b").encode_register(VersionId(7));
+    let send = |drives, request: DriveRequest| {
+        let batch: Vec<_> = (0..drives).map(|id| (DriveId(id), request.clone())).collect();
+        let message = packed::call(Duration::from_secs(1), &batch).expect("it has a packed form");
+        let bytes = message.packed.len();
+        read_call(message).map(|(_, read)| assert_eq!(read, batch)).ok().map(|()| bytes)
+    };
+    let unpacked = vec![(DriveId(1), settle_batch(2, register()))];
+    assert_eq!(read_call(call(Duration::ZERO, &unpacked)), Ok((Duration::ZERO, unpacked.clone())));
+    let one = send(1, settle_batch(256, register())).expect("it is valid");
+    assert_eq!(send(4, settle_batch(256, register())), Some(one + 3 * 17));
+    assert_eq!(send(1, settle_batch(257, register())), None);
+    assert_eq!(send(1, settle_batch(1, vec![0x83; 40])), None);
+}
+
 /// Two writes and a Settle, each for `drives` drives.
 fn packable_batch(drives: u8) -> Vec<(DriveId, DriveRequest)> {
     let settle = requests().into_iter().find(|it| matches!(it, DriveRequest::Settle(_)));

@@ -229,7 +229,10 @@ impl DriveHandle {
     {
         let all = requests.as_ref();
         let searched = self.shared.search(all);
-        let is_short = |(request, _): &(DriveRequest, _)| request.key().is_some();
+        let is_short = |(request, _): &(DriveRequest, _)| match request {
+            DriveRequest::SettleBatch(batch) => batch.items.len() <= IN_PLACE_MAX,
+            other => other.key().is_some(),
+        };
         let may = all.len() <= IN_PLACE_MAX
             && all.iter().all(is_short)
             && self.queued.load(Ordering::Acquire) == 0;
