@@ -1,5 +1,5 @@
 """Compares the nodes' CPU time for a small PUT from 32 clients, without rules and with one webhook rule. The time
-includes the delivery. Exits with 1 if the rule takes more than 1.5 times the CPU.
+includes the delivery. Exits with 1 if the rule takes more than 1.4 times the CPU.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_events.py
 """
@@ -67,7 +67,7 @@ def main() -> int:
     print(
         f"CPU for each PUT: {without:.0f} us without rules, {with_rule:.0f} us with one ({with_rule / without:.2f} x)"
     )
-    return int(with_rule > 1.5 * without)
+    return int(with_rule > 1.4 * without)
 
 
 if __name__ == "__main__":

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use holdfast_types::SetIndex;
+
 use crate::{
     error::StoreError,
     events::{Event, EventSink},
@@ -17,7 +19,7 @@ use super::{
     claims::while_claimed,
     format::{RecordName, decode_events, encode_events},
     lanes::BatchLanes,
-    records::{FeedRecord, RECORDS_AT_ONCE, all_of, remove, store},
+    records::{FeedRecord, RECORDS_AT_ONCE, all_of, remove, remove_all, store},
 };
 
 /// From this age on, a record is the sweeper's.
@@ -36,16 +38,26 @@ const RECORD_OVERHEAD_BYTES: usize = 256;
 /// The pause after a target took nothing, so that a dead one is not tried for every write.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
+/// Delivered records are deleted together this often, so that they share messages and flushes.
+const REMOVE_EVERY: Duration = Duration::from_millis(250);
+
 pub(super) struct Courier {
     sets: Weak<Sets>,
     pub(super) sink: OnceLock<Arc<dyn EventSink>>,
     /// By target, so that no target waits for another.
     lanes: BatchLanes<String, FeedRecord>,
+    /// Records that are delivered and wait to be deleted.
+    delivered: BatchLanes<SetIndex, RecordName>,
 }
 
 impl Courier {
     pub(super) fn new(sets: &Arc<Sets>) -> Self {
-        Self { sets: Arc::downgrade(sets), sink: OnceLock::new(), lanes: BatchLanes::new() }
+        Self {
+            sets: Arc::downgrade(sets),
+            sink: OnceLock::new(),
+            lanes: BatchLanes::new(),
+            delivered: BatchLanes::new(),
+        }
     }
 
     /// Has a stored record delivered. It never waits.
@@ -64,23 +76,49 @@ impl Courier {
             for chunk in records.chunks(RECORDS_AT_ONCE) {
                 let since = sets.now_micros().saturating_sub(FRESH_MICROS);
                 let fresh = &chunk[chunk.partition_point(|it| it.name.stored_micros < since)..];
-                if !fresh.is_empty() && !deliver(&sets, &*sink, &target, fresh).await {
+                if !fresh.is_empty() && !deliver(&sets, &*sink, &target, fresh, Some(&self)).await {
                     tokio::time::sleep(FAILURE_PAUSE).await;
                 }
             }
         }
     }
+
+    /// Has a delivered record deleted soon. False if it is too old for that: a sweeper could come
+    /// first, and send its events again.
+    fn remove_soon(self: &Arc<Self>, sets: &Sets, record: &FeedRecord) -> bool {
+        if record.name.stored_micros < sets.now_micros().saturating_sub(FRESH_MICROS) {
+            return false;
+        }
+        let name = record.name.clone();
+        if self.delivered.push_within(&record.set, name, RECORD_OVERHEAD_BYTES, QUEUE_BYTES_MAX) {
+            task::detach(self.clone().remove_delivered(record.set));
+        }
+        true
+    }
+
+    async fn remove_delivered(self: Arc<Self>, set: SetIndex) {
+        while let Some(names) = self.delivered.take(&set) {
+            if let Some(sets) = self.sets.upgrade()
+                && let Ok(set) = sets.at(set)
+                && let Err(error) = remove_all(set, &names).await
+            {
+                tracing::debug!(%error, "delivered events will be sent again");
+            }
+            tokio::time::sleep(REMOVE_EVERY).await;
+        }
+    }
 }
 
-/// Sends the events of records to their target, and removes the delivered ones from the feed.
-/// Returns whether there were any.
+/// Sends the events of records to their target, and removes the delivered ones from the feed, or
+/// leaves that to the `courier`. Returns whether there were any.
 pub(super) async fn deliver(
     sets: &Sets,
     sink: &dyn EventSink,
     target: &str,
     records: &[FeedRecord],
+    courier: Option<&Arc<Courier>>,
 ) -> bool {
-    let delivery = Box::pin(send_and_remove(sets, sink, target, records));
+    let delivery = Box::pin(send_and_remove(sets, sink, target, records, courier));
     while_claimed(sets, target, records, delivery).await
 }
 
@@ -89,6 +127,7 @@ async fn send_and_remove(
     sink: &dyn EventSink,
     target: &str,
     records: &[FeedRecord],
+    courier: Option<&Arc<Courier>>,
 ) -> bool {
     let mut events = Vec::new();
     let mut counts = Vec::with_capacity(records.len());
@@ -103,14 +142,18 @@ async fn send_and_remove(
     let flags = sink.deliver(target, &events).await;
     let mut outcomes = events.into_iter().zip(flags.into_iter().chain(std::iter::repeat(false)));
     let mut writes = Vec::new();
+    let mut has_delivered = false;
     for (record, count) in records.iter().zip(counts) {
         let own = outcomes.by_ref().take(count);
         let rest: Vec<Event> = own.filter(|(_, is_done)| !is_done).map(|(it, _)| it).collect();
-        if rest.len() < count {
+        if rest.len() == count {
+            continue;
+        }
+        has_delivered = true;
+        if !(rest.is_empty() && courier.is_some_and(|it| it.remove_soon(sets, record))) {
             writes.push(reduce(sets, record, rest));
         }
     }
-    let has_delivered = !writes.is_empty();
     if let Err(error) = all_of(writes).await {
         tracing::debug!(%error, "delivered events stay in the feed, and will be sent again");
     }

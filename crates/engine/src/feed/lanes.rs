@@ -47,6 +47,14 @@ impl<K: Hash + Eq + Clone, T> BatchLanes<K, T> {
         queue.bytes = 0;
         Some(mem::take(&mut queue.items))
     }
+
+    /// The items that were added since [`Self::take`]. The task goes on even if there are none.
+    pub(super) fn take_more(&self, key: &K) -> Vec<T> {
+        let mut lanes = self.0.lock();
+        let Some(queue) = lanes.get_mut(key) else { return Vec::new() };
+        queue.bytes = 0;
+        mem::take(&mut queue.items)
+    }
 }
 
 #[cfg(test)]

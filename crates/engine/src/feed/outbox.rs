@@ -1,9 +1,16 @@
 //! [`Outbox`]: stores the events of this process' writes.
 //!
-//! Each set and target has one record on its way at a time. The events that arrive meanwhile make
-//! the next one, so a single write waits for one more flush, and many writes share it.
+//! Each lane has one record on its way at a time. The events that arrive meanwhile make the next
+//! one, which also waits up to one flush for the writes in flight. A single write therefore waits
+//! for one more flush, and many writes share it.
 
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
@@ -11,12 +18,15 @@ use holdfast_types::{
     Entry, RegisterKey, SetIndex, VersionId, limits,
     sabotage::{Bug, planted},
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     error::{StoreError, damaged},
     replication::ChangeQueue,
-    set::{owed::EventRecorder, sets::Sets},
+    set::{
+        owed::{EventRecorder, ExpectedEvents},
+        sets::Sets,
+    },
     task,
 };
 
@@ -31,11 +41,21 @@ use super::{
 /// A full drive takes records up to this size as it takes deletes.
 const RECORD_BYTES_MAX: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 
-/// The set of the objects, and the target of their events.
+/// A record waits at most this long for more events, however slow the last flush was.
+const FILL_WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The next record starts after this time, so that a set without a quorum delays no other for long.
+const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A set and a target. The notifications of a pool share the lane of its first set. Changes for
+/// replication stay with their objects, because a set that is lost must not take along the only
+/// record that an object of another set is unsent.
 type OutboxLane = (SetIndex, String);
 
 /// An event whose write waits for it to be stored. Admission control bounds their number.
 struct UnstoredEvent {
+    /// The set of its object.
+    set: SetIndex,
     encoded: Vec<u8>,
     stored: oneshot::Sender<Result<(), StoreError>>,
 }
@@ -46,21 +66,53 @@ pub(super) struct Outbox {
     courier: Arc<Courier>,
     changes: LanesSlot,
     lanes: Arc<BatchLanes<OutboxLane, UnstoredEvent>>,
+    expected: Arc<ExpectedEvents>,
+    /// How long it took to store the last record.
+    flush_micros: Arc<AtomicU64>,
 }
 
 impl Outbox {
     pub(super) fn new(sets: &Arc<Sets>, courier: Arc<Courier>, changes: LanesSlot) -> Self {
-        Self { sets: Arc::downgrade(sets), courier, changes, lanes: Arc::new(BatchLanes::new()) }
+        Self {
+            sets: Arc::downgrade(sets),
+            courier,
+            changes,
+            lanes: Arc::new(BatchLanes::new()),
+            expected: Arc::default(),
+            flush_micros: Arc::default(),
+        }
+    }
+
+    fn lane_of(&self, set: SetIndex, target: String) -> OutboxLane {
+        let first_of_pool = || {
+            let sets = self.sets.upgrade()?;
+            let layout = sets.layout();
+            Some(layout.pools[layout.pool_of(set)?].sets.first()?.index)
+        };
+        let is_change = ChangeQueue::of_target(&target).is_some();
+        (if is_change { set } else { first_of_pool().unwrap_or(set) }, target)
     }
 
     async fn work_off(self, lane: OutboxLane) {
-        while let Some(waiting) = self.lanes.take(&lane) {
-            let Some(sets) = self.sets.upgrade() else { continue };
-            let queue = ChangeQueue::of_target(&lane.1).map(|(queue, _)| queue);
-            let events_max = queue.map_or(usize::MAX, ChangeQueue::record_changes_max);
-            let batches = batches_of(waiting, events_max).into_iter();
-            join_all(batches.map(|batch| self.store_batch(&sets, &lane, batch))).await;
+        while let Some(mut waiting) = self.lanes.take(&lane) {
+            let flush = Duration::from_micros(self.flush_micros.load(Relaxed));
+            let _ = timeout(flush.min(FILL_WAIT_MAX), self.expected.arrived()).await;
+            waiting.append(&mut self.lanes.take_more(&lane));
+            let mut storing = Box::pin(self.clone().store_all(lane.1.clone(), waiting));
+            if timeout(RECORD_WAIT_MAX, &mut storing).await.is_err() {
+                task::detach(storing);
+            }
         }
+    }
+
+    async fn store_all(self, target: String, events: Vec<UnstoredEvent>) {
+        let Some(sets) = self.sets.upgrade() else { return };
+        let queue = ChangeQueue::of_target(&target).map(|(queue, _)| queue);
+        let events_max = queue.map_or(usize::MAX, ChangeQueue::record_changes_max);
+        let batches = batches_of(events, events_max).into_iter();
+        let begun = sets.seams.clock.monotonic_micros();
+        join_all(batches.map(|batch| self.store_batch(&sets, &target, batch))).await;
+        self.flush_micros.store(sets.seams.clock.monotonic_micros().saturating_sub(begun), Relaxed);
     }
 
     fn hand_over(&self, record: FeedRecord) {
@@ -71,15 +123,15 @@ impl Outbox {
         }
     }
 
-    async fn store_batch(&self, sets: &Sets, lane: &OutboxLane, batch: Vec<UnstoredEvent>) {
+    async fn store_batch(&self, sets: &Sets, target: &str, batch: Vec<UnstoredEvent>) {
         let name = RecordName {
-            target: lane.1.clone(),
+            target: target.to_owned(),
             stored_micros: sets.now_micros(),
             events: batch.len() as u16,
             nonce: 0,
         };
         let encoded: Vec<&[u8]> = batch.iter().map(|event| &event.encoded[..]).collect();
-        let record = FeedRecord { set: lane.0, name, metadata: encoded.concat().into() };
+        let record = FeedRecord { set: batch[0].set, name, metadata: encoded.concat().into() };
         let stored = match planted(Bug::EventsNotStored) {
             true => Ok(record),
             false => store(sets, record).await,
@@ -104,8 +156,8 @@ impl EventRecorder for Outbox {
         let mut outcomes = Vec::with_capacity(events.len());
         for (target, encoded) in events {
             let (stored, outcome) = oneshot::channel();
-            let lane = (set, target);
-            if self.lanes.push(&lane, UnstoredEvent { encoded, stored }) {
+            let lane = self.lane_of(set, target);
+            if self.lanes.push(&lane, UnstoredEvent { set, encoded, stored }) {
                 task::detach(self.clone().work_off(lane));
             }
             outcomes.push(outcome);
@@ -115,6 +167,10 @@ impl EventRecorder for Outbox {
             outcome.await.map_err(stopped)??;
         }
         Ok(())
+    }
+
+    fn expected(&self) -> &ExpectedEvents {
+        &self.expected
     }
 }
 

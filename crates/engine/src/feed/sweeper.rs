@@ -131,7 +131,7 @@ async fn drain(
             limit = limit.max(claimed.len()).min(PAGE_RECORDS_MAX);
             continue;
         }
-        probe.is_accepting = deliver(sets, sink, target, &records).await;
+        probe.is_accepting = deliver(sets, sink, target, &records, None).await;
         if probe.is_accepting {
             limit = (2 * limit).clamp(RESUMED_PAGE_RECORDS, PAGE_RECORDS_MAX);
         } else if has_failed {

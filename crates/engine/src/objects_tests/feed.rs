@@ -255,6 +255,63 @@ async fn the_events_of_a_bulk_delete_share_records() {
     assert!((2..50).contains(&records), "{records}");
 }
 
+/// The requests that a PUT costs each drive of its set, and its mean duration.
+/// The clients pause for varying times, so that their writes do not run in step.
+async fn put_costs(sets: usize, clients: u64, has_rule: bool) -> (f64, Duration) {
+    const PUTS: u64 = 100;
+    let cluster = Cluster::with_sets(4, sets, sets);
+    let engine = cluster.engine(None, 1, quiet());
+    engine.store.buckets.create("b", "").await.unwrap();
+    if has_rule {
+        set(&engine, NOTIFICATION, "hook").await;
+    }
+    let targets = Targets::of(&engine);
+    for node in &cluster.nodes {
+        node.drives().into_iter().for_each(|it| node.set_delay(it, Duration::from_millis(10)));
+    }
+    let node = &cluster.nodes[0];
+    let of_drive = |drive| node.with_drive(drive, |drive| drive.requests);
+    let requests = || node.drives().into_iter().map(of_drive).sum::<u64>();
+    let before = requests();
+    let client = async |client: u64| {
+        let mut took = Duration::ZERO;
+        for put in 0..PUTS {
+            sleep(Duration::from_millis((client * 31 + put * put * (client + 1)) % 7)).await;
+            let begun = crate::task::after(Duration::ZERO);
+            upload(&engine, &format!("{client}/{put}"), 5).await.unwrap();
+            took += begun.elapsed();
+        }
+        took
+    };
+    let took: Duration = join_all((0..clients).map(client)).await.into_iter().sum();
+    let puts = clients * PUTS;
+    assert_eq!(targets.fresh().await.len() as u64, u64::from(has_rule) * puts);
+    let requests = requests() - before;
+    assert_eq!(waiting(&engine).await, []);
+    (requests as f64 / puts as f64, took / puts as u32)
+}
+
+/// Eight clients are one node's share of 32. A record for each event would cost over two requests.
+#[tokio::test(start_paused = true)]
+async fn events_stay_within_their_budget_of_drive_requests() {
+    for (sets, budget) in [(1, 0.65), (4, 0.9)] {
+        let (without, _) = put_costs(sets, 8, false).await;
+        let (with, _) = put_costs(sets, 8, true).await;
+        let per_event = with - without;
+        assert!(
+            per_event <= budget,
+            "{sets} sets: {without} requests for a PUT, {with} with a rule"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_lone_put_waits_for_no_other() {
+    let (_, without) = put_costs(1, 1, false).await;
+    let (_, with) = put_costs(1, 1, true).await;
+    assert!(with <= 2 * without + Duration::from_millis(1), "{with:?} and {without:?}");
+}
+
 /// The writer is a gateway that loses all drives after its n-th request, for every n. The last
 /// request may take effect without a reply. A reader may meet the entry before the resolver does.
 #[tokio::test(start_paused = true)]

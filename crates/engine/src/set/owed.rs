@@ -7,13 +7,17 @@
 //! | a reader or another writer that adopted it | sends no Settle, so the resolver comes |
 //! | a repair, a revision, a move | waits a moment for the writer's Settle, or stores the event |
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
 
 use holdfast_macros::dyn_async;
 use holdfast_register::{Candidate, Machine};
 use holdfast_types::{
     BucketStamp, Entry, Keyspace, RegisterKey, SetIndex, VersionId, note::note_in,
 };
+use tokio::sync::Notify;
 
 use crate::{drives::question::Question, error::StoreError};
 
@@ -32,6 +36,49 @@ pub(crate) trait EventRecorder: Send + Sync {
         register: (&RegisterKey, VersionId),
         entry: &Entry,
     ) -> Result<(), StoreError>;
+
+    /// The writes whose events are about to come.
+    fn expected(&self) -> &ExpectedEvents;
+}
+
+/// Counts the writes with a note that wait for their drives, so that a record can wait for them.
+#[derive(Default)]
+pub(crate) struct ExpectedEvents {
+    writes: AtomicUsize,
+    none_left: Notify,
+}
+
+/// One write of [`ExpectedEvents`], until this is dropped.
+pub(super) struct ExpectedEvent<'a>(&'a ExpectedEvents);
+
+impl ExpectedEvents {
+    /// Waits for a moment at which there is no such write.
+    pub(crate) async fn arrived(&self) {
+        let none_left = self.none_left.notified();
+        if self.writes.load(SeqCst) > 0 {
+            none_left.await;
+        }
+    }
+}
+
+impl Drop for ExpectedEvent<'_> {
+    fn drop(&mut self) {
+        if self.0.writes.fetch_sub(1, SeqCst) == 1 {
+            self.0.none_left.notify_waiters();
+        }
+    }
+}
+
+/// Announces the event of a write that is about to be sent, if its metadata has a note.
+pub(super) fn expect_event<'a>(
+    set: &'a Set,
+    key: &RegisterKey,
+    metadata: &[u8],
+) -> Option<ExpectedEvent<'a>> {
+    note_in(metadata).filter(|_| key.space == Keyspace::Object)?;
+    let expected = set.coordination.recorder.get()?.expected();
+    expected.writes.fetch_add(1, SeqCst);
+    Some(ExpectedEvent(expected))
 }
 
 /// The recorder of all sets. It is filled in after them, because it writes to them.

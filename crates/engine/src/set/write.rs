@@ -31,7 +31,7 @@ use super::{
     coordinator::{Pause, QuorumCoordinator},
     draft::Draft,
     explain::{UnknownCause, after_overtaken},
-    owed::{has_note, store_event},
+    owed::{expect_event, has_note, store_event},
     staged::Staged,
 };
 
@@ -174,9 +174,11 @@ impl<'a> Writing<'a> {
         let coordinator = coordinator.staged(staged.clone());
         let mut coordinator = if last { coordinator } else { coordinator.leaving_stuck() };
         let first = coordinator.machine.start();
+        let event = expect_event(self.set, &self.route.key, &staged.draft.metadata);
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("blind writes have no condition")
         };
+        drop(event);
         let written = match outcome {
             Ok(written) => written,
             Err(failure) => {
