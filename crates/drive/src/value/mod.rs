@@ -93,6 +93,15 @@ impl RegisterRecord {
         input.finish()
     }
 
+    /// A copy that takes `more` entries without growing.
+    pub(crate) fn copy_with_room(&self, more: usize) -> Self {
+        let mut entries = Vec::with_capacity(self.notes.len() + more);
+        let mut notes = Vec::with_capacity(self.notes.len() + more);
+        entries.extend_from_slice(&self.state.entries);
+        notes.extend_from_slice(&self.notes);
+        Self { state: RegisterState { entries }, notes }
+    }
+
     /// The highest ballot in it.
     #[must_use]
     pub fn highest(&self) -> Ballot {

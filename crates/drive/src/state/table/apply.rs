@@ -171,7 +171,7 @@ impl Table {
         apply: impl FnOnce(&mut RegisterRecord) -> Vec<Held>,
     ) -> Result<Vec<Dropped>, BaseError> {
         let (known, known_basis) = self.register(register)?;
-        let mut record = known.clone();
+        let mut record = known.copy_with_room(usize::from(basis.is_some()));
         let was_held = !record.notes.is_empty();
         let gone = apply(&mut record);
         let work = [PendingWork::of(&known), PendingWork::of(&record)];

@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_register::{KeyExtent, KeyState, RegisterState, ShardStatus};
+use holdfast_register::{Held, KeyExtent, KeyState, RegisterState, ShardStatus};
 use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
 
 use crate::{
@@ -236,42 +236,31 @@ impl Table {
         if let Record::Accept { register, .. } = record {
             self.bucket_usage.prepare(&self.layers, register)?;
         }
-        // What is named by the entries that go, as `RegisterRecord`'s transitions say, found without a copy.
-        let gone = |register: &Bytes, goes: &dyn Fn(&RegisterRecord) -> Range<usize>| {
-            let (record, _) = self.register(register)?;
-            let gone = record.state.entries[goes(&record)].iter();
-            let operations = gone.flat_map(|held| held.entry.data_operations());
-            Ok::<Vec<OperationId>, BaseError>(operations.collect())
-        };
-        let operations = match record {
-            Record::Accept { register, held, .. } => {
-                let same =
-                    |r: &RegisterRecord| r.at(held.entry.operation).map_or(0..0, |at| at..at + 1);
-                let mut operations = gone(register, &same)?;
-                operations.extend(held.entry.data_operations());
-                operations
-            }
+        // The entries that go are those that `RegisterRecord`'s transitions drop.
+        match record {
+            Record::Accept { register, held, .. } => self.ready_places(register, Some(held), |r| {
+                r.at(held.entry.operation).map_or(0..0, |at| at..at + 1)
+            }),
             Record::Settle { register, operation, drop_below, .. } => {
-                let below = |r: &RegisterRecord| {
+                self.ready_places(register, None, |r| {
                     let end = r.notes.len();
                     r.at(*operation).filter(|_| *drop_below).map_or(end..end, |at| at + 1..end)
-                };
-                gone(register, &below)?
+                })
             }
-            Record::Purge { register, ballot } => gone(register, &|r| {
+            Record::Purge { register, ballot } => self.ready_places(register, None, |r| {
                 r.state.entries.partition_point(|held| held.entry.ballot > *ballot)..r.notes.len()
-            })?,
-            Record::Erase { register } => gone(register, &|r| 0..r.notes.len())?,
+            }),
+            Record::Erase { register } => self.ready_places(register, None, |r| 0..r.notes.len()),
             Record::Move { operation, .. } | Record::References { operation, .. } => {
-                vec![*operation]
+                self.layers.ready([PlaceRecord::key(*operation)])
             }
             Record::Lost { register, operation, .. } => {
                 self.register(register)?;
-                vec![*operation]
+                self.layers.ready([PlaceRecord::key(*operation)])
             }
             Record::Named { register } => {
                 let (record, _) = self.register(register)?;
-                return self.ready_to_name([&*record].into_iter());
+                self.ready_to_name([&*record].into_iter())
             }
             Record::Bucket(_)
             | Record::Ceiling(_)
@@ -284,9 +273,21 @@ impl Table {
             | Record::Healed(_)
             | Record::Recount { .. }
             | Record::Tally(_)
-            | Record::Scrub(_) => Vec::new(),
-        };
-        self.layers.ready(operations.into_iter().map(PlaceRecord::key))
+            | Record::Scrub(_) => Ok(()),
+        }
+    }
+
+    /// Looks up the places that are named by an incoming entry and by the entries that go.
+    fn ready_places(
+        &self,
+        register: &[u8],
+        incoming: Option<&Held>,
+        goes: impl FnOnce(&RegisterRecord) -> Range<usize>,
+    ) -> Result<(), BaseError> {
+        let (record, _) = self.register(register)?;
+        let entries = record.state.entries[goes(&record)].iter().chain(incoming);
+        let operations = entries.flat_map(|held| held.entry.data_operations());
+        self.layers.ready(operations.map(PlaceRecord::key))
     }
 }
 
