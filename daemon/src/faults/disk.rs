@@ -136,6 +136,14 @@ impl DiskFile for HangingFile {
         self.now().set_aside(offset, len)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        self.now().punch_hole(offset, len)
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        self.now().allocated_bytes()
+    }
+
     fn sync(&self) -> Result<(), DiskError> {
         self.now().sync()
     }

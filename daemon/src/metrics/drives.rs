@@ -70,6 +70,11 @@ fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily
         MetricFamily::gauge("holdfast_drive_free_bytes", "Bytes available for new objects.")
             .with(serving(seats, |drive| drive.facts.free_bytes)),
         MetricFamily::gauge(
+            "holdfast_drive_stranded_bytes",
+            "Bytes without live data that some objects can use only after compaction.",
+        )
+        .with(serving(seats, |drive| drive.stranded_bytes)),
+        MetricFamily::gauge(
             "holdfast_drive_free_inodes",
             "Free inodes of the drive's file system.",
         )

@@ -158,6 +158,14 @@ impl DiskFile for Unsynced {
         self.file.set_aside(offset, len)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        self.file.punch_hole(offset, len)
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        self.file.allocated_bytes()
+    }
+
     fn sync(&self) -> Result<(), DiskError> {
         let less = |kept: u8| kept.checked_sub(1);
         match self.kept.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {

@@ -212,6 +212,19 @@ pub trait DiskFile: Send + Sync {
     /// As [`Self::write_at`].
     fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError>;
 
+    /// Returns a range of whole blocks to the file system. It then reads as zeros, and the length
+    /// stays. Returns `false`, and changes nothing, if the file system has no holes.
+    ///
+    /// # Errors
+    /// As [`Self::write_at`].
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError>;
+
+    /// The bytes that it occupies in the file system.
+    ///
+    /// # Errors
+    /// As [`Self::len`].
+    fn allocated_bytes(&self) -> Result<u64, DiskError>;
+
     /// fdatasync: the bytes written before, and the length needed to read them, are on stable media.
     ///
     /// # Errors

@@ -180,10 +180,10 @@ impl Handle {
         self.files.open(&self.path, self.access, 0)
     }
 
-    fn change(
+    fn change<T>(
         &self,
-        call: impl FnOnce(&dyn DiskFile) -> Result<(), DiskError>,
-    ) -> Result<(), DiskError> {
+        call: impl FnOnce(&dyn DiskFile) -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
         let open = self.files.open(&self.path, self.access, 1)?;
         let outcome = call(&*open.file);
         // Counted at its end, too: a sync that began meanwhile has not seen all of it.
@@ -225,6 +225,14 @@ impl DiskFile for Handle {
 
     fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.change(|file| file.set_aside(offset, len))
+    }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        self.change(|file| file.punch_hole(offset, len))
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        self.open()?.file.allocated_bytes()
     }
 
     fn sync(&self) -> Result<(), DiskError> {

@@ -328,11 +328,14 @@ struct RealFile {
 /// together. To a device it is one read all the same, some microseconds longer. The neighbours of a run's block hold other keys.
 const AROUND_BYTES: u64 = 32 << 10;
 
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// `FALLOC_FL_WRITE_ZEROES` of Linux 6.17: the device clears the blocks by itself, and they count as written.
 const WRITE_ZEROES: FallocateFlags = FallocateFlags::from_bits_retain(0x80);
 
 impl RealFile {
-    /// Allocates a range; false when the file system, or its device, cannot do it in this way.
+    /// Calls fallocate; false if the file system or its device does not support this mode.
     fn allocate(&self, how: FallocateFlags, offset: u64, len: u64) -> Result<bool, DiskError> {
         match rustix::fs::fallocate(&self.cached, how, offset, len) {
             Ok(()) => Ok(true),
@@ -452,6 +455,15 @@ impl DiskFile for RealFile {
         let is_done = self.allocate(WRITE_ZEROES, offset, len)?
             || self.allocate(FallocateFlags::empty(), offset, len)?;
         if is_done { Ok(()) } else { self.write_zeros(offset, len) }
+    }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        self.allocate(FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len)
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        let found = self.cached.metadata().map_err(|e| not_read("stat", &self.path, &e))?;
+        Ok(found.blocks() * STAT_BLOCK_BYTES)
     }
 
     fn sync(&self) -> Result<(), DiskError> {

@@ -281,6 +281,15 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
         self.noted(offset, len, self.0.set_aside(offset, len))
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        self.0.punch_hole(offset, len).inspect_err(|error| self.0.sectors().count(error))
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.device_reads());
+        self.0.allocated_bytes().map_err(unreadable)
+    }
+
     fn sync(&self) -> Result<(), DiskError> {
         self.0.sync().inspect_err(|error| self.0.sectors().count(error))
     }

@@ -20,6 +20,8 @@ pub struct DriveFigures {
     pub errors: u64,
     /// Files that its file system can still take; `None` where only space bounds them.
     pub free_inodes: Option<u64>,
+    /// Bytes without live data that some objects can use only after other data has been moved.
+    pub stranded_bytes: u64,
     /// Requests that wait for a look-up or for room.
     pub waiting: u64,
     /// Its log.
@@ -65,6 +67,7 @@ impl DriveFigures {
             bad_sectors: device.bad_sectors as u64,
             errors: device.errors,
             free_inodes: core.room.device.free_inodes,
+            stranded_bytes: core.stranded_bytes(),
             waiting: waiting as u64,
             log: LogFigures {
                 batches: core.commits.durable(),

@@ -203,10 +203,7 @@ fn recover(
     // Blocks and segments are as the manifest has them: they are to be counted again.
     (table.tallied, table.is_named_right) = (None, false);
     syncs.fetch_add(replayed.visited.len() as u64, Ordering::Relaxed);
-    let lost = volumes.adopt(&table.usage.recorded);
-    if !lost.is_empty() {
-        tracing::error!(drive = %identity.drive, volumes = ?lost, "volumes are lost: their shards are missing");
-    }
+    let has_lost_volumes = adopt_volumes(&volumes, &table, &identity, level);
     let volumes = Arc::new(volumes);
     let open_count = next_open_count(table.facts.open_count.max(replayed.generation), &options);
     let previous = check_age(&*disk, &table.facts, &replayed, open_count, &options)?;
@@ -217,7 +214,7 @@ fn recover(
     let mut log = LogWriter::new(identity.drive, open_count, batch_bytes, highest, replayed.end);
     sort_segments(files, &mut log, &mut table.usage.segments, start, &replayed)?;
     let now = HybridTime::from_micros(clock.wall_micros());
-    let wants_scrub = !lost.is_empty() || table.usage.segments.lacks_live();
+    let wants_scrub = has_lost_volumes || table.usage.segments.lacks_live();
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
@@ -249,6 +246,24 @@ fn recover(
         previous,
         last_failure: None,
     })
+}
+
+/// Marks the blocks that shards and holes take. Returns whether a volume with shards is lost.
+fn adopt_volumes(
+    volumes: &VolumeSet,
+    table: &Table,
+    identity: &Identity,
+    level: ClusterLevel,
+) -> bool {
+    let lost = volumes.adopt(&table.usage.recorded);
+    if !lost.is_empty() {
+        let drive = identity.drive;
+        tracing::error!(%drive, volumes = ?lost, "volumes are lost: their shards are missing");
+    }
+    if level >= ClusterLevel::INTEGRITY {
+        volumes.assume_holes();
+    }
+    !lost.is_empty()
 }
 
 /// An accepted drive skips a count, which voids all that the nodes remember of its progress.

@@ -103,12 +103,15 @@ impl Drive {
     /// What the log needs at once, not only with the next tick: a fast writer fills a segment in
     /// less time than lies between two ticks. And what was begun to free one, or a volume.
     pub fn log_jobs(&mut self) -> Option<BackgroundJob> {
-        let Parts { core, log_segments, log_compaction, defragmentation, .. } = &mut self.parts;
+        let Parts { core, log_segments, log_compaction, defragmentation, space, .. } =
+            &mut self.parts;
         if core.commits.fenced().is_some() {
             return None;
         }
         let segment = named(log_segments.urgent_job(core), ComponentOutcome::LogSegment).next();
-        let moving = segment.or_else(|| {
+        let urgent =
+            segment.or_else(|| named(space.release_job(core), ComponentOutcome::Space).next());
+        let moving = urgent.or_else(|| {
             named(log_compaction.next_job(core), ComponentOutcome::LogCompaction).next()
         });
         moving.or_else(|| {

@@ -38,6 +38,12 @@ pub struct SegmentUse {
 }
 
 impl SegmentUse {
+    /// The bytes that compaction would gain. An empty segment is freed without it.
+    const fn dead_bytes(&self) -> u64 {
+        let moved = self.live_bytes + self.live_shards * MOVE_BYTES;
+        if self.live_shards == 0 { 0 } else { self.bytes.saturating_sub(moved) }
+    }
+
     /// How much of it there would be to move, in parts of [`WHOLE`].
     fn share(&self) -> u16 {
         let moved = self.live_bytes + self.live_shards * MOVE_BYTES;
@@ -144,6 +150,7 @@ pub(crate) struct SegmentInventory {
     /// Free, by length.
     free: BTreeSet<(u64, u32)>,
     free_bytes: u64,
+    dead_bytes: u64,
 }
 
 impl SegmentInventory {
@@ -153,6 +160,7 @@ impl SegmentInventory {
         let mut inventory = Self { map: map.clone(), count: map.len(), ..Self::default() };
         for (id, used) in map.iter() {
             inventory.sort_in(id, used, 0);
+            inventory.dead_bytes += used.dead_bytes();
         }
         inventory
     }
@@ -167,6 +175,12 @@ impl SegmentInventory {
     #[must_use]
     pub const fn len(&self) -> usize {
         self.count
+    }
+
+    /// The bytes that compacting all segments would gain.
+    #[must_use]
+    pub(crate) const fn dead_bytes(&self) -> u64 {
+        self.dead_bytes
     }
 
     /// Whether there is such a segment.
@@ -216,7 +230,9 @@ impl SegmentInventory {
     fn change(&mut self, id: u32, batch: u64, change: impl FnOnce(&mut SegmentUse)) {
         let known = self.map.get(id).copied();
         let mut used = known.unwrap_or_default();
+        self.dead_bytes -= used.dead_bytes();
         change(&mut used);
+        self.dead_bytes += used.dead_bytes();
         self.map.set(id, used);
         self.count += usize::from(known.is_none());
         let place = |used: &SegmentUse| (used.live_shards == 0, used.share());

@@ -25,24 +25,18 @@ use crate::{
     log::record::{NewShard, Record},
     state::{core::Core, decision::Rejection},
     value::{Extent, Place},
-    volume::{
-        extent::ExtentHeader,
-        read::{HeldPlace, ShardReader, unread},
-        upload::{UploadPort, VolumeUpload},
-    },
+    volume::extent::ExtentHeader,
 };
 
 use super::{
     job::{Job, Turn, TurnToken},
     pace::Pace,
+    shard_copy::{COPY_BYTES, CopyProgress, ShardCopy},
     verification::Verification,
 };
 
-/// Bytes read at once.
-const COPY_BYTES: usize = 1 << 20;
-
-/// A longer shard stays where it is: no small extent, and to move it would take an I/O thread too long.
-const MOVE_BYTES_MAX: u64 = 64 << 20;
+/// Bytes that one job copies at most, so that it does not occupy an I/O thread for long.
+const STEP_BYTES: u64 = 64 << 20;
 
 /// How long a volume waits for readers, pins and the log, since a shard was moved last, before it takes shards again.
 const TIMEOUT_MICROS: u64 = 120_000_000;
@@ -65,8 +59,8 @@ pub(crate) struct Defragmentation {
     /// The next step is not taken before this time on the monotonic clock: nothing can be moved now.
     not_before: u64,
     pace: Pace,
-    /// A copy that is to begin.
-    ready: Option<Job<DefragmentationStep>>,
+    /// A copy that waits for its next step.
+    copying: Option<Copying>,
     step: Turn,
     /// Shards moved since the drive was opened.
     pub moved: u64,
@@ -75,13 +69,13 @@ pub(crate) struct Defragmentation {
 impl Defragmentation {
     /// The next step with the volume that is being emptied.
     pub(crate) fn next_job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
-        if self.victim.is_some() || self.ready.is_some() { self.job(core) } else { None }
+        if self.victim.is_some() || self.copying.is_some() { self.job(core) } else { None }
     }
 
     /// The next step, if it is time.
     pub fn job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
-        if let Some(ready) = self.ready.take() {
-            return Some(ready);
+        if self.copying.is_some() {
+            return self.copy_job(core);
         }
         let now = core.micros();
         let waits = now < self.not_before || self.pace.is_ahead(now);
@@ -109,6 +103,35 @@ impl Defragmentation {
         }))
     }
 
+    /// The next step of the copy, if the rate allows it.
+    fn copy_job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
+        let now = core.micros();
+        let unwritten = self.copying.as_ref()?.copy.unwritten_bytes();
+        let fill = self.victim.as_ref().and_then(|victim| core.volumes.fill(victim.volume));
+        if unwritten > 0 && !fill.is_some_and(|fill| fill.closed) {
+            // Uploads have needed the victim's free blocks, so they need those of the copy too.
+            self.copying = None;
+            return None;
+        }
+        if unwritten > 0 && self.pace.is_ahead(now) {
+            return None;
+        }
+        let Copying { shard, copy, token } = self.copying.take()?;
+        self.pace.note(now, unwritten.min(STEP_BYTES), core.options.move_bytes_per_second);
+        if let Some(victim) = &mut self.victim {
+            victim.until = now + TIMEOUT_MICROS;
+        }
+        Some(Job::new("move shard", move || match copy.step(STEP_BYTES) {
+            Ok(CopyProgress::Unfinished(copy)) => {
+                DefragmentationStep::Copying(Copying { shard, copy, token })
+            }
+            Ok(CopyProgress::Finished(handle)) => {
+                DefragmentationStep::Copied { shard, copied: Ok(handle), token }
+            }
+            Err(error) => DefragmentationStep::Copied { shard, copied: Err(error), token },
+        }))
+    }
+
     /// The volume that is being emptied, or the one to begin with.
     fn victim(&mut self, core: &Core, now: u64) -> Option<u32> {
         if let Some(volume) = self.victim.as_ref().map(|victim| victim.volume) {
@@ -122,7 +145,8 @@ impl Defragmentation {
         }
         self.barred.retain(|_, until| now < *until);
         let barred = |volume| self.barred.contains_key(&volume);
-        let volume = core.volumes.close_victim(core.is_tight(), core.options.scale, barred)?;
+        let volume =
+            core.volumes.close_victim(core.must_empty_volumes(), core.options.scale, barred)?;
         let until = now + TIMEOUT_MICROS;
         self.victim = Some(Victim { volume, at: 0, skipped: false, until });
         Some(volume)
@@ -152,6 +176,10 @@ impl Defragmentation {
             // Nothing tells whose the run is: a rotten header, or a device that cannot be read.
             DefragmentationStep::Owner { run, .. } => {
                 self.pass(run.block + run.blocks, true);
+                None
+            }
+            DefragmentationStep::Copying(copying) => {
+                self.copying = Some(copying);
                 None
             }
             DefragmentationStep::Copied { shard, copied: Ok(handle), token } => {
@@ -217,7 +245,8 @@ impl Defragmentation {
             return Ok(());
         };
         let end = extent.block + extent.blocks;
-        if record.rotten || record.place.len() > MOVE_BYTES_MAX || record.shard != header.shard {
+        let len = record.place.len();
+        if record.rotten || !is_worth_moving(core, len) || record.shard != header.shard {
             self.pass(end, true);
             return Ok(());
         }
@@ -225,21 +254,10 @@ impl Defragmentation {
             self.pass(end, true);
             return Ok(());
         };
-        let len = record.place.len();
         let upload = core.uploads.begin_copy(ExtentHeader { ordinal: 0, ..header.clone() }, len);
         let shard = Shard { operation, key: header.key.clone(), place: record.place };
-        let now = core.micros();
-        self.pace.note(now, len, core.options.move_bytes_per_second);
-        if let Some(victim) = &mut self.victim {
-            victim.until = now + TIMEOUT_MICROS;
-        }
-        let (token, port) = (token.clone(), core.uploads.clone());
-        self.ready = Some(Job::new("move shard", move || {
-            let copied = copy(&source, len, upload, &port);
-            // What was dropped meanwhile is free from here on.
-            drop(source);
-            DefragmentationStep::Copied { shard, copied, token }
-        }));
+        let copy = Box::new(ShardCopy::new(core.uploads.clone(), source, len, upload));
+        self.copying = Some(Copying { shard, copy, token: token.clone() });
         Ok(())
     }
 
@@ -313,6 +331,19 @@ impl Defragmentation {
     }
 }
 
+/// A long shard is moved whole, although little of it may be in the victim. That is worth it only
+/// if nothing else frees the space, and the copy must fit.
+fn is_worth_moving(core: &Core, len: u64) -> bool {
+    len <= STEP_BYTES || (core.must_empty_volumes() && len < core.volumes.open_blocks() * BLOCK_U64)
+}
+
+/// A shard that is being copied.
+pub(crate) struct Copying {
+    shard: Shard,
+    copy: Box<ShardCopy>,
+    token: TurnToken,
+}
+
 /// The volume that is closed.
 struct Victim {
     volume: u32,
@@ -327,6 +358,8 @@ struct Victim {
 pub(crate) enum DefragmentationStep {
     /// Whose the first extent of a run is.
     Owner { run: Extent, found: Result<Option<Owner>, DiskError>, token: TurnToken },
+    /// A copy needs another step.
+    Copying(Copying),
     /// What became of a copy.
     Copied { shard: Shard, copied: Result<UploadHandle, DriveError>, token: TurnToken },
 }
@@ -381,38 +414,4 @@ fn first_header(
         step = COPY_BYTES;
     }
     Ok(None)
-}
-
-/// Copies a whole shard: every block is verified before it is written, all is synced, and read again from the device before
-/// the old place may go (INV-VOL-4).
-fn copy(
-    source: &ShardReader,
-    len: u64,
-    mut upload: VolumeUpload,
-    port: &UploadPort,
-) -> Result<UploadHandle, DriveError> {
-    let drive = source.drive;
-    let mut at = 0;
-    while at < len {
-        let mut bytes = vec![0; (len - at).min(COPY_BYTES as u64) as usize];
-        source.read_raw(at, &mut bytes).map_err(|error| unread(drive, &error))?;
-        upload.write(&bytes)?;
-        at += bytes.len() as u64;
-    }
-    let handle = upload.finish()?;
-    let Some(uploaded) = port.find(handle) else { return Ok(handle) };
-    let copy = HeldPlace::hold_extents(port.volumes(), uploaded.len, uploaded.extents);
-    let copy = source.elsewhere(copy);
-    let verified = copy.verify_all().and_then(|()| copy.headers());
-    let verified = verified.map_err(|error| error.to_string()).and_then(|found| match found {
-        (Some(_), true) => Ok(()),
-        _ => Err("its extents do not begin with its headers".to_owned()),
-    });
-    drop(copy);
-    verified.map(|()| handle).map_err(|cause| {
-        port.discard(handle);
-        // The shard is whole: not `Damaged`.
-        let message = format!("move shard: the copy cannot be read back: {cause}");
-        DriveError::failed(drive, ErrorClass::Unavailable, message)
-    })
 }

@@ -41,8 +41,8 @@ const SPARSE_PERCENT: u64 = 50;
 /// The same when room gets scarce,
 const TIGHT_PERCENT: u64 = 75;
 
-/// and when Puts are refused for want of it. Moved shards need up to 2 % for padding, so a higher
-/// share would gain nothing.
+/// and when the log has more dead bytes than the drive has free. Moved shards need up to 2 % for
+/// padding, so a higher share would gain nothing.
 const FULL_PERCENT: u64 = 97;
 
 /// How long no segment is read after shards had nowhere to go, and no copy that did not read back is written anew.
@@ -104,7 +104,7 @@ impl LogCompaction {
     /// Begins with the sparsest old segment, when there are too many or the drive is full.
     pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let count = core.table.usage.segments.len() + core.log.ready(0);
-        let is_few = count <= core.options.segments_soft_max && !core.is_full();
+        let is_few = count <= core.options.segments_soft_max && !core.needs_log_space();
         let waits = core.micros() < self.after;
         if self.emptying.is_some() || is_few || waits || self.is_ahead(core) {
             return None;
@@ -269,7 +269,7 @@ fn movable_bytes(core: &Core) -> u64 {
 
 /// The largest share of a segment that may be live for it to be sparse.
 fn share_max(core: &Core) -> u16 {
-    let percent = if core.is_full() {
+    let percent = if core.needs_log_space() {
         FULL_PERCENT
     } else if core.is_tight() {
         TIGHT_PERCENT

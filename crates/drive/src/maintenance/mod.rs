@@ -12,6 +12,7 @@ pub(crate) mod pace;
 pub(crate) mod recount;
 pub(crate) mod scrub;
 pub(crate) mod setback;
+mod shard_copy;
 pub(crate) mod space;
 pub(crate) mod tombstone_survey;
 mod unlocated;

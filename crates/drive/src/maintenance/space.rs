@@ -30,6 +30,8 @@ pub(crate) struct SpaceUpkeep {
 pub(crate) enum SpaceOutcome {
     Space(Result<device::Space, DiskError>),
     Volume(Result<(), DiskError>),
+    /// Holes were punched: the file system's free bytes, and the size of all volumes.
+    Released(Result<(u64, u64), DiskError>),
 }
 
 impl SpaceUpkeep {
@@ -55,9 +57,14 @@ impl SpaceUpkeep {
         }
         let volumes = core.volumes.clone();
         let waits = core.micros() < self.volume_after;
+        if let Some(job) = self.release_job(core) {
+            return Some(job);
+        }
         if volumes.wants_more() && !core.is_tight() && !waits {
             self.volume_coming = true;
-            return Some(Job::new("write volume", move || SpaceOutcome::Volume(volumes.grow())));
+            return Some(Job::new("write volume", move || {
+                SpaceOutcome::Volume(volumes.grow_ahead())
+            }));
         }
         let Some(surplus) = volumes.surplus(core.is_tight()) else { return self.share_job(core) };
         if !volumes.take_out(surplus) {
@@ -67,6 +74,20 @@ impl SpaceUpkeep {
         self.volumes_given_back += 1;
         let remove = move || SpaceOutcome::Volume(volumes.remove_file(surplus));
         Some(Job::new("give volume back", remove))
+    }
+
+    /// Returns free blocks of volumes to the file system, if the log or the runs need the space.
+    pub(crate) fn release_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
+        let floor =
+            core.floor_to_restore().or_else(|| core.volumes.has_assumed_holes().then_some(0))?;
+        if self.volume_coming || core.micros() < self.volume_after {
+            return None;
+        }
+        self.volume_coming = true;
+        let volumes = core.volumes.clone();
+        Some(Job::new("punch holes", move || {
+            SpaceOutcome::Released(volumes.release(floor).map(|free| (free, volumes.total_bytes())))
+        }))
     }
 
     /// The maps of what is recorded and of what is taken are the same but for what is under way. Each change parts a leaf of
@@ -95,6 +116,14 @@ impl SpaceUpkeep {
                 }
                 // What was known stands: a device that cannot tell fails its writes, too.
                 core.room.device = space.unwrap_or(core.room.device);
+            }
+            SpaceOutcome::Released(released) => {
+                if let Ok((free_bytes, volume_bytes)) = released {
+                    core.room.device.free_bytes = free_bytes;
+                    core.room.measured_volume_bytes = volume_bytes;
+                    core.share_space();
+                }
+                self.done(core, SpaceOutcome::Volume(released.map(drop)));
             }
             SpaceOutcome::Volume(changed) => {
                 assert!(self.volume_coming, "one volume changes at a time");

@@ -12,6 +12,7 @@
 //!
 //! The rest is for deletes, adoptions that add no shard, small records of the cluster, compaction,
 //! runs, manifests and spare segments. Free segments beyond the spare ones count as free bytes.
+//! Below the volume floor, free blocks of volumes are returned to the file system.
 //!
 //! INV-SPACE-1. The floors rise with the runs, so there is always space for the last merge, which
 //! turns deletes into free space. The device's free bytes are a second old at most, and segments
@@ -115,6 +116,29 @@ impl Core {
         self.room.device.free_bytes < floor + self.volumes.least_bytes()
     }
 
+    /// Whether free blocks can return to the file system only by emptying volumes, and must.
+    pub(crate) fn must_empty_volumes(&self) -> bool {
+        self.is_tight() && !self.volumes.can_punch()
+    }
+
+    /// The volume floor, if the file system is below it and holes would help.
+    pub(crate) fn floor_to_restore(&self) -> Option<u64> {
+        let floor = self.volume_floor(self.upload_class());
+        let is_below = self.room.device.free_bytes.saturating_sub(self.unmeasured_bytes()) < floor;
+        (is_below && self.volumes.can_punch() && self.volumes.free_blocks() > 0).then_some(floor)
+    }
+
+    /// Whether compacting the log would free more than is free now.
+    pub(crate) fn needs_log_space(&self) -> bool {
+        self.is_full() || self.table.usage.segments.dead_bytes() > self.puttable_bytes()
+    }
+
+    /// Bytes without live data that some objects can use only after other data has been moved.
+    pub(crate) fn stranded_bytes(&self) -> u64 {
+        let blocks = if self.volumes.can_punch() { 0 } else { self.volumes.free_blocks() };
+        self.table.usage.segments.dead_bytes() + blocks * BLOCK_U64
+    }
+
     /// Refuses a write whose class has used up its share of the device, or makes it wait.
     pub(crate) fn check_space(&self, class: SpaceClass) -> Result<(), Rejection> {
         if self.is_full_for(class) {
@@ -169,13 +193,19 @@ impl Core {
 
     /// Tells the threads that move bytes what they may have.
     pub(crate) fn share_space(&self) {
-        // A replacement for a full drive of the same size needs some slack to hold the same data.
-        let class = if self.counts() { SpaceClass::Client } else { SpaceClass::Repair };
+        let class = self.upload_class();
         self.volumes.set_limits(VolumeLimits {
             floor: self.volume_floor(class),
             document_floor: self.floor(SpaceClass::Record),
             is_full: self.is_full_for(class),
+            // The previous release would write into holes without allocating them.
+            allows_holes: self.level >= ClusterLevel::INTEGRITY,
         });
+    }
+
+    /// A replacement for a full drive of the same size needs some slack to hold the same data.
+    fn upload_class(&self) -> SpaceClass {
+        if self.counts() { SpaceClass::Client } else { SpaceClass::Repair }
     }
 
     /// Bytes that Puts can still have.

@@ -24,6 +24,7 @@ struct VolumeFile {
 pub(super) struct VolumeFiles {
     open: Arc<OpenFiles>,
     files: Mutex<BTreeMap<u32, VolumeFile>>,
+    sparse_at_open: Vec<u32>,
 }
 
 impl VolumeFiles {
@@ -45,16 +46,28 @@ impl VolumeFiles {
             found => found?,
         };
         let open = OpenFiles::new(disk.clone(), open_files_max);
-        let files = Self { open, files: Mutex::default() };
+        let mut files = Self { open, files: Mutex::default(), sparse_at_open: Vec::new() };
         let mut lengths = Vec::with_capacity(found.len());
         for (id, path) in found {
             files.add(id);
-            match disk.open(&path, Access::Direct).and_then(|file| file.len()) {
-                Err(error) if error.means_rot() => {}
-                len => lengths.push((id, u32::try_from(len? / BLOCK_U64).unwrap_or(u32::MAX))),
+            let opened = disk.open(&path, Access::Direct);
+            let (len, allocated) =
+                match opened.and_then(|file| Ok((file.len()?, file.allocated_bytes()?))) {
+                    Err(error) if error.means_rot() => continue,
+                    sizes => sizes?,
+                };
+            lengths.push((id, u32::try_from(len / BLOCK_U64).unwrap_or(u32::MAX)));
+            // The file's own metadata can hide a few blocks of holes, which the reserve covers.
+            if allocated < len {
+                files.sparse_at_open.push(id);
             }
         }
         Ok((files, lengths))
+    }
+
+    /// The volumes that had holes when the drive was opened.
+    pub(super) fn sparse_at_open(&self) -> &[u32] {
+        &self.sparse_at_open
     }
 
     /// Whether there is such a volume, be it lost.

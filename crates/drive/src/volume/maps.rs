@@ -4,7 +4,10 @@
 //! first such run. So blocks are taken from the front, and volumes at the end empty out; what it takes does not grow with
 //! the drive. No extent crosses the border of leaves, which are four times as long as the longest extent.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     blocks::{RecordedBlocks, VolumeBlocks, by_leaf},
@@ -14,12 +17,17 @@ use super::{
 };
 use crate::value::Extent;
 
+/// A piece of a shard below 256 KiB is not worth a header and a seek, unless it is the last.
+pub(super) const USEFUL_RUN_BLOCKS: u32 = 64;
+
 /// One volume.
 #[derive(Debug)]
 struct Map {
     blocks: u32,
-    /// All its leaves.
+    /// All its leaves. Holes count as taken.
     taken: VolumeBlocks,
+    /// Blocks that were returned to the file system.
+    holes: VolumeBlocks,
     /// The longest free run of each leaf.
     rooms: Vec<u32>,
     /// Nothing is put there: it is being emptied.
@@ -31,7 +39,13 @@ impl Map {
         let mut leaves = taken.leaves().to_vec();
         leaves.resize(blocks.div_ceil(LEAF_BLOCKS) as usize, Arc::default());
         let taken = VolumeBlocks::new(leaves);
-        let mut map = Self { blocks, taken, rooms: Vec::new(), closed: false };
+        let mut map = Self {
+            blocks,
+            taken,
+            holes: VolumeBlocks::default(),
+            rooms: Vec::new(),
+            closed: false,
+        };
         map.rooms = (0..map.taken.leaves().len()).map(|leaf| map.longest(leaf)).collect();
         map
     }
@@ -57,6 +71,10 @@ pub struct VolumeMaps {
     maps: BTreeMap<u32, Map>,
     rooms: Rooms,
     fullness: Fullness,
+    /// The volumes and leaves that may have a hole of [`USEFUL_RUN_BLOCKS`].
+    long_holes: BTreeSet<(u32, usize)>,
+    /// For each volume with holes that may still occupy space, the first block of those.
+    assumed_holes: BTreeMap<u32, u32>,
 }
 
 impl VolumeMaps {
@@ -169,8 +187,88 @@ impl VolumeMaps {
     /// Tells how full a volume is now.
     fn tell(&mut self, volume: u32) {
         let Some(map) = self.maps.get(&volume) else { return };
-        let (blocks, taken, closed) = (map.blocks, map.taken.taken(), map.closed);
-        self.fullness.set(Fill { volume, blocks, taken, closed });
+        let blocks = map.blocks - map.holes.taken();
+        let taken = map.taken.taken() - map.holes.taken();
+        self.fullness.set(Fill { volume, blocks, taken, closed: map.closed });
+    }
+
+    /// Blocks of the longest run that can be allocated.
+    pub(super) fn longest_run(&self) -> u32 {
+        self.rooms.longest()
+    }
+
+    /// Turns an allocated run into a hole.
+    pub(super) fn add_hole(&mut self, run: Extent) {
+        let Some(map) = self.maps.get_mut(&run.volume) else { return };
+        map.holes.take(run.block..run.block + run.blocks);
+        self.long_holes.insert((run.volume, (run.block / LEAF_BLOCKS) as usize));
+        self.tell(run.volume);
+    }
+
+    /// Turns a hole into free blocks.
+    pub(super) fn fill_hole(&mut self, hole: Extent) {
+        let Some(map) = self.maps.get_mut(&hole.volume) else { return };
+        let filled = map.holes.give(hole.block..hole.block + hole.blocks);
+        assert_eq!(filled, hole.blocks, "only holes are filled");
+        self.free(hole);
+    }
+
+    /// The first hole that gives a run of at least [`USEFUL_RUN_BLOCKS`] when it is filled.
+    pub(super) fn find_long_hole(&mut self) -> Option<Extent> {
+        while let Some(&(volume, leaf)) = self.long_holes.first() {
+            let holes = self.maps.get(&volume).and_then(|map| map.holes.leaves().get(leaf));
+            let mut at = 0;
+            while let Some(holes) = holes.filter(|_| at < LEAF_BLOCKS) {
+                let start = holes.next_taken(at);
+                at = if start < LEAF_BLOCKS { holes.next_free(start) } else { start };
+                if at - start >= USEFUL_RUN_BLOCKS {
+                    let block = leaf as u32 * LEAF_BLOCKS + start;
+                    return Some(Extent { volume, block, blocks: at - start });
+                }
+            }
+            self.long_holes.pop_first();
+        }
+        None
+    }
+
+    /// Turns all free blocks of a volume into holes that may still occupy space.
+    pub(super) fn assume_holes(&mut self, volume: u32) {
+        let Some(map) = self.maps.get_mut(&volume) else { return };
+        for leaf in 0..map.rooms.len() {
+            let first = leaf as u32 * LEAF_BLOCKS;
+            for run in map.taken.leaves()[leaf].free_runs(map.len(leaf)) {
+                map.holes.take(first + run.start..first + run.end);
+            }
+            if std::mem::take(&mut map.rooms[leaf]) >= USEFUL_RUN_BLOCKS {
+                self.long_holes.insert((volume, leaf));
+            }
+            self.rooms.set(volume, leaf, 0);
+        }
+        map.taken.take(0..map.blocks);
+        self.assumed_holes.insert(volume, 0);
+        self.tell(volume);
+    }
+
+    /// Notes that a hole may occupy space.
+    pub(super) fn doubt_hole(&mut self, hole: Extent) {
+        let first = self.assumed_holes.entry(hole.volume).or_insert(hole.block);
+        *first = hole.block.min(*first);
+    }
+
+    /// Whether some holes may occupy space.
+    pub(super) fn has_assumed_holes(&self) -> bool {
+        !self.assumed_holes.is_empty()
+    }
+
+    /// The next hole that may occupy space. The caller punches it.
+    pub(super) fn next_assumed_hole(&mut self) -> Option<Extent> {
+        while let Some((volume, from)) = self.assumed_holes.pop_first() {
+            if let Some(run) = self.maps.get(&volume).and_then(|map| map.holes.next_run(from)) {
+                self.assumed_holes.insert(volume, run.end);
+                return Some(Extent { volume, block: run.start, blocks: run.end - run.start });
+            }
+        }
+        None
     }
 
     /// The leaves of a volume that may say the same as those of `blocks` and are held beside them.

@@ -20,6 +20,7 @@
 //! | [`extent`] | the header an extent begins with |
 //! | [`upload`] | [`upload::UploadPort`], how shards come in |
 //! | `files`, `sync` | the files, and one fdatasync for all who wait |
+//! | `holes` | free blocks that go back to the file system |
 //! | `room` | volumes that take no more, and volumes that go |
 //! | [`read`] | [`read::ShardReader`], how they go out |
 //! | `read_buffer` | reused memory for reads |
@@ -27,6 +28,7 @@
 pub mod blocks;
 pub mod extent;
 mod files;
+mod holes;
 pub(crate) mod leaf;
 pub mod maps;
 pub(crate) mod plan;
@@ -47,7 +49,7 @@ use std::{
     },
 };
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use crate::{
     device::{BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile},
@@ -57,7 +59,7 @@ use crate::{
 
 use blocks::RecordedBlocks;
 use files::VolumeFiles;
-use maps::VolumeMaps;
+use maps::{USEFUL_RUN_BLOCKS, VolumeMaps};
 
 /// The folder of the volumes.
 pub(crate) const VOLUME_FOLDER: &str = "volumes";
@@ -84,7 +86,6 @@ struct Inner {
     maps: VolumeMaps,
     /// Readers of each extent, by its first block.
     readers: HashMap<(u32, u32), Readers>,
-    growing: bool,
     /// The highest number of a volume there was, be it lost.
     highest: u32,
 }
@@ -110,6 +111,8 @@ pub(crate) struct VolumeLimits {
     pub document_floor: u64,
     /// Whether all uploads except those of documents are refused.
     pub is_full: bool,
+    /// Whether the cluster level allows holes in volumes.
+    pub allows_holes: bool,
 }
 
 /// No volume is made that is smaller than this part of the largest: what is left of a nearly full file system would become
@@ -122,7 +125,12 @@ pub(crate) struct VolumeSet {
     sizes: VolumeSizes,
     inner: Mutex<Inner>,
     files: VolumeFiles,
-    grown: Condvar,
+    /// Held while a volume is created, and while holes are punched or filled.
+    resizing: Mutex<()>,
+    /// See [`VolumeLimits::allows_holes`].
+    allows_holes: AtomicBool,
+    /// The file system cannot punch holes.
+    lacks_holes: AtomicBool,
     /// What new volumes leave free.
     reserve: AtomicU64,
     /// What a new volume for a document of the cluster leaves free.
@@ -154,7 +162,9 @@ impl VolumeSet {
             sizes,
             inner: Mutex::new(Inner { maps, highest, ..Inner::default() }),
             files,
-            grown: Condvar::new(),
+            resizing: Mutex::new(()),
+            allows_holes: AtomicBool::new(false),
+            lacks_holes: AtomicBool::new(false),
             reserve: AtomicU64::new(sizes.reserve),
             document_reserve: AtomicU64::new(sizes.reserve),
             full: AtomicBool::new(false),
@@ -287,7 +297,7 @@ impl VolumeSet {
         self.inner.lock().maps.fullness().free()
     }
 
-    /// Bytes of all volumes.
+    /// Bytes of all volumes, without holes.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         self.inner.lock().maps.fullness().blocks() * BLOCK_U64
@@ -299,8 +309,8 @@ impl VolumeSet {
         self.inner.lock().maps.lengths()
     }
 
-    /// Adds a volume, twice as large as the largest; one that was being emptied serves first. Blocks until
-    /// it is written; of several callers at a time one writes, the others wait for it.
+    /// Adds free blocks: those of a volume that was being emptied, or holes, or a new volume twice
+    /// as large as the largest. Blocks. Of several callers, one does it and the others wait.
     ///
     /// # Errors
     /// [`DiskErrorKind::Full`] when the reserve would be touched; when the device fails.
@@ -320,31 +330,60 @@ impl VolumeSet {
         }
     }
 
-    /// Adds a volume of up to `bytes_max` that leaves `floor` bytes of the file system free.
+    /// Like [`Self::grow`], before an upload needs it: it uses only space that is free already.
+    pub(crate) fn grow_ahead(&self) -> Result<(), DiskError> {
+        self.grow_by(|| self.add_blocks(self.reserve.load(Ordering::Relaxed), u64::MAX))
+    }
+
+    /// Adds up to `bytes_max` of free blocks, and leaves `floor` bytes of the file system free.
     fn grow_within(&self, floor: u64, bytes_max: u64) -> Result<(), DiskError> {
+        self.grow_by(|| match self.add_blocks(floor, bytes_max) {
+            Err(error) if error.kind == DiskErrorKind::Full => {
+                self.make_space_for_volume(floor)?;
+                if self.has_useful_run() { Ok(()) } else { self.add_blocks(floor, bytes_max) }
+            }
+            added => added,
+        })
+    }
+
+    /// Calls `add`, unless a closed volume or another thread may supply the blocks.
+    fn grow_by(&self, add: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
         if self.open_closed() {
             return Ok(());
         }
-        let (id, largest) = {
-            let mut inner = self.inner.lock();
-            if inner.growing {
-                while inner.growing {
-                    self.grown.wait(&mut inner);
-                }
-                return Ok(());
-            }
-            inner.growing = true;
-            (inner.highest + 1, inner.maps.fullness().largest() * BLOCK_U64)
+        let Some(_resizing) = self.resizing.try_lock() else {
+            drop(self.resizing.lock());
+            return Ok(());
         };
-        let created = self.create(id, largest, floor, bytes_max);
-        let mut inner = self.inner.lock();
-        inner.growing = false;
-        self.grown.notify_all();
-        let blocks = created?;
+        add()
+    }
+
+    /// Whether any upload can allocate an extent.
+    fn has_useful_run(&self) -> bool {
+        self.inner.lock().maps.longest_run() >= USEFUL_RUN_BLOCKS
+    }
+
+    /// Fills holes, or else creates a volume. The caller holds `resizing`.
+    fn add_blocks(&self, floor: u64, bytes_max: u64) -> Result<(), DiskError> {
+        let id = self.inner.lock().highest + 1;
+        let largest = self.inner.lock().maps.fullness().largest() * BLOCK_U64;
+        let spare = self.disk.space()?.free_bytes.saturating_sub(floor);
+        let (wanted, least) = self.next_bytes(largest);
+        let bytes = wanted.min(spare).min(bytes_max) / BLOCK_U64 * BLOCK_U64;
+        if !self.fill_holes(bytes)? {
+            let path = volume_path(id);
+            if bytes < least {
+                let message = "only the reserve is left";
+                return Err(DiskError::new(DiskErrorKind::Full, "create", &path, message));
+            }
+            create_zeroed(&*self.disk, &path, bytes, Zeros::SetAside)?;
+            self.syncs.fetch_add(1, Ordering::Relaxed);
+            let mut inner = self.inner.lock();
+            self.files.add(id);
+            inner.maps.add(id, (bytes / BLOCK_U64) as u32);
+            inner.highest = id;
+        }
         self.cramped.store(false, Ordering::Relaxed);
-        self.files.add(id);
-        inner.maps.add(id, blocks);
-        inner.highest = id;
         Ok(())
     }
 
@@ -360,20 +399,5 @@ impl VolumeSet {
     pub(crate) fn least_bytes(&self) -> u64 {
         let largest = self.inner.lock().maps.fullness().largest();
         self.next_bytes(largest * BLOCK_U64).1
-    }
-
-    /// Creates a volume beside ones of up to `largest` bytes; of what the reserve leaves. Returns its blocks.
-    fn create(&self, id: u32, largest: u64, floor: u64, bytes_max: u64) -> Result<u32, DiskError> {
-        let path = volume_path(id);
-        let spare = self.disk.space()?.free_bytes.saturating_sub(floor);
-        let (wanted, least) = self.next_bytes(largest);
-        let bytes = wanted.min(spare).min(bytes_max) / BLOCK_U64 * BLOCK_U64;
-        if bytes < least {
-            let message = "only the reserve is left";
-            return Err(DiskError::new(DiskErrorKind::Full, "create", &path, message));
-        }
-        create_zeroed(&*self.disk, &path, bytes, Zeros::SetAside)?;
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        Ok((bytes / BLOCK_U64) as u32)
     }
 }

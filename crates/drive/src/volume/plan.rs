@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Fill {
     /// The volume.
     pub volume: u32,
-    /// Its blocks.
+    /// Its blocks, without holes.
     pub blocks: u32,
     /// Those that are taken.
     pub taken: u32,
@@ -152,6 +152,12 @@ impl Fullness {
     #[must_use]
     pub const fn free(&self) -> u64 {
         self.free
+    }
+
+    /// Those that are free in volumes that are not being emptied.
+    #[must_use]
+    pub const fn open(&self) -> u64 {
+        self.open
     }
 
     /// Blocks of the largest volume.

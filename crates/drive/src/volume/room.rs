@@ -12,6 +12,7 @@ impl VolumeSet {
         self.reserve.store(limits.floor, Ordering::Relaxed);
         self.document_reserve.store(limits.document_floor, Ordering::Relaxed);
         self.full.store(limits.is_full, Ordering::Relaxed);
+        self.allows_holes.store(limits.allows_holes, Ordering::Relaxed);
     }
 
     /// Whether uploads are refused: their Accepts would be.
@@ -39,6 +40,12 @@ impl VolumeSet {
         self.inner.lock().maps.fullness().fill(volume)
     }
 
+    /// Free blocks outside the volume that is being emptied.
+    #[must_use]
+    pub(crate) fn open_blocks(&self) -> u64 {
+        self.inner.lock().maps.fullness().open()
+    }
+
     /// Whether another volume is due.
     #[must_use]
     pub(crate) fn wants_more(&self) -> bool {
@@ -60,7 +67,7 @@ impl VolumeSet {
     ) -> Option<u32> {
         let mut inner = self.inner.lock();
         let fullness = inner.maps.fullness();
-        let volume = if self.is_full() {
+        let volume = if tight && self.is_full() {
             fullness.victim_when_full(barred)?
         } else {
             fullness.victim(tight, scale, barred)?
@@ -87,7 +94,7 @@ impl VolumeSet {
         let fullness = inner.maps.fullness();
         let is_last = fullness.last() == Some(volume);
         let is_empty = fullness.fill(volume).is_some_and(|fill| fill.taken == 0);
-        let goes = is_empty && !is_last && !inner.growing;
+        let goes = is_empty && !is_last && !self.resizing.is_locked();
         if goes {
             inner.maps.remove(volume);
             self.files.remove(volume);

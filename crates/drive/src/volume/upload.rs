@@ -381,8 +381,7 @@ impl VolumeUpload {
             FIRST_EXTENT_BLOCKS << self.extents.len().min(6)
         };
         let wanted = blocks.min(EXTENT_BLOCKS_MAX);
-        // A piece below 256 KiB is not worth a header and a seek, unless all fits it.
-        let least = wanted.min(64);
+        let least = wanted.min(super::maps::USEFUL_RUN_BLOCKS);
         let extent = loop {
             if let Some(extent) = self.shared.volumes.allocate(wanted, least) {
                 break extent;

@@ -24,7 +24,7 @@ use std::{
 
 use holdfast_drive::device::sim::Mishap;
 
-use recovery::{MOVED, RECOUNTED, SCRUBS, SEGMENTS_GONE, VOLUMES_GONE};
+use recovery::{MOVED, RECOUNTED, SCRUBS, SEGMENTS_GONE, VOLUMES_GONE, WITH_HOLES};
 use world::{Plan, World, long_log};
 
 /// Sequences of the run in CI, over the first and the last test.
@@ -35,6 +35,10 @@ const EVERY_SEQUENCES: u64 = 40;
 
 /// Sequences over a long log.
 const LONG_SEQUENCES: u64 = 500;
+
+/// Sequences that punch holes, and those of them whose every crash point is tried.
+const HOLE_SEQUENCES: u64 = 400;
+const EVERY_HOLE_SEQUENCES: u64 = 6;
 
 /// More changing calls than any stretch has.
 const CALLS_MAX: u64 = 100_000;
@@ -115,6 +119,21 @@ fn a_long_table_of_segments_survives_any_crash() {
     assert!(disk.files().iter().any(|path| path == "manifest/segments"), "the table is short");
     let plan = |seed: u64| if seed.is_multiple_of(5) { Plan::Rot } else { Plan::Crashes };
     run_each(LONG_SEQUENCES, |seed| World::on(disk.fork(), seed, plan(seed)).run());
+}
+
+/// Goal: punching and filling holes loses no shard at any crash, and no write goes into a hole
+/// (INV-VOL-1, INV-VOL-5). Method: the file system's capacity changes during the sequences.
+#[test]
+fn holes_survive_any_crash() {
+    run_each(HOLE_SEQUENCES, |seed| World::new(seed, Plan::Holes).run());
+    let with_holes = WITH_HOLES.load(Ordering::Relaxed);
+    assert!(from_env("HOLDFAST_SEED").is_some() || with_holes > 50, "{with_holes} met holes");
+    run_each(from_env("HOLDFAST_EVERY").unwrap_or(EVERY_HOLE_SEQUENCES), |seed| {
+        for mishap in [Mishap::PowerOff, Mishap::Fail] {
+            let reached = |call: &u64| World::new(seed, Plan::Holes).run_to(*call, mishap);
+            assert!((0..CALLS_MAX).take_while(reached).count() > 0);
+        }
+    });
 }
 
 /// Rot: an open drive answers right bytes or an error; a drive whose memory is incomplete does not

@@ -10,6 +10,7 @@ use holdfast_drive::{
     Drive, DriveFault,
     device::{BLOCK, sim::Mishap},
     index::MemoryMedium,
+    volume::VolumeSizes,
 };
 use holdfast_drive_api::{
     Accept, DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
@@ -23,13 +24,15 @@ use holdfast_types::{
 
 use crate::{
     model::Model,
-    world::{BUCKET, DRIVE, Plan, SHARD, World, options},
+    world::{BUCKET, DRIVE, Plan, RESERVE, SHARD, World, options},
 };
 
 /// Shards moved between volumes by all sequences,
 pub static MOVED: AtomicU64 = AtomicU64::new(0);
 /// volumes removed,
 pub static VOLUMES_GONE: AtomicU64 = AtomicU64::new(0);
+/// crashes that found holes,
+pub static WITH_HOLES: AtomicU64 = AtomicU64::new(0);
 /// log segments,
 pub static SEGMENTS_GONE: AtomicU64 = AtomicU64::new(0);
 /// passes of the scrub that crashes found on their way,
@@ -51,6 +54,8 @@ impl World {
             let hurt = hurt || facts.state == DriveState::Faulty;
             assert!(hurt || facts.index_faults == 0, "seed {}: the index is accused", self.seed);
         }
+        assert_eq!(self.disk.written_holes(), 0, "seed {}: INV-VOL-5", self.seed);
+        WITH_HOLES.fetch_add(u64::from(self.disk.hole_bytes() > 0), Ordering::Relaxed);
         self.batch = None;
         self.outcome = None;
         self.jobs.clear();
@@ -80,14 +85,18 @@ impl World {
 
     pub fn open(&self) -> Result<Drive, DriveFault> {
         let disk = Arc::new(self.disk.clone());
-        Drive::open(disk, options(&self.medium), Arc::new(self.clock.clone()))
+        let mut options = options(&self.medium);
+        if self.plan == Plan::Holes {
+            options.volumes = VolumeSizes { first: 1 << 20, max: 1 << 20, reserve: RESERVE };
+        }
+        Drive::open(disk, options, Arc::new(self.clock.clone()))
     }
 
     /// Opens the drive, through crashes on the way, and compares it with the model.
     pub fn recover(&mut self) {
         // Beyond the promise ceiling of the last life.
         self.clock.advance_micros(11_000_000);
-        if self.plan == Plan::Crashes && self.one_in(4) {
+        if self.plan != Plan::Rot && self.one_in(4) {
             self.disk.plan(self.below(12), Mishap::PowerOff);
         }
         let drive = loop {

@@ -36,6 +36,10 @@ pub const SHARD: ShardIndex = ShardIndex(0);
 /// One sequence in so many has a device that stores runs wrongly.
 const GARBLED_EVERY: u64 = 16;
 
+/// The reserve of [`Plan::Holes`], and a capacity that is below its volume floor but not full.
+pub const RESERVE: u64 = 32 << 20;
+const SHORT_CAPACITY: u64 = 30 << 20;
+
 /// What goes wrong in a sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plan {
@@ -43,6 +47,8 @@ pub enum Plan {
     Crashes,
     /// Flipped bits at the end.
     Rot,
+    /// As `Crashes`, on a file system that is often short of space, so that holes are punched.
+    Holes,
 }
 
 /// What a request's answer has to be, and which prefix of the changes it acknowledges.
@@ -180,7 +186,7 @@ impl World {
 
     pub fn run(mut self) {
         for _ in 0..1 + self.below(2) {
-            if self.plan == Plan::Crashes {
+            if self.plan != Plan::Rot {
                 let mishap = if self.one_in(4) { Mishap::Fail } else { Mishap::PowerOff };
                 self.disk.plan(self.below(90), mishap);
             }
@@ -268,6 +274,11 @@ impl World {
 
     pub fn step(&mut self) {
         self.disk.set_cold(self.one_in(2));
+        if self.plan == Plan::Holes && self.one_in(6) {
+            self.disk.set_capacity(if self.one_in(2) { SHORT_CAPACITY } else { 2 * RESERVE });
+            self.clock.advance_micros(1_000_000);
+            self.tend();
+        }
         match self.below(100) {
             0..=29 => self.accept_new(),
             30..=37 => self.repeat_or_adopt(),

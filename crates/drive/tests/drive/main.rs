@@ -3,6 +3,7 @@
 mod descriptors;
 mod erase;
 mod footprints;
+mod free_space;
 mod handle;
 mod idle;
 mod index;

@@ -165,6 +165,14 @@ impl DiskFile for ReadOnlyFile {
         refuse(&self.path)
     }
 
+    fn punch_hole(&self, _: u64, _: u64) -> Result<bool, DiskError> {
+        refuse(&self.path)
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        self.len()
+    }
+
     fn sync(&self) -> Result<(), DiskError> {
         refuse(&self.path)
     }

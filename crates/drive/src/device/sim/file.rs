@@ -1,6 +1,6 @@
 //! Open files of a [`SimDisk`].
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use crate::device::{
     BLOCK, BLOCK_U64, DiskError, DiskErrorKind, DiskFile,
@@ -8,7 +8,10 @@ use crate::device::{
     traffic::Traffic,
 };
 
-use super::{SimDisk, SimState, media::is_unreadable};
+use super::{
+    SimDisk, SimState,
+    media::{Inode, is_unreadable},
+};
 
 /// One open file of a [`SimDisk`].
 pub(crate) struct SimFile {
@@ -23,16 +26,28 @@ impl SimFile {
         DiskError::new(DiskErrorKind::Failed, call, &self.path, "stale handle")
     }
 
-    fn room(&self, state: &mut SimState, end: u64) -> Result<(), DiskError> {
-        let len = state.inodes.get(&self.inode).map_or(0, |inode| inode.len);
-        let grows = end.next_multiple_of(BLOCK_U64).saturating_sub(len.next_multiple_of(BLOCK_U64));
+    /// Allocates the blocks of a write. Returns how many of them were holes.
+    fn allocate(&self, state: &mut SimState, blocks: Range<u64>) -> Result<u64, DiskError> {
+        let inode = state.inodes.get(&self.inode).ok_or_else(|| self.gone("write"))?;
+        let holes: Vec<u64> = inode.holes.range(blocks.clone()).copied().collect();
+        let added = blocks.end.saturating_sub(inode.len.div_ceil(BLOCK_U64));
+        let grows = (added + holes.len() as u64) * BLOCK_U64;
         if grows > 0 && state.used() + grows > state.capacity {
             state.refusals += 1;
             let message = "no space left on device";
             return Err(DiskError::new(DiskErrorKind::Full, "write", &self.path, message));
         }
-        Ok(())
+        let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write"))?;
+        for block in &holes {
+            inode.holes.remove(block);
+        }
+        Ok(holes.len() as u64)
     }
+}
+
+/// The blocks that a range of bytes touches.
+const fn blocks_of(offset: u64, len: u64) -> Range<u64> {
+    offset / BLOCK_U64..(offset + len).div_ceil(BLOCK_U64)
 }
 
 impl RawFile for SimFile {
@@ -113,7 +128,8 @@ impl DiskFile for SimFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let (mut state, mishap) = self.disk.enter_change("write", &self.path)?;
-        self.room(&mut state, offset + bytes.len() as u64)?;
+        let holes = self.allocate(&mut state, blocks_of(offset, bytes.len() as u64))?;
+        state.written_holes += holes;
         state.add_to_digest(&[&offset.to_le_bytes(), bytes]);
         let is_garbled = state.garbled.as_ref().is_some_and(|part| self.path.contains(part));
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write"))?;
@@ -130,22 +146,36 @@ impl DiskFile for SimFile {
 
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let (mut state, mishap) = self.disk.enter_change("write zeros", &self.path)?;
-        self.room(&mut state, offset + len)?;
+        self.allocate(&mut state, blocks_of(offset, len))?;
         state.add_to_digest(&[&offset.to_le_bytes(), &len.to_le_bytes()]);
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write zeros"))?;
         assert!(offset.is_multiple_of(BLOCK_U64) && len.is_multiple_of(BLOCK_U64));
-        let (first, end) = (offset / BLOCK_U64, (offset + len) / BLOCK_U64);
-        let stale: Vec<u64> = inode.seen.range(first..end).map(|(block, _)| *block).collect();
-        for block in stale {
-            inode.seen.remove(&block);
-            inode.dirty.insert(block);
-        }
+        inode.clear(blocks_of(offset, len));
         inode.len = inode.len.max(offset + len);
         mishap.map_or(Ok(()), Err)
     }
 
     fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.write_zeros(offset, len)
+    }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
+        let (mut state, mishap) = self.disk.enter_change("punch hole", &self.path)?;
+        if state.lacks_holes {
+            return mishap.map_or(Ok(false), Err);
+        }
+        state.add_to_digest(&[&offset.to_le_bytes(), &len.to_le_bytes()]);
+        let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("punch hole"))?;
+        assert!(offset + len <= inode.len, "a hole is within its file");
+        inode.clear(blocks_of(offset, len));
+        inode.holes.extend(blocks_of(offset, len));
+        mishap.map_or(Ok(true), Err)
+    }
+
+    fn allocated_bytes(&self) -> Result<u64, DiskError> {
+        let state = self.disk.enter("stat", &self.path)?;
+        state.check_inode("stat", &self.path, self.inode)?;
+        state.inodes.get(&self.inode).map(Inode::allocated_bytes).ok_or_else(|| self.gone("stat"))
     }
 
     fn sync(&self) -> Result<(), DiskError> {

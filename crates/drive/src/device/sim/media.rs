@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{Arc, LazyLock},
 };
 
@@ -31,6 +32,9 @@ pub(crate) struct Inode {
     pub dirty: BTreeSet<u64>,
     pub len: u64,
     pub media_len: u64,
+    /// Blocks that occupy no space, now and as of the last sync.
+    pub holes: BTreeSet<u64>,
+    pub media_holes: BTreeSet<u64>,
 }
 
 /// A change of names that no folder sync has covered.
@@ -67,6 +71,19 @@ impl NameChange {
 }
 
 impl Inode {
+    pub(crate) fn allocated_bytes(&self) -> u64 {
+        (self.len.div_ceil(BLOCK_U64) - self.holes.len() as u64) * BLOCK_U64
+    }
+
+    /// Makes blocks read as zeros.
+    pub(crate) fn clear(&mut self, blocks: Range<u64>) {
+        let stale: Vec<u64> = self.seen.range(blocks).map(|(block, _)| *block).collect();
+        for block in stale {
+            self.seen.remove(&block);
+            self.dirty.insert(block);
+        }
+    }
+
     pub(crate) fn crash(&mut self, random: &dyn Random) {
         let mut reaches = self.media_len;
         for block in std::mem::take(&mut self.dirty) {
@@ -84,7 +101,12 @@ impl Inode {
         self.media_len = reaches.min(self.len.max(self.media_len));
         self.len = self.media_len;
         let blocks = self.len.div_ceil(BLOCK_U64);
-        self.media.retain(|block, _| *block < blocks);
+        if self.holes != self.media_holes && below(random, 2) == 0 {
+            self.holes.clone_from(&self.media_holes);
+        }
+        self.holes.retain(|block| *block < blocks);
+        self.media_holes.clone_from(&self.holes);
+        self.media.retain(|block, _| *block < blocks && !self.holes.contains(block));
         self.seen = self.media.clone();
     }
 
@@ -130,6 +152,7 @@ impl Inode {
             };
         }
         self.media_len = self.len;
+        self.media_holes.clone_from(&self.holes);
     }
 }
 

@@ -64,6 +64,8 @@ struct SimState {
     syncs: u64,
     reads: u64,
     refusals: u64,
+    written_holes: u64,
+    lacks_holes: bool,
     mishap: Option<(u64, Mishap)>,
     /// Files whose names contain this do not hold what is written to them.
     garbled: Option<String>,
@@ -147,6 +149,24 @@ impl SimDisk {
     #[must_use]
     pub fn refusals(&self) -> u64 {
         self.shared.state.lock().refusals
+    }
+
+    /// Blocks that were written while they were holes (INV-VOL-5).
+    #[must_use]
+    pub fn written_holes(&self) -> u64 {
+        self.shared.state.lock().written_holes
+    }
+
+    /// Bytes of all holes.
+    #[must_use]
+    pub fn hole_bytes(&self) -> u64 {
+        let state = self.shared.state.lock();
+        state.inodes.values().map(|inode| inode.holes.len() as u64 * BLOCK_U64).sum()
+    }
+
+    /// Makes it a file system that cannot punch holes.
+    pub fn refuse_holes(&self) {
+        self.shared.state.lock().lacks_holes = true;
     }
 
     /// Reads of files so far.
@@ -331,7 +351,7 @@ fn below(random: &dyn Random, bound: u64) -> u64 {
 
 impl SimState {
     fn used(&self) -> u64 {
-        self.inodes.values().map(|inode| inode.len.next_multiple_of(BLOCK_U64)).sum()
+        self.inodes.values().map(Inode::allocated_bytes).sum()
     }
 
     fn lookup(&self, call: &'static str, path: &str) -> Result<u64, DiskError> {

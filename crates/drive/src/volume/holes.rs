@@ -1,0 +1,183 @@
+//! Returns free blocks to the file system by punching holes, and allocates them again.
+//!
+//! ```text
+//! free --taken, then punched--> hole --fallocate--> free
+//! ```
+//!
+//! Only blocks that an upload could have taken are punched, so INV-VOL-1 covers them. A hole counts
+//! as taken until it is allocated again, so no write depends on free space (INV-VOL-5).
+//!
+//! Holes are not recorded. When a drive opens, all free blocks of a sparse volume count as holes,
+//! and are punched again in the background. A crash at any step therefore loses no space.
+
+use std::{collections::BTreeSet, sync::atomic::Ordering};
+
+use crate::{
+    device::{BLOCK_U64, DiskError, DiskErrorKind},
+    value::Extent,
+};
+
+use super::{VolumeSet, leaf::LEAF_BLOCKS, maps::USEFUL_RUN_BLOCKS};
+
+/// Ranges that one step punches or allocates at most, because uploads may wait for it.
+const RANGES_PER_STEP: usize = 256;
+
+/// The size of the shortest run that any shard can use.
+const USEFUL_RUN_BYTES: u64 = USEFUL_RUN_BLOCKS as u64 * BLOCK_U64;
+
+impl VolumeSet {
+    /// Treats the free blocks of sparse volumes as holes. Called once, after [`Self::adopt`].
+    pub(crate) fn assume_holes(&self) {
+        let mut inner = self.inner.lock();
+        self.files.sparse_at_open().iter().for_each(|volume| inner.maps.assume_holes(*volume));
+    }
+
+    /// Whether the cluster level allows holes, and the file system has not refused one.
+    pub(crate) fn can_punch(&self) -> bool {
+        self.allows_holes.load(Ordering::Relaxed) && !self.lacks_holes.load(Ordering::Relaxed)
+    }
+
+    /// Whether some holes may still occupy space.
+    pub(crate) fn has_assumed_holes(&self) -> bool {
+        self.inner.lock().maps.has_assumed_holes()
+    }
+
+    /// Punches holes towards `floor` free bytes in the file system, in one step. Returns its free
+    /// bytes afterwards. Blocks.
+    ///
+    /// # Errors
+    /// When the device fails.
+    pub(crate) fn release(&self, floor: u64) -> Result<u64, DiskError> {
+        let _resizing = self.resizing.lock();
+        self.punch_assumed_holes()?;
+        let free = self.disk.space()?.free_bytes;
+        let wanted = floor.saturating_sub(free).next_multiple_of(USEFUL_RUN_BYTES);
+        // Some file systems count a hole as free only after a few seconds.
+        Ok(free + self.punch_free_runs(wanted, RANGES_PER_STEP)?)
+    }
+
+    /// Frees space for an upload that found neither blocks nor space for a volume. Runs that are
+    /// too short for it go back to the file system, which joins them in a new volume. The caller
+    /// holds `resizing`.
+    pub(super) fn make_space_for_volume(&self, floor: u64) -> Result<(), DiskError> {
+        let least = self.least_bytes().max(USEFUL_RUN_BYTES);
+        loop {
+            let lacking = (floor + least).saturating_sub(self.disk.space()?.free_bytes);
+            if lacking == 0 || self.has_useful_run() {
+                return Ok(());
+            }
+            if !self.has_assumed_holes() {
+                if self.free_blocks() * BLOCK_U64 >= lacking {
+                    // The file system needs some of the space to record the holes.
+                    self.punch_free_runs(lacking + least / 2, usize::MAX)?;
+                }
+                return Ok(());
+            }
+            self.punch_assumed_holes()?;
+        }
+    }
+
+    /// Allocates up to `bytes` of holes that any shard can use. Returns whether there were any.
+    /// The caller holds `resizing`.
+    pub(super) fn fill_holes(&self, bytes: u64) -> Result<bool, DiskError> {
+        let mut left = bytes / BLOCK_U64;
+        let mut volumes = BTreeSet::new();
+        for _ in 0..RANGES_PER_STEP {
+            if left < u64::from(USEFUL_RUN_BLOCKS) {
+                break;
+            }
+            let Some(mut hole) = self.inner.lock().maps.find_long_hole() else { break };
+            hole.blocks = u64::from(hole.blocks).min(left) as u32;
+            let (offset, len) = byte_range(hole);
+            match self.file(hole.volume).and_then(|file| file.set_aside(offset, len)) {
+                Ok(()) => {
+                    self.inner.lock().maps.fill_hole(hole);
+                    left -= u64::from(hole.blocks);
+                    volumes.insert(hole.volume);
+                }
+                Err(error) => self.note_failed_hole(hole, error)?,
+            }
+        }
+        self.sync_all(volumes).map(|()| left < bytes / BLOCK_U64)
+    }
+
+    /// Punches up to `bytes` in up to `runs_max` runs, the longest first. Returns the bytes.
+    fn punch_free_runs(&self, bytes: u64, runs_max: usize) -> Result<u64, DiskError> {
+        let mut punched = 0;
+        let mut volumes = BTreeSet::new();
+        for _ in 0..runs_max {
+            if punched >= bytes || !self.can_punch() {
+                break;
+            }
+            let wanted = (bytes - punched).div_ceil(BLOCK_U64).min(LEAF_BLOCKS.into()) as u32;
+            let Some(run) = self.allocate(wanted, 1) else {
+                if self.open_closed() {
+                    continue;
+                }
+                break;
+            };
+            self.inner.lock().maps.add_hole(run);
+            if self.punch(run)? {
+                punched += byte_range(run).1;
+                volumes.insert(run.volume);
+            }
+        }
+        self.sync_all(volumes).map(|()| punched)
+    }
+
+    /// Punches some of the assumed holes.
+    fn punch_assumed_holes(&self) -> Result<(), DiskError> {
+        let mut volumes = BTreeSet::new();
+        for _ in 0..RANGES_PER_STEP {
+            let Some(hole) = self.inner.lock().maps.next_assumed_hole() else { break };
+            self.punch(hole)?;
+            volumes.insert(hole.volume);
+        }
+        self.sync_all(volumes)
+    }
+
+    /// Some file systems free a hole's space only at a commit, and a changed file stays open until
+    /// it is synced.
+    fn sync_all(&self, volumes: BTreeSet<u32>) -> Result<(), DiskError> {
+        for volume in volumes {
+            match self.sync(volume) {
+                // A failed sync is final, even if it failed for lack of space.
+                Err(error) if !error.did_nothing() => {
+                    return Err(DiskError { kind: DiskErrorKind::Failed, ..error });
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Punches a range that the maps have as a hole. Returns whether it is one now.
+    fn punch(&self, hole: Extent) -> Result<bool, DiskError> {
+        let (offset, len) = byte_range(hole);
+        match self.file(hole.volume).and_then(|file| file.punch_hole(offset, len)) {
+            Ok(true) => Ok(true),
+            Ok(false) => {
+                self.lacks_holes.store(true, Ordering::Relaxed);
+                self.inner.lock().maps.fill_hole(hole);
+                Ok(false)
+            }
+            Err(error) => self.note_failed_hole(hole, error).map(|()| false),
+        }
+    }
+
+    /// A call that failed may have been done in part, so the range is punched again later. A lost
+    /// volume is not an error.
+    fn note_failed_hole(&self, hole: Extent, error: DiskError) -> Result<(), DiskError> {
+        if error.means_rot() {
+            self.lose(hole.volume);
+            return Ok(());
+        }
+        self.inner.lock().maps.doubt_hole(hole);
+        Err(error)
+    }
+}
+
+/// The offset and length of an extent in its volume.
+fn byte_range(extent: Extent) -> (u64, u64) {
+    (u64::from(extent.block) * BLOCK_U64, u64::from(extent.blocks) * BLOCK_U64)
+}

@@ -1,0 +1,231 @@
+//! The space of deleted objects serves objects of any other size (INV-VOL-5).
+
+use std::sync::Arc;
+
+use holdfast_drive::{
+    DriveOptions,
+    device::sim::{Mishap, SimDisk},
+    drive::run_jobs,
+    volume::VolumeSizes,
+};
+use holdfast_drive_api::{DriveRequest, ShardSource};
+use holdfast_types::{ClusterLevel, DriveState, ErrorClass, SharedLevel, seam::SeededRandom};
+
+use crate::{
+    rig::*,
+    space::{delete, fresh, tend},
+};
+
+const MIB: u64 = 1 << 20;
+const SMALL: usize = 40_000;
+const MEDIUM: usize = 90_000;
+const LARGE: usize = 2_000_000;
+
+/// An object's number and length.
+type Object = (u64, usize);
+
+/// Volumes are never emptied, so only holes can return their space.
+fn without_moves() -> DriveOptions {
+    let volumes = VolumeSizes { first: 4 * MIB, max: 8 * MIB, reserve: 8 * MIB };
+    DriveOptions { volumes, move_bytes_per_second: 0, ..options() }
+}
+
+fn drive(capacity: u64, options: DriveOptions) -> (SimDisk, Rig) {
+    let disk = SimDisk::new(capacity);
+    let rig = Rig::with(Arc::new(disk.clone()), options);
+    (disk, rig)
+}
+
+fn body((n, len): Object) -> Vec<u8> {
+    vec![(n / 1000 % 255) as u8 + 1; len]
+}
+
+fn put(rig: &mut Rig, len: usize) -> Result<Object, ErrorClass> {
+    let n = fresh(rig);
+    let name = format!("k{n}");
+    let stored = if len <= SMALL {
+        rig.put(&name, n, &body((n, len)))
+    } else {
+        let (geometry, shard) = shard_of(n, &body((n, len)));
+        let upload = rig.drive.upload_port().begin(&target(n, geometry));
+        let handle =
+            upload.and_then(|mut upload| upload.write(&shard).and_then(|()| upload.finish()));
+        handle.and_then(|handle| {
+            let request = accept(&name, entry(n, geometry), ShardSource::Upload(handle));
+            rig.call(DriveRequest::Accept(Box::new(request)))
+        })
+    };
+    stored.map_err(|error| error.class())?;
+    rig.settle(&name, n).unwrap();
+    rig.clock.advance_micros(100_000);
+    run_jobs(&mut rig.drive);
+    Ok((n, len))
+}
+
+/// Puts objects up to the first refusal.
+fn fill(rig: &mut Rig, len: usize) -> Vec<Object> {
+    std::iter::from_fn(|| put(rig, len).ok()).collect()
+}
+
+/// Deletes every `step`th object, and returns the others.
+fn thin_out(rig: &mut Rig, objects: &[Object], step: usize) -> Vec<Object> {
+    let mut kept = Vec::new();
+    for (at, object) in objects.iter().enumerate() {
+        if at % step == 0 {
+            delete(rig, object.0).unwrap();
+        } else {
+            kept.push(*object);
+        }
+    }
+    rig.drive.flush();
+    tend(rig);
+    kept
+}
+
+/// Checks that at least `least` bytes are reported free, and that objects of `len` bytes can use
+/// 85 % of those without a refusal. The rest allows for records and the last object.
+fn use_free_space(rig: &mut Rig, len: usize, least: u64) -> Vec<Object> {
+    let free = rig.drive.facts().free_bytes;
+    let stored = fill(rig, len);
+    let bytes = (stored.len() * len) as u64;
+    assert!(free >= least, "{free} bytes are free, not {least}");
+    assert!(bytes >= free / 100 * 85, "{bytes} of {free} free bytes were used");
+    stored
+}
+
+fn check(disk: &SimDisk, rig: &mut Rig, objects: &[Object]) {
+    for object in objects {
+        let (geometry, shard) = shard_of(object.0, &body(*object));
+        assert!(rig.read_shard(object.0, geometry).unwrap() == shard, "{object:?}");
+    }
+    rig.drive.audit().unwrap();
+    rig.drive.audit_blocks().unwrap();
+    assert_eq!(disk.written_holes(), 0, "a hole is allocated before it is written");
+    assert_eq!(disk.refusals(), 0, "the device itself is never full");
+}
+
+/// The story: a half-empty drive refused all writes, because its free blocks were in volumes that
+/// could not be emptied. Method: large objects give way to small ones and back, across a power cut.
+#[test]
+fn space_of_large_objects_serves_small_ones_and_returns() {
+    let (disk, mut rig) = drive(64 * MIB, without_moves());
+    let large = fill(&mut rig, LARGE);
+    let kept = thin_out(&mut rig, &large, 2);
+    let mut small: Vec<Object> = (0..100).map(|_| put(&mut rig, SMALL).unwrap()).collect();
+    assert!(disk.hole_bytes() > 0);
+    tend(&mut rig);
+    let free = rig.drive.facts().free_bytes;
+    disk.crash(&SeededRandom::new(1));
+    rig.reopen();
+    tend(&mut rig);
+    // Opening begins a new segment.
+    small.extend(use_free_space(&mut rig, SMALL, free.max(22 * MIB) - 2 * MIB));
+    check(&disk, &mut rig, &kept);
+    thin_out(&mut rig, &small, 1);
+    let again = use_free_space(&mut rig, LARGE, 16 * MIB);
+    check(&disk, &mut rig, &[kept, again].concat());
+}
+
+/// The story: gaps below 256 KiB counted as free, but no large shard could use them.
+#[test]
+fn short_gaps_serve_large_objects() {
+    let (disk, mut rig) = drive(64 * MIB, without_moves());
+    let medium = fill(&mut rig, MEDIUM);
+    let kept = thin_out(&mut rig, &medium, 2);
+    let large = use_free_space(&mut rig, LARGE, 20 * MIB);
+    check(&disk, &mut rig, &[kept, large].concat());
+}
+
+/// The story: segments that were over 75 % live were compacted only once small objects were refused
+/// too, so a drive could refuse large objects with a fifth of it unused.
+#[test]
+fn space_of_small_objects_serves_large_ones() {
+    let (disk, mut rig) =
+        drive(96 * MIB, DriveOptions { segment_bytes: 2 * MIB, ..without_moves() });
+    let small: Vec<Object> = (0..1_750).map(|_| put(&mut rig, SMALL).unwrap()).collect();
+    fill(&mut rig, LARGE);
+    let kept = thin_out(&mut rig, &small, 6);
+    let mut stored = 0;
+    for _ in 0..6 {
+        stored += fill(&mut rig, LARGE).len();
+        tend(&mut rig);
+    }
+    assert!(stored >= 4, "{stored} large objects fit into the 11 MB of the deleted ones");
+    check(&disk, &mut rig, &kept);
+}
+
+/// Goal: a drive that can still be rolled back has no holes, and reports its free blocks as
+/// stranded. After the level is raised, they serve small objects.
+#[test]
+fn holes_wait_for_the_cluster_level() {
+    let level = SharedLevel::new(ClusterLevel::RECOVERY);
+    let (disk, mut rig) = drive(64 * MIB, DriveOptions { level: level.clone(), ..without_moves() });
+    let large = fill(&mut rig, LARGE);
+    let kept = thin_out(&mut rig, &large, 2);
+    fill(&mut rig, SMALL);
+    assert_eq!(disk.hole_bytes(), 0);
+    assert!(rig.drive.figures().stranded_bytes > 20 * MIB);
+    level.raise(ClusterLevel::INTEGRITY);
+    tend(&mut rig);
+    assert!(rig.drive.figures().stranded_bytes < 4 * MIB);
+    use_free_space(&mut rig, SMALL, 12 * MIB);
+    check(&disk, &mut rig, &kept);
+}
+
+/// Goal: a hole that cannot be allocated again fences nothing, and is filled later.
+#[test]
+fn a_hole_that_cannot_be_filled_does_no_harm() {
+    let (disk, mut rig) = drive(64 * MIB, without_moves());
+    let first = put(&mut rig, MEDIUM).unwrap();
+    disk.set_capacity(10 * MIB);
+    tend(&mut rig);
+    assert!(disk.hole_bytes() > 0);
+    disk.set_capacity(64 * MIB);
+    let (geometry, shard) = shard_of(1, &body((1, LARGE)));
+    rig.reopen();
+    disk.plan(0, Mishap::Full);
+    let mut upload = rig.drive.upload_port().begin(&target(1, geometry)).unwrap();
+    if let Err(error) = upload.write(&shard) {
+        assert_eq!(error.class(), ErrorClass::Full);
+    }
+    drop(upload);
+    tend(&mut rig);
+    let second = put(&mut rig, LARGE).unwrap();
+    assert_eq!(rig.drive.facts().state, DriveState::Healthy);
+    check(&disk, &mut rig, &[first, second]);
+}
+
+/// The story: one shard above 64 MiB kept its volume for good. Method: a file system without holes,
+/// and a power cut between two steps of the first copy.
+#[test]
+fn without_holes_a_long_shard_is_moved_in_steps() {
+    let volumes = VolumeSizes { first: 128 * MIB, max: 128 * MIB, reserve: 8 * MIB };
+    let (disk, mut rig) = drive(272 * MIB, DriveOptions { volumes, ..options() });
+    disk.refuse_holes();
+    let long = put(&mut rig, 65 << 20).unwrap();
+    let spare = put(&mut rig, 40 << 20).unwrap();
+    thin_out(&mut rig, &[spare], 1);
+    // The log needs space, so the drive tries to punch a hole.
+    disk.set_capacity(266 * MIB);
+    let mut has_begun = false;
+    for _ in 0..20 {
+        rig.clock.advance_micros(1_100_000);
+        for job in rig.drive.tick() {
+            has_begun |= job.name == "move shard";
+            let outcome = job.run();
+            rig.drive.job_done(outcome);
+        }
+        if has_begun {
+            break;
+        }
+        rig.look_up();
+    }
+    assert!(has_begun && rig.drive.given_back().shards == 0);
+    disk.crash(&SeededRandom::new(1));
+    rig.reopen();
+    tend(&mut rig);
+    let given_back = rig.drive.given_back();
+    assert_eq!((given_back.shards, given_back.volumes), (1, 1));
+    put(&mut rig, SMALL).unwrap();
+    check(&disk, &mut rig, &[long]);
+}
