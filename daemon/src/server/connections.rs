@@ -189,6 +189,12 @@ impl ClientConnections {
         Some(ConnectionPermit(client))
     }
 
+    /// The number of open connections, without those of peers.
+    pub(crate) fn count(&self) -> usize {
+        let present = self.present.lock();
+        present.staying.len() + present.leaving.len()
+    }
+
     /// Ends the connections that have been within a head for longest.
     fn hush(&self) {
         let mut present = self.present.lock();

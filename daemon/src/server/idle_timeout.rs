@@ -8,13 +8,17 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use bytes::Bytes;
 use holdfast_types::limits::READER_IDLE;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf},
     time::Sleep,
 };
 
 use crate::server::connections::ClientConnection;
+
+/// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A connection that reports incoming bytes, and that ends when its client takes nothing for [`READER_IDLE`].
 pub(crate) struct MonitoredStream<S> {
@@ -22,12 +26,14 @@ pub(crate) struct MonitoredStream<S> {
     client: Arc<ClientConnection>,
     /// Runs while bytes wait for the client.
     idle: Option<Pin<Box<Sleep>>>,
+    /// Bytes that were read to find the version of HTTP, and are read again.
+    unread: Bytes,
 }
 
 impl<S> MonitoredStream<S> {
     /// The connection of `client`.
     pub const fn new(stream: S, client: Arc<ClientConnection>) -> Self {
-        Self { stream, client, idle: None }
+        Self { stream, client, idle: None, unread: Bytes::new() }
     }
 
     /// The result of a write, or a timeout.
@@ -47,12 +53,33 @@ impl<S> MonitoredStream<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> MonitoredStream<S> {
+    /// Waits until the first bytes show whether the client uses HTTP/2. They stay in the stream.
+    pub(crate) async fn is_http2(&mut self) -> io::Result<bool> {
+        let mut first = [0; HTTP2_PREFACE.len()];
+        let mut length = 0;
+        while length < first.len() && HTTP2_PREFACE.starts_with(&first[..length]) {
+            match self.read(&mut first[length..]).await? {
+                0 => break,
+                read => length += read,
+            }
+        }
+        self.unread = Bytes::copy_from_slice(&first[..length]);
+        Ok(self.unread == HTTP2_PREFACE)
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for MonitoredStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let length = self.unread.len().min(buf.remaining());
+            buf.put_slice(&self.unread.split_to(length));
+            return Poll::Ready(Ok(()));
+        }
         let before = buf.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buf);
         let bytes = buf.filled().len() - before;
@@ -100,7 +127,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<S> {
 mod tests {
     use std::time::Duration;
 
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::io::AsyncWriteExt as _;
 
     use super::*;
     use crate::server::connections::ClientConnections;

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    pin::pin,
+    pin::{Pin, pin},
     sync::Arc,
     time::Duration,
 };
@@ -10,11 +10,12 @@ use std::{
 use futures::TryFutureExt as _;
 use holdfast_fabric::{Connection, client::reads::READ_SHARDS_PATH, settings};
 use holdfast_types::limits;
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto,
+use hyper::{
+    body::Incoming,
+    server::conn::{http1, http2},
+    service::service_fn,
 };
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -57,8 +58,8 @@ const PORT_AGAIN: Duration = Duration::from_millis(100);
 /// The log says at most this often that connections are refused.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// The most bytes of a request's head, and of what an idle connection keeps in its buffer. HTTP/2 has 16 KiB for heads.
-const HTTP1_BUFFER_BYTES: usize = 64 << 10;
+/// The most bytes of a request's head. HTTP/2 has 16 KiB for heads.
+const HTTP1_HEAD_BYTES: usize = 64 << 10;
 
 /// Takes the port. A former process may still be releasing it.
 ///
@@ -127,8 +128,6 @@ pub async fn serve(
     let open = TaskTracker::new();
     let elsewhere: Vec<_> = other_runtimes.into_iter().map(|it| (it, TaskTracker::new())).collect();
     let clients = ClientConnections::new(connections);
-    let handler =
-        ConnectionHandler { server: Arc::new(server()), router: router.clone(), acceptor, sizes };
     let (mut failed, mut full) = (Reminder::default(), Reminder::default());
     loop {
         let accepted = tokio::select! {
@@ -154,23 +153,26 @@ pub async fn serve(
             }
             continue;
         };
+        let sizes = sizes.for_connection(clients.count());
+        let handler =
+            ConnectionHandler { router: router.clone(), acceptor: acceptor.clone(), sizes };
         let stream = match stream {
             AcceptedConnection::Tcp(stream) => stream,
             AcceptedConnection::Stream(stream) => {
-                open.spawn(handler.clone().open_stream(stream, place, stop.clone()));
+                open.spawn(handler.open_stream(stream, place, stop.clone()));
                 continue;
             }
         };
         let idlest = elsewhere.iter().min_by_key(|(_, tasks)| tasks.len());
         match idlest.filter(|(_, tasks)| tasks.len() < open.len()) {
             Some((runtime, tasks)) => {
-                tasks.spawn_on(handler.clone().adopt(stream, place, stop.clone()), runtime)
+                tasks.spawn_on(handler.adopt(stream, place, stop.clone()), runtime)
             }
-            None => open.spawn(handler.clone().open(stream, place, stop.clone())),
+            None => open.spawn(handler.open(stream, place, stop.clone())),
         };
     }
     drop(listener);
-    handler.router.drain();
+    router.drain();
     let ends = elsewhere.iter().map(|(_, tasks)| tasks).chain([&open]).map(|tasks| {
         tasks.close();
         tasks.wait()
@@ -196,10 +198,8 @@ impl Reminder {
     }
 }
 
-/// The parts that every connection is served with.
-#[derive(Clone)]
+/// The parts that a connection is served with.
 struct ConnectionHandler {
-    server: Arc<auto::Builder<TokioExecutor>>,
     router: Arc<RequestRouter>,
     acceptor: Option<TlsAcceptor>,
     sizes: TransferSizes,
@@ -270,51 +270,83 @@ impl ConnectionHandler {
             let answer = router.clone().answer(request, asking.clone());
             answer.map_ok(move |response| response.map(|body| GatheredBody::new(body, limit)))
         });
-        let stream = TokioIo::new(MonitoredStream::new(stream, client.clone()));
-        let mut connection = pin!(self.server.serve_connection(stream, service));
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = async {
-                tokio::select! {
-                    _ = stop.wait_for(|stop| *stop) => {}
-                    () = client.has_to_leave() => {}
-                }
-            } => {
-                if client.is_within_head() {
-                    return tracing::debug!("a request was not received completely in time");
-                }
-                client.dismiss();
-                connection.as_mut().graceful_shutdown();
-                tokio::select! {
-                    // What can be sent is sent first.
-                    biased;
-                    ended = connection => ended,
-                    () = client.is_done() => return,
-                }
-            }
+        let mut stream = MonitoredStream::new(stream, client.clone());
+        let is_http2 = tokio::select! {
+            is_http2 = stream.is_http2() => is_http2,
+            () = must_end(&client, &mut stop) => return,
         };
-        if let Err(error) = ended {
-            tracing::debug!("connection ended: {error}");
+        let stream = TokioIo::new(stream);
+        match is_http2 {
+            Ok(true) => {
+                let connection = pin!(http2_server(self.sizes).serve_connection(stream, service));
+                run(connection, http2::Connection::graceful_shutdown, &client, stop).await;
+            }
+            Ok(false) => {
+                let connection = pin!(http1_server(self.sizes).serve_connection(stream, service));
+                run(connection, http1::Connection::graceful_shutdown, &client, stop).await;
+            }
+            Err(error) => tracing::debug!("connection ended: {error}"),
         }
     }
 }
 
-fn server() -> auto::Builder<TokioExecutor> {
-    let mut server = auto::Builder::new(TokioExecutor::new());
+/// Returns when the process stops or the client has to leave.
+async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
+    tokio::select! {
+        _ = stop.wait_for(|stop| *stop) => {}
+        () = client.has_to_leave() => {}
+    }
+}
+
+/// Serves requests until the connection ends, or must end and has completed them.
+async fn run<C: Future<Output = hyper::Result<()>>>(
+    mut connection: Pin<&mut C>,
+    shut_down: fn(Pin<&mut C>),
+    client: &ClientConnection,
+    mut stop: watch::Receiver<bool>,
+) {
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = must_end(client, &mut stop) => {
+            if client.is_within_head() {
+                return tracing::debug!("a request was not received completely in time");
+            }
+            client.dismiss();
+            shut_down(connection.as_mut());
+            tokio::select! {
+                // What can be sent is sent first.
+                biased;
+                ended = connection => ended,
+                () = client.is_done() => return,
+            }
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!("connection ended: {error}");
+    }
+}
+
+/// hyper-util's server for both versions cannot limit heads to less than the read buffer.
+fn http1_server(sizes: TransferSizes) -> http1::Builder {
+    let mut server = http1::Builder::new();
     // hyper's own timer for headers also runs while a connection is idle, which may take longer. [`ClientConnection`]
     // has the timers instead.
     server
-        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(None)
         .max_headers(HEADERS_MAX)
-        .max_buf_size(HTTP1_BUFFER_BYTES);
+        .max_header_size(HTTP1_HEAD_BYTES)
+        .max_buf_size(sizes.body_read_bytes);
     server
-        .http2()
+}
+
+fn http2_server(sizes: TransferSizes) -> http2::Builder<TokioExecutor> {
+    let mut server = http2::Builder::new(TokioExecutor::new());
+    server
         .timer(TokioTimer::new())
         .initial_stream_window_size(limits::UPLOAD_WINDOW_BYTES)
         .initial_connection_window_size(settings::CONNECTION_WINDOW_BYTES)
-        .max_frame_size(settings::FRAME_BYTES)
+        .max_frame_size(sizes.frame_bytes)
         .max_concurrent_streams(settings::STREAMS_PER_CONNECTION_MAX)
         .adaptive_window(false)
         .keep_alive_interval(settings::KEEP_ALIVE_INTERVAL)

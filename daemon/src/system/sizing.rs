@@ -26,7 +26,10 @@ use holdfast_drive::{
 use holdfast_engine::Knobs;
 use holdfast_fabric::PeerLimits;
 use holdfast_types::{
-    limits::{BATCH_REQUESTS_MAX, CHUNK_BYTES, CHUNK_BYTES_LARGE, CONTROL_MESSAGE_BYTES_MAX},
+    limits::{
+        BATCH_REQUESTS_MAX, CHUNK_BYTES, CHUNK_BYTES_LARGE, CONTROL_MESSAGE_BYTES_MAX,
+        UPLOAD_WINDOW_BYTES,
+    },
     view::{DriveSizesView, SizesView},
 };
 
@@ -112,22 +115,47 @@ pub struct TransferSizes {
     pub tls_read_bytes: usize,
     /// What an accepted TLS connection encrypts before it writes to its socket.
     pub tls_write_bytes: usize,
+    /// One read of a request body on HTTP/1, which an idle connection may keep as its buffer.
+    pub body_read_bytes: usize,
+    /// The largest HTTP/2 frame that is received.
+    pub frame_bytes: u32,
+    /// A new connection gets large buffers while at most this many clients are connected.
+    pub large_connections: usize,
 }
 
 impl TransferSizes {
     /// No buffers beyond those that rustls has by default: reads bypass a buffer of one byte, which
     /// is the smallest that tokio allows.
-    pub(crate) const SMALL: Self =
-        Self { chunk_bytes: CHUNK_BYTES, tls_read_bytes: 1, tls_write_bytes: 64 << 10 };
+    pub(crate) const SMALL: Self = Self {
+        chunk_bytes: CHUNK_BYTES,
+        tls_read_bytes: 1,
+        tls_write_bytes: 64 << 10,
+        body_read_bytes: 64 << 10,
+        frame_bytes: holdfast_fabric::settings::FRAME_BYTES,
+        large_connections: 0,
+    };
 
     const LARGE: Self = Self {
         chunk_bytes: CHUNK_BYTES_LARGE,
         tls_read_bytes: 64 << 10,
         tls_write_bytes: 256 << 10,
+        ..Self::SMALL
     };
 
     pub(crate) const fn of(memory_bytes: u64) -> Self {
-        if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL }
+        let sizes = if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL };
+        // Large buffers take about 1 MiB for a connection, and so 1/32 of the memory at most.
+        Self { large_connections: (memory_bytes / (32 * MIB)) as usize, ..sizes }
+    }
+
+    /// The sizes for a new connection, with which there are `connections` of clients.
+    pub(crate) const fn for_connection(self, connections: usize) -> Self {
+        if connections > self.large_connections {
+            return self;
+        }
+        // A frame is half of an upload's window, so that the next one is sent while it is read.
+        let frame_bytes = UPLOAD_WINDOW_BYTES / 2;
+        Self { body_read_bytes: 512 << 10, frame_bytes, tls_read_bytes: 256 << 10, ..self }
     }
 }
 

@@ -118,6 +118,26 @@ async fn answering_pings_is_not_enough() {
     tokio::time::timeout(10 * HEADER_TIMEOUT, answering).await.expect("ended");
 }
 
+#[tokio::test]
+async fn heads_are_limited_on_connections_with_large_buffers() {
+    let sizes = TransferSizes::of(1 << 30);
+    assert!(sizes.for_connection(32).body_read_bytes > HTTP1_HEAD_BYTES);
+    assert_eq!(sizes.for_connection(33), sizes);
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
+    let address = listener.local_addr().expect("bound");
+    let (_stop, stopped) = watch::channel(false);
+    let router = RequestRouter::new(None);
+    tokio::spawn(serve(Listener::Tcp(listener), router, None, 8, sizes, stopped, Vec::new()));
+    for (length, status) in [(HTTP1_HEAD_BYTES - 100, b"200"), (HTTP1_HEAD_BYTES, b"431")] {
+        let head = format!("GET /_health/live HTTP/1.1\r\nx: {}\r\n\r\n", "x".repeat(length));
+        let mut stream = TcpStream::connect(address).await.expect("connected");
+        stream.write_all(head.as_bytes()).await.expect("sent");
+        let mut answer = [0; 12];
+        stream.read_exact(&mut answer).await.expect("answered");
+        assert_eq!(&answer[9..], status);
+    }
+}
+
 /// A listener for `connections` busy clients.
 async fn serving(connections: usize) -> (SocketAddr, watch::Sender<bool>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
