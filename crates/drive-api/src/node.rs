@@ -6,7 +6,7 @@
 //!
 //! One message, but not one fate: when a drive is late, its siblings' answers come without it.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::BoxStream};
@@ -100,12 +100,31 @@ pub trait Node: Send + Sync + 'static {
 /// Shards on their way to the drives of one node. Dropped unfinished, it leaves nothing behind.
 #[dyn_async]
 pub trait ShardUpload: Send {
-    /// Sends the next bytes of the shard of `targets[target]`: whole blocks. Waits when the node is
-    /// behind (bounded memory).
+    /// Sends the next bytes of the shard of `targets[target]`, of any length. Waits when the
+    /// node is behind (bounded memory).
     ///
     /// # Errors
     /// When the node is lost; all its targets are lost with it.
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError>;
+
+    /// How many targets [`Self::send_joined`] takes at most. More than one saves messages.
+    fn joined_targets_max(&self) -> usize {
+        1
+    }
+
+    /// Sends the next block of each of `targets`. `blocks` holds them in that order, and all have
+    /// the same length.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    async fn send_joined(
+        &mut self,
+        targets: Range<usize>,
+        blocks: Bytes,
+    ) -> Result<(), DriveError> {
+        assert_eq!(targets.len(), 1, "blocks are joined only for an upload that asks for it");
+        self.send(targets.start, blocks).await
+    }
 
     /// Waits until the node ends the stream early, and returns the reason. A sender that is waiting
     /// for its client learns of a lost node this way. Safe to cancel.

@@ -1,6 +1,7 @@
 //! [`Traced`]: a node whose calls and streams are spans of the request that makes them.
 
 use std::{
+    ops::Range,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -91,6 +92,18 @@ struct TracedUpload {
 impl ShardUpload for TracedUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         self.upload.send(target, blocks).instrument(self.span.clone()).await
+    }
+
+    fn joined_targets_max(&self) -> usize {
+        self.upload.joined_targets_max()
+    }
+
+    async fn send_joined(
+        &mut self,
+        targets: Range<usize>,
+        blocks: Bytes,
+    ) -> Result<(), DriveError> {
+        self.upload.send_joined(targets, blocks).instrument(self.span.clone()).await
     }
 
     async fn closed(&mut self) -> DriveError {

@@ -10,7 +10,7 @@
 //! (docs/internals/drive.md,
 //! "Checksums"), although the same bytes may be stored many times.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use holdfast_types::{DriveId, OperationId, ShardIndex, geometry::CHECKSUM_BYTES};
 use twox_hash::{XxHash3_64, XxHash3_128};
 
@@ -18,6 +18,9 @@ use crate::error::BlockError;
 
 /// [`CHECKSUM_BYTES`] as a length of slices.
 pub(crate) const CHECKSUM_LEN: usize = CHECKSUM_BYTES as usize;
+
+/// The alignment of memory that a drive can write with `O_DIRECT`.
+pub const BUFFER_ALIGN: usize = 4096;
 
 /// Bytes of the salt's canonical form.
 const SALT_LEN: usize = 16 + 16 + 1 + 8;
@@ -48,6 +51,19 @@ impl Salt {
     pub(crate) fn checksum(&self, block: u64, payload: &[u8]) -> [u8; CHECKSUM_LEN] {
         XxHash3_128::oneshot_with_seed(self.seed(block), payload).to_be_bytes()
     }
+
+    /// Computes the same checksum from a payload that comes in pieces.
+    pub(crate) fn hasher(&self, block: u64) -> XxHash3_128 {
+        XxHash3_128::with_seed(self.seed(block))
+    }
+}
+
+/// An empty buffer for blocks, at a multiple of [`BUFFER_ALIGN`]. Its memory is not cleared. The
+/// allocator reuses it, and returns it to the system when the node is idle.
+#[must_use]
+pub fn aligned_buffer(capacity: usize) -> BytesMut {
+    let mut buffer = BytesMut::with_capacity(capacity + BUFFER_ALIGN);
+    buffer.split_off(buffer.as_ptr().addr().wrapping_neg() % BUFFER_ALIGN)
 }
 
 /// Turns an owned payload into a block. Copies nothing when the payload has room for the checksum,

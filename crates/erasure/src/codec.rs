@@ -10,7 +10,7 @@ use crate::product::{SHARDS_MAX, multiply_rows};
 
 /// Bytes of each payload that are worked on before going on to the next: the inputs and outputs of
 /// 16 shards at this length stay within a core's second-level cache.
-const SLICE_BYTES: usize = 16 << 10;
+pub(crate) const SLICE_BYTES: usize = 16 << 10;
 
 /// One row of a matrix with at most [`SHARDS_MAX`] columns.
 type Row = [u8; SHARDS_MAX];

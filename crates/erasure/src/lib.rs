@@ -10,7 +10,7 @@
 //! A body goes through as follows; `salts[i]` belongs to shard `i`:
 //!
 //! ```text
-//! chunks -> StripeCutter -> StripeBody -> encode_* -> n blocks (payload, checksum) -> drives
+//! chunks -> StripeCutter -> StripeBody -> StripeEncoder -> n blocks (payload, checksum) -> drives
 //! drives -> open_block -> payloads (None: lost or rotten) -> decode_stripe   -> pieces of the body
 //!                                                         -> restore_payload -> a lost shard's block
 //! ```
@@ -26,15 +26,18 @@
 //! | `product` | rows of a matrix times payloads, by what the processor has |
 //! | [`stripe`] | [`encode_stripe`], [`encode_body`], [`decode_stripe`], [`restore_payload`] |
 //! | [`cutter`] | [`StripeCutter`], which cuts a stream of unknown length into stripes |
+//! | `encoder` | [`StripeEncoder`], which encodes such stripes in steps |
 
 pub mod block;
 mod codec;
 pub mod cutter;
+mod encoder;
 mod error;
 mod product;
 pub mod stripe;
 
-pub use block::{Salt, open_block, seal_owned};
+pub use block::{BUFFER_ALIGN, Salt, aligned_buffer, open_block, seal_owned};
 pub use cutter::{StripeBody, StripeCutter};
+pub use encoder::StripeEncoder;
 pub use error::{BlockError, ErasureError};
-pub use stripe::{decode_stripe, encode_body, encode_pieces, encode_stripe, restore_payload};
+pub use stripe::{decode_stripe, encode_body, encode_stripe, restore_payload};

@@ -10,7 +10,6 @@ use holdfast_types::{Geometry, ShardIndex};
 use crate::{
     block::{CHECKSUM_LEN, Salt},
     codec::Codec,
-    cutter::StripeBody,
     error::ErasureError,
     product::SHARDS_MAX,
 };
@@ -26,19 +25,6 @@ use crate::{
 pub fn encode_stripe(geometry: &Geometry, stripe: u64, body: &[u8], salts: &[Salt]) -> Vec<Bytes> {
     let mut shards = buffers(geometry, block_len(geometry, body.len()));
     append_stripe(geometry, stripe, &mut Slices::one(body), salts, &mut shards);
-    shards.into_iter().map(Bytes::from).collect()
-}
-
-/// As [`encode_stripe`], from the pieces that [`crate::StripeCutter`] collected.
-#[must_use]
-pub fn encode_pieces(
-    geometry: &Geometry,
-    stripe: u64,
-    body: &StripeBody,
-    salts: &[Salt],
-) -> Vec<Bytes> {
-    let mut shards = buffers(geometry, block_len(geometry, body.len()));
-    append_stripe(geometry, stripe, &mut Slices::of(body.pieces()), salts, &mut shards);
     shards.into_iter().map(Bytes::from).collect()
 }
 
@@ -134,7 +120,7 @@ fn append_stripe(
     let len = body.left.div_ceil(k);
     let (data, parity) = shards.split_at_mut(k);
     for shard in data.iter_mut() {
-        body.take(len, shard);
+        body.take(len, |bytes| shard.extend_from_slice(bytes));
         shard.resize(start + len, 0);
     }
     append_parity(Codec::of(geometry.data_shards, geometry.total_shards), data, parity, start);
@@ -215,7 +201,8 @@ fn restore_into(
 }
 
 /// A cursor over the pieces of one stripe's body.
-struct Slices<'a> {
+#[derive(Clone)]
+pub(crate) struct Slices<'a> {
     head: &'a [u8],
     tail: std::slice::Iter<'a, Bytes>,
     left: usize,
@@ -226,13 +213,20 @@ impl<'a> Slices<'a> {
         Self { head: body, tail: [].iter(), left: body.len() }
     }
 
-    fn of(pieces: &'a [Bytes]) -> Self {
+    pub(crate) fn of(pieces: &'a [Bytes]) -> Self {
         let left = pieces.iter().map(Bytes::len).sum();
         Self { head: &[], tail: pieces.iter(), left }
     }
 
-    /// Moves the next `len` bytes, or what is left, to the end of `out`.
-    fn take(&mut self, len: usize, out: &mut Vec<u8>) {
+    /// Takes the next `len` bytes, or what is left, as a cursor of their own.
+    pub(crate) fn split_to(&mut self, len: usize) -> Self {
+        let front = Self { left: len.min(self.left), ..self.clone() };
+        self.take(len, |_| {});
+        front
+    }
+
+    /// Passes the next `len` bytes, or what is left, to `out`.
+    pub(crate) fn take(&mut self, len: usize, mut out: impl FnMut(&[u8])) {
         let mut want = len.min(self.left);
         self.left -= want;
         while want > 0 {
@@ -240,7 +234,7 @@ impl<'a> Slices<'a> {
                 self.head = self.tail.next().expect("`left` counts all the pieces' bytes");
             }
             let (now, later) = self.head.split_at(want.min(self.head.len()));
-            out.extend_from_slice(now);
+            out(now);
             want -= now.len();
             self.head = later;
         }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_erasure::{
-    BlockError, ErasureError, Salt, StripeCutter, decode_stripe, encode_body, encode_pieces,
-    encode_stripe, open_block, restore_payload, seal_owned,
+    BUFFER_ALIGN, BlockError, ErasureError, Salt, StripeBody, StripeCutter, StripeEncoder,
+    decode_stripe, encode_body, encode_stripe, open_block, restore_payload, seal_owned,
 };
 use holdfast_types::{DriveId, Geometry, OperationId, ShardIndex};
 use proptest::prelude::*;
@@ -164,6 +164,41 @@ fn sizes_around_the_edges_come_back() {
                 decoded.extend_from_slice(&joined(&pieces));
             }
             assert!(decoded == body, "{geometry:?}");
+        }
+    }
+}
+
+/// The blocks of a streamed stripe, each in a buffer of its own.
+fn encode_pieces(
+    geometry: &Geometry,
+    stripe: u64,
+    body: &StripeBody,
+    salts: &[Salt],
+) -> Vec<Bytes> {
+    let shards: Vec<u8> = (0..geometry.total_shards).collect();
+    let groups: Vec<&[u8]> = shards.chunks(1).collect();
+    StripeEncoder::new(geometry, stripe, body, salts, &groups).finish()
+}
+
+/// Sizes go down, so that shorter stripes get the memory of longer ones, which must not show in
+/// their padding or parity. They cross the borders of steps, slices and XXH3's short inputs.
+#[test]
+fn grouped_blocks_are_aligned_and_equal_those_of_one_pass() {
+    let geometry = Geometry { data_shards: 4, total_shards: 7, block_bytes: 1 << 20, size: 0 };
+    let groups: [&[u8]; 3] = [&[6, 0, 3], &[2], &[5, 4]];
+    let full = geometry.stripe_bytes() as usize;
+    for size in [full, full - 3, (512 << 10) + 1, 512 << 10, 65_537, 4_097, 961, 960, 5, 1] {
+        let body = body(size);
+        let mut cutter = StripeCutter::new(&geometry);
+        body.chunks(50_001).for_each(|part| cutter.push(Bytes::copy_from_slice(part)));
+        let content = cutter.next_stripe().or_else(|| cutter.finish()).unwrap();
+        let buffers = StripeEncoder::new(&geometry, 3, &content, &salts(7), &groups).finish();
+        let blocks = encode_stripe(&geometry, 3, &body, &salts(7));
+        assert_eq!(buffers.len(), groups.len());
+        for (buffer, group) in buffers.iter().zip(groups) {
+            let expected: Vec<_> = group.iter().map(|at| &blocks[usize::from(*at)][..]).collect();
+            assert!(*buffer == expected.concat(), "{size} bytes, shards {group:?}");
+            assert!(buffer.as_ptr().addr().is_multiple_of(BUFFER_ALIGN));
         }
     }
 }

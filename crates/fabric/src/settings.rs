@@ -37,6 +37,12 @@ pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
 /// The first protocol version with reports of the drives' progress.
 pub(crate) const PROGRESS_PROTOCOL: u32 = 7;
 
+/// The first protocol version in which a message of an upload has blocks for several drives.
+pub(crate) const JOINED_BLOCKS_PROTOCOL: u32 = 7;
+
+/// The most bytes of blocks that are joined into one message.
+pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
+
 /// The first protocol version with packed calls.
 pub(crate) const PACKED_CALLS_PROTOCOL: u32 = 6;
 
@@ -80,7 +86,7 @@ pub(crate) const READ_HEAD_BYTES: u32 = 9;
 /// some streams could fill the connection's window, all others would wait for their readers.
 pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
-/// The largest HTTP/2 frame that a server receives: one chunk of an upload.
+/// The largest HTTP/2 frame that a server receives on a connection with small buffers.
 pub const FRAME_BYTES: u32 = limits::CHUNK_BYTES as u32;
 
 /// Streams a peer may have open on one connection.

@@ -304,7 +304,7 @@ fn harmful_streams_are_errors() {
             let mut messages = MessageReader::new(Full::new(Bytes::copy_from_slice(bytes)));
             let _ = messages.opening(1 << 10, |_| Ok(())).await;
             while let Ok(Some(message)) = messages.next(1 << 10).await {
-                let _ = v1::UploadMessage::decode(message);
+                let _ = holdfast_fabric::wire::frame::read_upload_message(message);
             }
         });
     });

@@ -1,13 +1,13 @@
-//! A body on its way in, cut into stripes and encoded one by one, off the runtime's workers when that takes long.
+//! A body on its way in, cut into stripes and encoded one by one.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_erasure::{Salt, StripeBody, StripeCutter, encode_pieces};
+use holdfast_erasure::{Salt, StripeBody, StripeCutter, StripeEncoder};
 use holdfast_types::{Geometry, limits};
 use tokio::sync::Notify;
 
-use crate::{error::StoreError, task, waits::UserHash};
+use crate::{error::StoreError, waits::UserHash};
 
 use super::{
     admission::{Admission, MemoryUse, Permit},
@@ -15,10 +15,7 @@ use super::{
     source::UploadSource,
 };
 
-/// From this size on encoding takes longer than a task may hold a worker (about 500 us at 1 GB/s).
-const HEAVY_BYTES: usize = 256 << 10;
-
-/// The blocks of a stripe, by shard, and their memory.
+/// The blocks of a stripe, one buffer for each group of shards, and their memory.
 pub(super) struct EncodedStripe {
     pub(super) blocks: Vec<Bytes>,
     _memory: Permit,
@@ -46,28 +43,28 @@ impl IncomingBody {
         self.total
     }
 
-    /// The blocks of the next stripe, by shard, or `None` at the end. Once `stop` is notified, the
-    /// body ends with the bytes that were already taken.
+    /// The blocks of the next stripe for `groups` of shards, or `None` at the end. Once `stop` is
+    /// notified, the body ends with the bytes that were already taken.
     pub(super) async fn next_blocks(
         &mut self,
+        groups: &[&[u8]],
         admission: &Admission,
         source: &mut UploadSource<'_, '_>,
         stop: &Notify,
     ) -> Result<Option<EncodedStripe>, StoreError> {
         let body = self.gather_stripe(source, stop).await?;
         let Some(body) = body else { return Ok(None) };
-        let (geometry, salts, stripe) = (self.geometry, self.salts.clone(), self.stripe);
-        self.stripe += 1;
         let size = body.len();
-        let bytes = size.div_ceil(usize::from(geometry.data_shards)) * salts.len();
+        let bytes = size.div_ceil(usize::from(self.geometry.data_shards)) * self.salts.len();
         let user = UserHash::current();
         let memory = admission.bytes(MemoryUse::Sending, user, bytes, Seniority::Started).await?;
-        let encode = move |body: &StripeBody| encode_pieces(&geometry, stripe, body, &salts);
-        let blocks = match body.len() < HEAVY_BYTES {
-            true => encode(&body),
-            false => task::heavy(move || encode(&body)).await,
-        };
-        assert_eq!(blocks.len(), usize::from(geometry.total_shards), "each shard has its block");
+        let mut encoder =
+            StripeEncoder::new(&self.geometry, self.stripe, &body, &self.salts, groups);
+        while encoder.step() {
+            tokio::task::yield_now().await;
+        }
+        let blocks = encoder.finish();
+        self.stripe += 1;
         source.release(size);
         Ok(Some(EncodedStripe { blocks, _memory: memory }))
     }

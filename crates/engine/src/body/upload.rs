@@ -4,7 +4,7 @@
 //! incoming --blocks of a stripe--> one stream a node     while stripe s is sent, stripe s + 1 comes in and is encoded
 //! ```
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, slice::Chunks, sync::Arc};
 
 use bytes::Bytes;
 use futures::{
@@ -35,9 +35,15 @@ use super::{
 struct NodeStream {
     shards: Vec<u8>,
     stream: Option<Box<dyn ShardUpload>>,
+    /// The most shards whose blocks share a buffer and a message.
+    group_len: usize,
 }
 
 impl NodeStream {
+    fn groups(&self) -> Chunks<'_, u8> {
+        self.shards.chunks(self.group_len)
+    }
+
     /// Waits until the node ends the stream early. Returns the lost shards and the reason.
     async fn closed(&mut self) -> (Vec<u8>, DriveError) {
         let error = match &mut self.stream {
@@ -117,7 +123,8 @@ impl BodyUpload {
         for (shards, opened) in join_all(opens).await {
             let stream = opened.map_err(|error| upload.lost(&shards, &error)).ok();
             upload.opened += shards.len() as u8;
-            upload.lanes.push(NodeStream { shards, stream });
+            let group_len = stream.as_ref().map_or(1, |stream| stream.joined_targets_max());
+            upload.lanes.push(NodeStream { shards, stream, group_len });
         }
         upload.note_stall(began, 0);
         upload
@@ -136,6 +143,9 @@ impl BodyUpload {
         let clock = self.drives().clock.clone();
         let stop = Notify::new();
         let admission = self.bodies.admission.clone();
+        let groups: Vec<_> =
+            self.lanes.iter().flat_map(NodeStream::groups).map(Vec::from).collect();
+        let groups: Vec<&[u8]> = groups.iter().map(Vec::as_slice).collect();
         let mut stripe: Option<EncodedStripe> = None;
         loop {
             let has_come = Notify::new();
@@ -150,7 +160,7 @@ impl BodyUpload {
                 (lost, sent_at)
             };
             let coming = async {
-                let coming = body.next_blocks(&admission, source, &stop).await;
+                let coming = body.next_blocks(&groups, &admission, source, &stop).await;
                 has_come.notify_one();
                 (coming, clock.monotonic_micros())
             };
@@ -310,23 +320,26 @@ impl BodyUpload {
     }
 }
 
-/// Sends one stripe's blocks down all lanes at once; answers which shards were lost and why.
+/// Sends one stripe down all lanes at once. `blocks` has a buffer for each group of each lane.
+/// Returns the shards that were lost, and why.
 async fn send(
     drives: &SetDrives,
     route: &Route,
     need: u8,
     lanes: &mut [NodeStream],
-    blocks: &[Bytes],
+    mut blocks: &[Bytes],
 ) -> Vec<(Vec<u8>, DriveError)> {
-    assert_eq!(blocks.len(), usize::from(drives.n()), "each drive has its block");
     let mut unheard: Vec<usize> =
         (0..lanes.len()).filter(|lane| lanes[*lane].stream.is_some()).collect();
     let sends = lanes.iter_mut().enumerate().filter_map(|(at, lane)| {
+        let own = blocks.split_off(..lane.groups().len()).expect("each group has its buffer");
         let stream = lane.stream.as_mut()?;
         let shards = &lane.shards;
+        let group_len = lane.group_len;
         let all = async move {
-            for (target, shard) in shards.iter().enumerate() {
-                stream.send(target, blocks[usize::from(*shard)].clone()).await?;
+            for (first, joined) in (0..).step_by(group_len).zip(own) {
+                let targets = first..shards.len().min(first + group_len);
+                stream.send_joined(targets, joined.clone()).await?;
             }
             Ok(())
         };

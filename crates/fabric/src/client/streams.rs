@@ -1,5 +1,7 @@
 //! The client's side of shard streams. Their frames are written and read by hand on the bulk connections.
 
+use std::{ops::Range, sync::Arc};
+
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
@@ -11,15 +13,18 @@ use holdfast_proto::v1;
 use holdfast_types::{DriveId, ErrorClass, limits};
 use http_body_util::Full;
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, body::Body, transport::Channel};
 
 use crate::{
-    settings::{MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT, STREAM_IDLE},
+    settings::{
+        JOINED_BLOCKS_PROTOCOL, JOINED_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT,
+        STREAM_IDLE,
+    },
     wire::{
         self,
         fault::CallFault,
-        frame::{MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame},
+        frame::{MessageReader, OutgoingFrame, QueueBody, message_frame, upload_head},
     },
 };
 
@@ -42,7 +47,22 @@ struct RemoteUpload {
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
+    /// One permit, which joined blocks hold until the socket has taken them. HTTP/2 would queue
+    /// several such messages, whose memory nobody counts. `None` if the peer cannot read them.
+    joined_turn: Option<Arc<Semaphore>>,
     _place: StreamPermit,
+}
+
+/// Joined blocks on their way to the socket.
+struct JoinedBlocks {
+    blocks: Bytes,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for JoinedBlocks {
+    fn as_ref(&self) -> &[u8] {
+        &self.blocks
+    }
 }
 
 /// Opens an upload. Returns when the node has accepted it.
@@ -65,7 +85,17 @@ pub async fn upload(
     let request = signed(signer, signer.stamp(), UPLOAD_PATH, &first[5..], body);
     let answer = open_stream(channel, request, session).await?;
     let (url, targets) = (url.to_owned(), targets.to_vec());
-    Ok(Box::new(RemoteUpload { url, targets, queue, answer, ended: None, _place: place }))
+    let can_join = session.peer.protocol >= JOINED_BLOCKS_PROTOCOL;
+    let joined_turn = can_join.then(|| Arc::new(Semaphore::new(1)));
+    Ok(Box::new(RemoteUpload {
+        url,
+        targets,
+        queue,
+        answer,
+        ended: None,
+        joined_turn,
+        _place: place,
+    }))
 }
 
 /// Sends a request whose response is a stream. A refusal in the response's headers is an error.
@@ -101,14 +131,38 @@ impl ShardUpload for RemoteUpload {
         }
         let block_bytes = self.targets[target].geometry.block_bytes.max(1) as usize;
         let step = (limits::CHUNK_BYTES / block_bytes).max(1) * block_bytes;
-        let index = u32::try_from(target).expect("a set has at most 16 drives");
         let mut rest = blocks;
         while !rest.is_empty() {
             let piece = rest.split_to(step.min(rest.len()));
-            let head = blocks_head(4, index, piece.len());
+            let head = upload_head(target..target + 1, piece.len());
             self.push(OutgoingFrame::Message(head, piece)).await?;
         }
         Ok(())
+    }
+
+    fn joined_targets_max(&self) -> usize {
+        let first = self.targets.first().filter(|_| self.joined_turn.is_some());
+        let fitting =
+            |one: &UploadTarget| JOINED_BYTES_MAX / one.geometry.block_bytes.max(1) as usize;
+        first.map_or(1, fitting).max(1)
+    }
+
+    async fn send_joined(
+        &mut self,
+        targets: Range<usize>,
+        blocks: Bytes,
+    ) -> Result<(), DriveError> {
+        if targets.len() == 1 {
+            return self.send(targets.start, blocks).await;
+        }
+        assert!(targets.end <= self.targets.len() && blocks.len().is_multiple_of(targets.len()));
+        if let Some(error) = &self.ended {
+            return Err(error.clone());
+        }
+        let turn = self.wait_for_turn().await?;
+        let head = upload_head(targets, blocks.len());
+        let blocks = Bytes::from_owner(JoinedBlocks { blocks, _turn: turn });
+        self.push(OutgoingFrame::Message(head, blocks)).await
     }
 
     async fn closed(&mut self) -> DriveError {
@@ -136,6 +190,23 @@ impl RemoteUpload {
             Ok(Ok(())) => return Ok(()),
             Err(_) => self.late(),
             Ok(Err(_)) => self.why_closed().await,
+        };
+        self.ended = Some(error.clone());
+        Err(error)
+    }
+
+    /// Waits until the socket has taken the previous joined blocks.
+    async fn wait_for_turn(&mut self) -> Result<OwnedSemaphorePermit, DriveError> {
+        let turn = self.joined_turn.clone().expect("blocks are joined only for a peer that can");
+        let waited = tokio::select! {
+            biased;
+            turn = tokio::time::timeout(STREAM_IDLE, turn.acquire_owned()) => turn.map(Result::ok),
+            () = self.queue.closed() => Ok(None),
+        };
+        let error = match waited {
+            Ok(Some(turn)) => return Ok(turn),
+            Ok(None) => self.why_closed().await,
+            Err(_) => self.late(),
         };
         self.ended = Some(error.clone());
         Err(error)
@@ -267,6 +338,7 @@ mod tests {
             queue,
             answer: MessageReader::new(Body::new(Full::new(message_frame(&reply)))),
             ended: None,
+            joined_turn: None,
             _place: StreamPermit::default(),
         });
         let node = async move {

@@ -1,6 +1,6 @@
 //! The server's side of shard streams.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use holdfast_drive_api::node::{BlockStream, Blocks, ShardUpload};
 use holdfast_proto::v1;
@@ -16,7 +16,10 @@ use crate::{
     wire::{
         self,
         fault::{malformed, refusal, status_of},
-        frame::{MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame, trailers},
+        frame::{
+            MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame,
+            read_upload_message, trailers,
+        },
     },
 };
 
@@ -78,17 +81,26 @@ where
         let Some(message) = messages.next_after(MESSAGE_BYTES_MAX, UPLOAD_SILENCE).await? else {
             return Err(refusal(ErrorClass::Invalid, "the upload ended before it was finished"));
         };
-        let message = read::<v1::UploadMessage>(message)?;
+        let (message, mut blocks) = read_upload_message(message)?;
         if message.finish {
             let results = upload.finish().await;
             let results = results.iter().map(wire::upload_result).collect();
             return Ok(v1::UploadReply { results });
         }
-        let target = message.target as usize;
-        if target >= targets {
-            return Err(refusal(ErrorClass::Invalid, "an upload's message names no target"));
+        let first = message.target as usize;
+        let count = message.more_targets as usize + 1;
+        if first + count > targets || !blocks.remaining().is_multiple_of(count) {
+            return Err(refusal(
+                ErrorClass::Invalid,
+                "an upload's message does not fit its targets",
+            ));
         }
-        upload.send(target, message.blocks).await.map_err(|error| status_of(&error))?;
+        let length = blocks.remaining() / count;
+        for target in first..first + count {
+            for piece in blocks.split_to(length).into_pieces() {
+                upload.send(target, piece).await.map_err(|error| status_of(&error))?;
+            }
+        }
     }
 }
 
@@ -114,7 +126,7 @@ async fn give(
             None => break Status::ok(""),
             Some(Err(error)) => break status_of(&error),
             Some(Ok(Blocks { bytes, .. })) => {
-                let message = OutgoingFrame::Message(blocks_head(1, 0, bytes.len()), bytes);
+                let message = OutgoingFrame::Message(blocks_head(&(), 1, bytes.len()), bytes);
                 let sent = tokio::time::timeout(STREAM_IDLE, queue.send(message)).await;
                 if !matches!(sent, Ok(Ok(()))) {
                     // The reader has gone or takes nothing. Closing the queue resets the stream.
@@ -126,7 +138,7 @@ async fn give(
     let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
 }
 
-fn read<M: Message + Default>(message: impl bytes::Buf) -> Result<M, Status> {
+fn read<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
     let wrong = |error| refusal(ErrorClass::Invalid, format!("decode message: {error}"));
     M::decode(message).map_err(wrong)
 }

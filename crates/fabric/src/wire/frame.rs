@@ -7,13 +7,14 @@
 
 use std::{
     collections::VecDeque,
+    ops::Range,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use holdfast_proto::status;
+use holdfast_proto::{status, v1};
 use holdfast_types::ErrorClass;
 use http::HeaderMap;
 use http_body::{Body, Frame};
@@ -27,6 +28,9 @@ use crate::settings::STREAM_IDLE;
 /// Bytes of the header of a frame.
 pub const HEADER_BYTES: usize = 5;
 
+/// The number of the field `blocks` in an `UploadMessage`.
+const UPLOAD_BLOCKS_FIELD: u32 = 4;
+
 /// A small message as a frame.
 #[must_use]
 pub fn message_frame(message: &impl Message) -> Bytes {
@@ -37,31 +41,57 @@ pub fn message_frame(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// The bytes before `blocks` in a frame whose message ends with `blocks` as field `field`. `target` is field 2 of an
-/// UploadMessage. Protobuf leaves it out when it is 0.
+/// The bytes before `blocks` in a frame whose message ends with `blocks` bytes as field `field`.
+/// `others` has the message's other fields.
 #[must_use]
-pub(crate) fn blocks_head(field: u32, target: u32, blocks: usize) -> Bytes {
-    let mut message = BytesMut::with_capacity(24);
-    if target != 0 {
-        encoding::uint32::encode(2, &target, &mut message);
-    }
-    encoding::encode_key(field, encoding::WireType::LengthDelimited, &mut message);
-    encoding::encode_varint(blocks as u64, &mut message);
-    let mut frame = BytesMut::with_capacity(HEADER_BYTES + message.len());
-    put_header(&mut frame, message.len() + blocks);
-    frame.extend_from_slice(&message);
+pub(crate) fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
+    let key_and_length = encoding::key_len(field) + encoding::encoded_len_varint(blocks as u64);
+    let length = others.encoded_len() + key_and_length;
+    let mut frame = BytesMut::with_capacity(HEADER_BYTES + length);
+    put_header(&mut frame, length + blocks);
+    others.encode(&mut frame).expect("a BytesMut grows");
+    encoding::encode_key(field, encoding::WireType::LengthDelimited, &mut frame);
+    encoding::encode_varint(blocks as u64, &mut frame);
     frame.freeze()
 }
 
 /// The frame of a reply without blocks, extended so that `blocks` bytes of them can follow.
-pub(crate) fn reply_head(reply: &holdfast_proto::v1::BlocksReply, blocks: usize) -> Bytes {
-    let length = reply.encoded_len() + 1 + encoding::encoded_len_varint(blocks as u64);
-    let mut frame = BytesMut::with_capacity(HEADER_BYTES + length);
-    put_header(&mut frame, length + blocks);
-    reply.encode(&mut frame).expect("a BytesMut grows");
-    encoding::encode_key(4, encoding::WireType::LengthDelimited, &mut frame);
-    encoding::encode_varint(blocks as u64, &mut frame);
-    frame.freeze()
+pub(crate) fn reply_head(reply: &v1::BlocksReply, blocks: usize) -> Bytes {
+    blocks_head(reply, 4, blocks)
+}
+
+/// The head of a message of an upload, with `blocks` bytes for `targets`.
+pub(crate) fn upload_head(targets: Range<usize>, blocks: usize) -> Bytes {
+    let target = targets.start as u32;
+    let more_targets = targets.len() as u32 - 1;
+    let others = v1::UploadMessage { target, more_targets, ..Default::default() };
+    blocks_head(&others, UPLOAD_BLOCKS_FIELD, blocks)
+}
+
+/// Decodes a message of an upload. Its blocks stay in the pieces in which they came.
+///
+/// # Errors
+/// When the message is malformed.
+pub fn read_upload_message(
+    mut bytes: ReceivedPieces,
+) -> Result<(v1::UploadMessage, ReceivedPieces), Status> {
+    let wrong = |error: prost::DecodeError| malformed(&error.to_string());
+    let mut message = v1::UploadMessage::default();
+    let mut blocks = ReceivedPieces::default();
+    while bytes.has_remaining() {
+        let (field, wire_type) = encoding::decode_key(&mut bytes).map_err(wrong)?;
+        if (field, wire_type) == (UPLOAD_BLOCKS_FIELD, encoding::WireType::LengthDelimited) {
+            let length = encoding::decode_varint(&mut bytes).map_err(wrong)?;
+            if length > bytes.remaining as u64 {
+                return Err(malformed("the blocks are longer than their message"));
+            }
+            blocks = bytes.split_to(length as usize);
+        } else {
+            let context = encoding::DecodeContext::default();
+            message.merge_field(field, wire_type, &mut bytes, context).map_err(wrong)?;
+        }
+    }
+    Ok((message, blocks))
 }
 
 /// Begins a frame whose message has `length` bytes.
@@ -144,7 +174,7 @@ impl ReceivedPieces {
     }
 
     /// Takes the first `len` bytes out. The caller knows that there are as many.
-    fn split_to(&mut self, len: usize) -> Self {
+    pub(crate) fn split_to(&mut self, len: usize) -> Self {
         assert!(len <= self.remaining, "the caller waited for {len} bytes");
         let mut front = Self::default();
         while front.remaining < len {
@@ -158,6 +188,11 @@ impl ReceivedPieces {
             front.push(piece);
         }
         front
+    }
+
+    /// The pieces, in order.
+    pub(crate) fn into_pieces(self) -> VecDeque<Bytes> {
+        self.pieces
     }
 
     /// The bytes in one piece. They are copied only when they came in several.
@@ -387,7 +422,6 @@ fn malformed(what: &str) -> Status {
 #[cfg(test)]
 mod tests {
     use futures::StreamExt as _;
-    use holdfast_proto::v1;
     use http_body_util::StreamBody;
 
     use super::*;
@@ -433,7 +467,7 @@ mod tests {
         let blocks = Bytes::from(vec![9; 300]);
         let mut sent = BytesMut::new();
         for target in [0, 1, 15] {
-            sent.extend_from_slice(&blocks_head(4, target, blocks.len()));
+            sent.extend_from_slice(&upload_head(target..target + 3, blocks.len()));
             sent.extend_from_slice(&blocks);
         }
         let last = v1::UploadMessage { finish: true, ..Default::default() };
@@ -443,10 +477,12 @@ mod tests {
             let mut reader = reader(&sent, step);
             for target in [0, 1, 15] {
                 let message = reader.next(1000).await.expect("whole").expect("there");
-                let message = v1::UploadMessage::decode(message).expect("protobuf");
-                let expected =
-                    v1::UploadMessage { target, blocks: blocks.clone(), ..Default::default() };
-                assert_eq!(message, expected, "step {step}");
+                let whole = ReceivedPieces { pieces: message.pieces.clone(), ..message };
+                let expected = v1::UploadMessage { target, more_targets: 2, ..Default::default() };
+                let (head, pieces) = read_upload_message(message).expect("protobuf");
+                assert_eq!((&head, &pieces.into_bytes()), (&expected, &blocks), "step {step}");
+                let expected = v1::UploadMessage { blocks: blocks.clone(), ..expected };
+                assert_eq!(v1::UploadMessage::decode(whole), Ok(expected), "step {step}");
             }
             let message = reader.next(1000).await.expect("whole").expect("there");
             assert_eq!(v1::UploadMessage::decode(message), Ok(last.clone()));
@@ -460,7 +496,7 @@ mod tests {
     fn windows_hold_whole_messages() {
         use holdfast_types::limits::{CHUNK_BYTES, CHUNK_BYTES_LARGE};
         for chunk in [CHUNK_BYTES, CHUNK_BYTES_LARGE] {
-            assert_eq!(blocks_head(1, 0, chunk).len(), crate::settings::READ_HEAD_BYTES as usize);
+            assert_eq!(blocks_head(&(), 1, chunk).len(), crate::settings::READ_HEAD_BYTES as usize);
         }
     }
 
@@ -481,7 +517,7 @@ mod tests {
     #[tokio::test]
     async fn an_opening_is_whole_and_leaves_the_rest() {
         let first = message_frame(&v1::Blocks { blocks: Bytes::from(vec![1; 100]) });
-        let both = [&first[..], &blocks_head(1, 0, 3), b"abc"].concat().into();
+        let both = [&first[..], &blocks_head(&(), 1, 3), b"abc"].concat().into();
         for step in [1, 3, 5, 50, 1000] {
             let (mut reader, mut held) = (reader(&both, step), 0);
             let opening = reader.opening(200, |bytes| {

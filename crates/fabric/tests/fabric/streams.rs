@@ -80,6 +80,27 @@ async fn an_upload_arrives_whole_for_every_target() {
     }
 }
 
+/// The messages are longer than a frame, and together longer than the stream's window.
+#[tokio::test]
+async fn joined_blocks_reach_their_own_targets() {
+    let server = Server::start().await;
+    let client = server.client();
+    let targets = (0..5).map(|shard| target(DriveId(1 + u128::from(shard)), shard)).collect();
+    let mut upload = client.upload(targets).await.expect("let in");
+    assert_eq!(upload.joined_targets_max(), 8);
+    let mut sent = vec![Vec::new(); 5];
+    for (round, length) in (0_u8..).zip([128 << 10, 128 << 10, 128 << 10, 128 << 10, 1001]) {
+        let blocks: Vec<_> = (0..5).map(|n| vec![round * 5 + n; length]).collect();
+        sent.iter_mut().zip(&blocks).for_each(|(sent, block)| sent.extend_from_slice(block));
+        for targets in [0..1, 1..5] {
+            let joined = blocks[targets.clone()].concat().into();
+            upload.send_joined(targets, joined).await.expect("taken");
+        }
+    }
+    assert!(upload.finish().await.iter().all(Result::is_ok));
+    assert!(server.node.shards.lock().iter().map(|(_, bytes)| bytes).eq(&sent));
+}
+
 /// An upload that is dropped must not pass for a finished one.
 #[tokio::test]
 async fn a_dropped_upload_leaves_nothing() {
