@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 static void delay(const char *call, int fd) {
@@ -26,6 +27,11 @@ static void delay(const char *call, int fd) {
 ssize_t pwrite64(int fd, const void *bytes, size_t length, off64_t offset) {
     delay("write", fd);
     return syscall(SYS_pwrite64, fd, bytes, length, offset);
+}
+
+ssize_t pwritev(int fd, const struct iovec *pieces, int count, off_t offset) {
+    delay("write", fd);
+    return syscall(SYS_pwritev, fd, pieces, count, offset, 0);
 }
 
 int fdatasync(int fd) {

@@ -197,6 +197,13 @@ pub trait DiskFile: Send + Sync {
     /// [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`]; part of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
+    /// As [`Self::write_at`] for `pieces` in a row, in one system call. Each piece has to be
+    /// aligned to bypass the page cache.
+    ///
+    /// # Errors
+    /// As [`Self::write_at`].
+    fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError>;
+
     /// Writes zeros over a range of whole blocks, so that later writes into it are overwrites of
     /// allocated, written blocks (docs/internals/drive.md). Durable after [`Self::sync`].
     ///
@@ -422,7 +429,7 @@ impl std::fmt::Debug for AlignedBuf {
     }
 }
 
-/// Aligned buffers that are used again: a log batch or an upload chunk costs no page faults.
+/// Aligned buffers that are used again: a log batch or a read costs no page faults.
 #[derive(Debug)]
 pub(crate) struct BufPool {
     capacity: usize,
@@ -436,18 +443,6 @@ impl BufPool {
     #[must_use]
     pub const fn new(capacity: usize, kept_max: usize) -> Self {
         Self { capacity, kept_max, free: Mutex::new(Vec::new()), lent: AtomicUsize::new(0) }
-    }
-
-    /// Buffers taken and not given back.
-    #[must_use]
-    pub fn lent(&self) -> usize {
-        self.lent.load(Relaxed)
-    }
-
-    /// Whether more are lent than are kept: the next ones are made anew, and who can do without gives back.
-    #[must_use]
-    pub fn is_drained(&self) -> bool {
-        self.lent() > self.kept_max
     }
 
     /// A buffer that shows `len` bytes of unspecified content; longer ones than the pool's are made
@@ -513,10 +508,6 @@ mod tests {
         pool.give(buf);
         let again = pool.take(2 * BLOCK);
         assert_eq!((again.as_ptr(), again[0]), (address, 7));
-        assert!(!pool.is_drained());
-        let long = pool.take(4 * BLOCK);
-        assert_eq!((long.len(), pool.lent(), pool.is_drained()), (4 * BLOCK, 2, true));
-        pool.give(long);
-        assert_eq!(pool.lent(), 1);
+        assert_eq!(pool.take(4 * BLOCK).len(), 4 * BLOCK);
     }
 }

@@ -219,6 +219,10 @@ impl DiskFile for Handle {
         self.change(|file| file.write_at(offset, bytes))
     }
 
+    fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        self.change(|file| file.write_pieces_at(offset, pieces))
+    }
+
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.change(|file| file.write_zeros(offset, len))
     }

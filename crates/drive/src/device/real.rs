@@ -9,6 +9,7 @@
 mod direct;
 mod expected_files;
 pub(crate) mod read_only;
+mod vectored;
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -38,6 +39,7 @@ use crate::device::{
 use self::{
     direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct},
     expected_files::ExpectedFiles,
+    vectored::write_pieces,
 };
 
 /// Bytes of zeros written at once.
@@ -425,12 +427,16 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let aligned = is_aligned(offset, bytes);
+        self.write_pieces_at(offset, &[bytes])
+    }
+
+    fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        let aligned = pieces.iter().all(|piece| is_aligned(offset, piece));
         let file = self.direct.as_ref().filter(|_| aligned).unwrap_or(&self.cached);
-        match file.write_all_at(bytes, offset) {
+        match write_pieces(file, offset, pieces) {
             // Some file systems open with O_DIRECT and refuse at the write.
             Err(e) if aligned && e.kind() == ErrorKind::InvalidInput => {
-                self.cached.write_all_at(bytes, offset)
+                write_pieces(&self.cached, offset, pieces)
             }
             other => other,
         }

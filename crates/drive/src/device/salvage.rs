@@ -273,6 +273,12 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
         self.noted(offset, bytes.len() as u64, self.0.write_at(offset, bytes))
     }
 
+    fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        let len = pieces.iter().map(|piece| piece.len() as u64).sum();
+        self.0.traffic().write(len);
+        self.noted(offset, len, self.0.write_pieces_at(offset, pieces))
+    }
+
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.noted(offset, len, self.0.write_zeros(offset, len))
     }

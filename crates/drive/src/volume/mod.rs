@@ -18,6 +18,7 @@
 //! | [`maps`] | what is taken now; hands blocks out |
 //! | [`plan`] | how full the volumes are; which one goes back to the file system, and which is emptied for it |
 //! | [`extent`] | the header an extent begins with |
+//! | `assembler` | arriving bytes as verified, aligned blocks |
 //! | [`upload`] | [`upload::UploadPort`], how shards come in |
 //! | `files`, `sync` | the files, and one fdatasync for all who wait |
 //! | `holes` | free blocks that go back to the file system |
@@ -25,6 +26,7 @@
 //! | [`read`] | [`read::ShardReader`], how they go out |
 //! | `read_buffer` | reused memory for reads |
 
+pub(crate) mod assembler;
 pub mod blocks;
 pub mod extent;
 mod files;

@@ -3,38 +3,36 @@
 //! How a shard comes in, and what a crash after each step leaves:
 //!
 //! 1. Allocate in memory: nothing.
-//! 2. Write through O_DIRECT from pooled aligned buffers: nothing that anything names.
+//! 2. Write through O_DIRECT from aligned blocks: nothing that anything names.
 //! 3. fdatasync of the volumes, one for all who wait; the handle is known: nothing, handles are
 //!    volatile.
 //! 4. Log record of the Accept that names the handle, 5. its fdatasync: the shard.
 //! 6. Memtable, 7. index: speed.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use bytes::BytesMut;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget};
-use holdfast_erasure::{Salt, open_block};
+use holdfast_erasure::{Salt, aligned_buffer};
 use holdfast_types::{DriveId, ErrorClass, Geometry, Keyspace, OperationId, ShardIndex};
 use parking_lot::Mutex;
 
 use crate::{
-    device::{AlignedBuf, BLOCK, BLOCK_U64, BufPool, DiskError, DiskErrorKind, whole_blocks},
+    device::{BLOCK, BLOCK_U64, DiskError, DiskErrorKind, whole_blocks},
     log::commits::CommitWaiters,
     value::{Extent, Place, PlaceRecord},
-    volume::{VolumeSet, extent::ExtentHeader},
+    volume::{
+        VolumeSet,
+        assembler::{BlockAssembler, VerifiedBlock},
+        extent::ExtentHeader,
+    },
 };
-
-/// Bytes written at once: four chunks of the bulk plane.
-const BUFFER_BYTES: usize = 1 << 20;
-
-/// Buffers kept for the next uploads, and the most that they hold while they wait for bytes: with more uploads at a time
-/// bytes are written as they come, a block or a chunk of them at once.
-const BUFFERS_KEPT: usize = 8;
 
 /// Blocks of the first extent of a shard whose length is not known, 1 MiB; the next ones double.
 const FIRST_EXTENT_BLOCKS: u32 = 256;
@@ -75,7 +73,6 @@ pub(crate) struct PortShared {
     pub(crate) volumes: Arc<VolumeSet>,
     pub(crate) commits: Arc<CommitWaiters>,
     pub(crate) clock: Arc<dyn holdfast_types::seam::Clock>,
-    pub(crate) pool: BufPool,
     pub(crate) next: AtomicU64,
     pub(crate) finished: Mutex<HashMap<u64, UploadedShard>>,
 }
@@ -94,7 +91,6 @@ impl PortShared {
             volumes,
             commits,
             clock,
-            pool: BufPool::new(BUFFER_BYTES, BUFFERS_KEPT),
             next: AtomicU64::new(1),
             finished: Mutex::new(HashMap::new()),
         }
@@ -135,8 +131,9 @@ impl UploadPort {
             return Err(DriveError::failed(self.shared.drive, ErrorClass::Full, message));
         }
         let geometry = target.geometry;
-        if geometry.block_bytes as usize <= BLOCK || geometry.data_shards == 0 {
-            let message = "begin upload: the geometry has no blocks";
+        let block_bytes = geometry.block_bytes as usize;
+        if block_bytes <= BLOCK || !block_bytes.is_multiple_of(BLOCK) || geometry.data_shards == 0 {
+            let message = "begin upload: the geometry has no blocks that a drive can write";
             return Err(DriveError::failed(self.shared.drive, ErrorClass::Invalid, message));
         }
         let header = ExtentHeader {
@@ -158,12 +155,6 @@ impl UploadPort {
     /// Where shards go.
     pub(crate) fn volumes(&self) -> &Arc<VolumeSet> {
         &self.shared.volumes
-    }
-
-    /// Buffers of [`BUFFER_BYTES`] that uploads hold now.
-    #[must_use]
-    pub fn buffers(&self) -> usize {
-        self.shared.pool.lent()
     }
 
     /// Gives a finished upload's blocks back.
@@ -222,17 +213,11 @@ pub struct VolumeUpload {
     shared: Arc<PortShared>,
     header: ExtentHeader,
     extents: Vec<Extent>,
-    buf: Option<AlignedBuf>,
-    /// Bytes in `buf`.
-    filled: usize,
-    /// Where in the last extent `buf` goes, in bytes.
+    /// Bytes written to the last extent.
     at: u64,
-    /// Bytes of the shard so far.
+    /// Bytes of the shard that were written.
     len: u64,
-    /// The begin of a block whose end has not come.
-    partial: Vec<u8>,
-    /// Whole blocks verified.
-    blocks: u64,
+    assembler: BlockAssembler,
     /// Bytes of the shard as announced; 0 when they are not known.
     announced: u64,
     /// Whether a volume may be added for it.
@@ -246,40 +231,58 @@ impl VolumeUpload {
         announced: u64,
         grows: bool,
     ) -> Self {
-        Self {
-            shared,
-            header,
-            extents: Vec::new(),
-            buf: None,
-            filled: 0,
-            at: 0,
-            len: 0,
-            partial: Vec::new(),
-            blocks: 0,
-            announced,
-            grows,
-        }
+        let assembler = assembler_for(&header);
+        Self { shared, header, extents: Vec::new(), at: 0, len: 0, assembler, announced, grows }
     }
 
-    /// Writes the next bytes of the shard, of any length. Each block's checksum is verified as it
-    /// becomes whole.
+    /// An assembler for [`Self::write_blocks`], which may work on another thread.
+    pub(crate) const fn assembler(&self) -> BlockAssembler {
+        assembler_for(&self.header)
+    }
+
+    /// Takes the next bytes of the shard, of any length. Each block is verified and written when it
+    /// is whole.
     ///
     /// # Errors
     /// A block that does not verify (`Damaged`), no space (`Full`), a failed device.
-    pub fn write(&mut self, bytes: &[u8]) -> Result<(), DriveError> {
-        self.verify(bytes)?;
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let room = self.room()?;
-            let step = room.min(rest.len());
-            let buf = self.buf.as_mut().expect("room makes a buffer");
-            buf[self.filled..self.filled + step].copy_from_slice(&rest[..step]);
-            self.filled += step;
-            self.len += step as u64;
-            rest = &rest[step..];
+    pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), DriveError> {
+        let mut blocks = Vec::new();
+        while let Some(block) = self.assembler.copy_block(&mut bytes)? {
+            blocks.push(block);
         }
-        let whole = self.filled.is_multiple_of(BLOCK);
-        if whole && self.shared.pool.is_drained() { self.flush() } else { Ok(()) }
+        self.write_blocks(&blocks)
+    }
+
+    /// Writes the next blocks of the shard, with one write for each extent that they touch.
+    ///
+    /// # Errors
+    /// No space (`Full`), a failed device.
+    pub(crate) fn write_blocks(&mut self, blocks: &[VerifiedBlock]) -> Result<(), DriveError> {
+        assert!(
+            blocks.is_empty() || self.len.is_multiple_of(BLOCK_U64),
+            "a padded block is the last"
+        );
+        let len = self.len + blocks.iter().map(|block| block.size() as u64).sum::<u64>();
+        let mut rest: VecDeque<&[u8]> = blocks.iter().map(VerifiedBlock::padded).collect();
+        while !rest.is_empty() {
+            let header = if self.room() == 0 { Some(self.add_extent()?) } else { None };
+            let mut run: Vec<&[u8]> = header.as_deref().into_iter().collect();
+            let mut room = self.room() - run.len() * BLOCK;
+            while room > 0
+                && let Some(block) = rest.pop_front()
+            {
+                let (piece, beyond) = block.split_at(block.len().min(room));
+                if !beyond.is_empty() {
+                    rest.push_front(beyond);
+                }
+                room -= piece.len();
+                self.len += piece.len() as u64;
+                run.push(piece);
+            }
+            self.write_run(&run)?;
+        }
+        self.len = len;
+        Ok(())
     }
 
     /// Ends the shard and makes it durable.
@@ -287,12 +290,12 @@ impl VolumeUpload {
     /// # Errors
     /// As [`Self::write`]; an upload without bytes.
     pub fn finish(mut self) -> Result<UploadHandle, DriveError> {
+        let short_block = self.assembler.end_block()?;
+        self.write_blocks(short_block.as_slice())?;
         if self.len == 0 {
             let message = "finish upload: the shard has no bytes";
             return Err(DriveError::failed(self.shared.drive, ErrorClass::Invalid, message));
         }
-        self.verify_last()?;
-        self.flush()?;
         let last = self.extents.last_mut().expect("a shard with bytes has an extent");
         let used = u32::try_from(self.at / BLOCK_U64).expect("extents are short");
         self.shared.volumes.trim(last, used);
@@ -316,64 +319,15 @@ impl VolumeUpload {
         Ok(UploadHandle { open: self.shared.open, upload })
     }
 
-    /// Verifies the blocks that `bytes` make whole, and keeps the begin of the next one.
-    fn verify(&mut self, bytes: &[u8]) -> Result<(), DriveError> {
-        let block_bytes = self.header.geometry.block_bytes as usize;
-        let mut rest = bytes;
-        while self.partial.len() + rest.len() >= block_bytes {
-            let (head, tail) = rest.split_at(block_bytes - self.partial.len());
-            if self.partial.is_empty() {
-                self.verify_block(head)?;
-            } else {
-                let mut block = std::mem::take(&mut self.partial);
-                block.extend_from_slice(head);
-                self.verify_block(&block)?;
-                block.clear();
-                self.partial = block;
-            }
-            rest = tail;
-        }
-        self.partial.extend_from_slice(rest);
-        Ok(())
+    /// Bytes that still fit into the last extent.
+    fn room(&self) -> usize {
+        let bytes = self.extents.last().map_or(0, |extent| u64::from(extent.blocks) * BLOCK_U64);
+        usize::try_from(bytes - self.at).expect("extents are short")
     }
 
-    /// The last block may be shorter.
-    fn verify_last(&mut self) -> Result<(), DriveError> {
-        let block = std::mem::take(&mut self.partial);
-        if block.is_empty() { Ok(()) } else { self.verify_block(&block) }
-    }
-
-    fn verify_block(&mut self, block: &[u8]) -> Result<(), DriveError> {
-        let ExtentHeader { operation, drive, shard, .. } = self.header;
-        let salt = Salt { operation, drive, shard };
-        let opened = open_block(&salt, self.blocks, block);
-        self.blocks += 1;
-        let failed =
-            |e: holdfast_erasure::BlockError| DriveError::failed(drive, e.class(), e.to_string());
-        opened.map(|_| ()).map_err(failed)
-    }
-
-    /// Bytes that fit the buffer and the extent; makes both when there are none.
-    fn room(&mut self) -> Result<usize, DriveError> {
-        let in_extent = |upload: &Self| {
-            let bytes = upload.extents.last().map_or(0, |e| u64::from(e.blocks) * BLOCK_U64);
-            bytes - upload.at - upload.filled as u64
-        };
-        if self.filled == BUFFER_BYTES || (in_extent(self) == 0 && self.filled > 0) {
-            self.flush()?;
-        }
-        if in_extent(self) == 0 {
-            self.add_extent()?;
-        }
-        if self.buf.is_none() {
-            self.buf = Some(self.shared.pool.take(BUFFER_BYTES));
-        }
-        let left = usize::try_from(in_extent(self)).unwrap_or(usize::MAX);
-        Ok((BUFFER_BYTES - self.filled).min(left))
-    }
-
-    /// Step 1: blocks for what comes next; a volume is added when none has room.
-    fn add_extent(&mut self) -> Result<(), DriveError> {
+    /// Step 1: blocks for what comes next; a volume is added when none has room. Returns the header
+    /// that the extent has to begin with.
+    fn add_extent(&mut self) -> Result<BytesMut, DriveError> {
         let announced = self.announced.saturating_sub(self.len);
         let blocks = if announced > 0 {
             u32::try_from(whole_blocks(announced) / BLOCK_U64 + 1).unwrap_or(u32::MAX)
@@ -402,43 +356,34 @@ impl VolumeUpload {
         self.header.ordinal = self.extents.len() as u32;
         self.extents.push(extent);
         self.at = 0;
-        let buf = self.buf.get_or_insert_with(|| self.shared.pool.take(BUFFER_BYTES));
-        buf.set_len(BUFFER_BYTES);
-        self.header.write_to(&mut buf[..BLOCK]);
-        self.filled = BLOCK;
-        Ok(())
+        let mut header = aligned_buffer(BLOCK);
+        header.resize(BLOCK, 0);
+        self.header.write_to(&mut header);
+        Ok(header)
     }
 
-    /// Step 2: writes the buffer, zeros up to the block.
-    fn flush(&mut self) -> Result<(), DriveError> {
-        let Some(mut buf) = self.buf.take() else { return Ok(()) };
-        let total = self.filled.next_multiple_of(BLOCK);
-        buf[self.filled..total].fill(0);
-        buf.set_len(total);
-        let extent = self.extents.last().expect("bytes are buffered behind an extent");
-        let end = self.at + total as u64;
-        assert!(
-            end <= u64::from(extent.blocks) * BLOCK_U64,
-            "what lies behind an extent is another's"
-        );
+    /// Step 2: appends to the last extent.
+    fn write_run(&mut self, run: &[&[u8]]) -> Result<(), DriveError> {
+        let bytes: usize = run.iter().map(|piece| piece.len()).sum();
+        assert!(bytes <= self.room(), "what lies behind an extent is another's");
+        let extent = self.extents.last().expect("only an extent has room");
         let (volume, offset) = (extent.volume, u64::from(extent.block) * BLOCK_U64 + self.at);
+        self.at += bytes as u64;
         let file = self.shared.volumes.file(volume);
-        let written = file.and_then(|file| file.write_at(offset, &buf));
-        buf.set_len(BUFFER_BYTES);
-        self.shared.pool.give(buf);
-        self.at += total as u64;
-        self.filled = 0;
+        let written = file.and_then(|file| file.write_pieces_at(offset, run));
         written.map_err(|e| self.shared.report_of(volume, &e, false))
     }
+}
+
+const fn assembler_for(header: &ExtentHeader) -> BlockAssembler {
+    let salt = Salt { operation: header.operation, drive: header.drive, shard: header.shard };
+    BlockAssembler::new(salt, header.geometry.block_bytes as usize)
 }
 
 impl Drop for VolumeUpload {
     fn drop(&mut self) {
         for extent in self.extents.drain(..) {
             self.shared.volumes.free(extent);
-        }
-        if let Some(buf) = self.buf.take() {
-            self.shared.pool.give(buf);
         }
     }
 }

@@ -14,7 +14,8 @@ const LEN: usize = 90_000;
 
 /// Goal: a sync that found no descriptor synced nothing, and says nothing of the device. The story: the sync of one upload covered
 /// what another had written, the volume's file was closed, and the other one's own sync had to open it again; the drive was fenced,
-/// and the volume never synced again. Method: uploads whose last bytes are written as they come, for many are open; no descriptor,
+/// and the volume never synced again.
+/// Method: uploads whose last bytes fill a block and so are written as they come; no descriptor,
 /// and another volume wanted, so that idle files are closed; then there are some again.
 #[test]
 fn a_sync_that_finds_no_descriptor_fences_nothing() {
@@ -25,12 +26,12 @@ fn a_sync_that_finds_no_descriptor_fences_nothing() {
     rig.reopen();
     run_jobs(&mut rig.drive);
     let port = rig.drive.upload_port();
-    // A block and its checksum fill whole blocks of the device.
-    let geometry = Geometry::new(1, 1, 8192 - 16);
+    // One whole block, too long for the gaps in the full volumes.
+    let geometry = Geometry { block_bytes: 16_384, ..Geometry::new(1, 1, 16_384 - 16) };
     let begin = |n: u64| (n, port.begin(&target(n, geometry)).unwrap());
-    let mut uploads: Vec<_> = (100..120).map(begin).collect();
+    let mut uploads: Vec<_> = (100..103).map(begin).collect();
     for (n, upload) in &mut uploads {
-        upload.write(&shard_of(*n, &body(*n, 8192 - 16)).1).unwrap();
+        upload.write(&shard_of(*n, &body(*n, 16_384 - 16)).1).unwrap();
     }
     let mut uploads = uploads.into_iter().rev().map(|(_, upload)| upload);
     uploads.next().unwrap().finish().unwrap();

@@ -2,25 +2,30 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use holdfast_drive::{
     Drive,
     device::{Access, Disk, sim::SimDisk},
     host::{
         conformance::{Hanging, Rig},
-        supervisor::{NodeConfig, NodeHandle, Seat, start_supervisor},
+        supervisor::{NodeConfig, NodeHandle, NodeLimits, Seat, start_supervisor},
     },
 };
-use holdfast_drive_api::{DriveReply, DriveRequest, Read, node::Node as _};
+use holdfast_drive_api::{
+    DriveReply, DriveRequest, Read,
+    node::{Node as _, ShardUpload},
+};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     DriveId, DriveState,
+    limits::BLOCK_BYTES,
     seam::{Clock, ManualClock, SeededRandom},
 };
 use tokio::time::Instant;
 
 use crate::{
     node::{CLUSTER, config, identity, options},
-    rig::{DRIVE, START_MICROS, inline_put, key, scope},
+    rig::{DRIVE, START_MICROS, inline_put, key, scope, shard_of, target},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,8 +65,11 @@ fn seat(disk: &SimDisk) -> Seat {
 }
 
 async fn start(seats: Vec<Seat>) -> NodeHandle {
-    let clock = Arc::new(PausedClock(Instant::now()));
-    let config = NodeConfig { clock, ..config(seats, &ManualClock::default()) };
+    start_with(config(seats, &ManualClock::default())).await
+}
+
+async fn start_with(config: NodeConfig) -> NodeHandle {
+    let config = NodeConfig { clock: Arc::new(PausedClock(Instant::now())), ..config };
     let node = start_supervisor(config).unwrap();
     assert!(node.opened(TIMEOUT).await);
     node
@@ -164,4 +172,61 @@ fn a_disk_is_corrupted_filled_and_wiped() {
     disk.wipe();
     disk.crash(&random);
     assert!(disk.files().is_empty() && file.read_at(0, &mut byte).is_err());
+}
+
+/// A node with `bulk_bytes` for streams, and `count` open uploads with their shards of 16 blocks.
+async fn uploading(
+    disk: &SimDisk,
+    bulk_bytes: usize,
+    count: u64,
+) -> (NodeHandle, Vec<(Box<dyn ShardUpload>, Bytes)>) {
+    let config = config(vec![seat(disk)], &ManualClock::default());
+    let limits = NodeLimits { bulk_bytes, ..config.limits };
+    let node = start_with(NodeConfig { limits, ..config }).await;
+    let mut uploads = Vec::new();
+    for n in 1..=count {
+        let (geometry, shard) = shard_of(n, &vec![7; 16 * (BLOCK_BYTES as usize - 16)]);
+        uploads.push((node.node().upload(vec![target(n, geometry)]).await.unwrap(), shard));
+    }
+    (node, uploads)
+}
+
+async fn send_block_each(uploads: &mut [(Box<dyn ShardUpload>, Bytes)]) {
+    for (upload, shard) in uploads {
+        upload.send(0, shard.split_to(BLOCK_BYTES as usize)).await.unwrap();
+    }
+}
+
+#[test]
+fn many_uploads_are_written_in_whole_runs() {
+    simulate(async {
+        let disk = formatted(DRIVE, 1);
+        let (_node, mut uploads) = uploading(&disk, 128 << 20, 20).await;
+        let before = disk.io().writes;
+        for _ in 0..16 {
+            send_block_each(&mut uploads).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        for (upload, _) in uploads {
+            assert!(upload.finish().await[0].is_ok());
+        }
+        // Two runs each, and a few writes for the ends of volumes and the drive's own files.
+        let writes = disk.io().writes - before;
+        assert!((40..=50).contains(&writes), "{writes}");
+    });
+}
+
+/// Together the uploads send more than the drive's 2 MiB, but none of them a whole run.
+#[test]
+fn short_runs_delay_no_other_upload_and_are_written_in_a_pause() {
+    simulate(async {
+        let disk = formatted(DRIVE, 1);
+        let (_node, mut uploads) = uploading(&disk, 8 << 20, 20).await;
+        let began = Instant::now();
+        let before = disk.io().written_bytes;
+        send_block_each(&mut uploads).await;
+        assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        assert!(disk.io().written_bytes - before >= 20 * u64::from(BLOCK_BYTES));
+    });
 }

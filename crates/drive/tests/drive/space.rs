@@ -19,11 +19,12 @@ use holdfast_types::{
 
 use crate::rig::*;
 
-/// Goal: hundreds of uploads that wait for their clients hold a few buffers between them, and lose no byte by it. Method:
-/// forty shards come by turns in whole blocks, one of them in odd pieces; all read back.
+/// Goal: uploads that wait for their clients hold less than a block each, and lose no byte by it.
+/// Method: forty shards come by turns in whole blocks, one of them in odd pieces; all read back.
 #[test]
-fn uploads_that_wait_hold_few_buffers() {
-    let mut rig = Rig::new(Arc::new(SimDisk::new(1 << 30)));
+fn uploads_that_wait_hold_less_than_a_block() {
+    let disk = Arc::new(SimDisk::new(1 << 30));
+    let mut rig = Rig::new(disk.clone());
     let shards: Vec<_> =
         (1..=40).map(|n| (n, shard_of(n, &body(n, 700_000 + n as usize)))).collect();
     let port = rig.drive.upload_port();
@@ -36,11 +37,11 @@ fn uploads_that_wait_hold_few_buffers() {
             let shift = if *n == 7 { 1_000 } else { 0 };
             let from = if at == 0 { 0 } else { at + shift };
             let to = if at + block < 700_000 { at + block + shift } else { shard.len() };
+            let before = disk.io().written_bytes;
             upload.write(&shard[from..to]).unwrap();
+            let whole = (to / block - from / block) * block;
+            assert!(disk.io().written_bytes - before >= whole as u64, "{n} at {at}");
         }
-        // Behind the last bytes, which fill no block, the end follows at once.
-        let is_last = at + block >= 700_000;
-        assert!(is_last || port.buffers() <= 9, "{} buffers at {at}", port.buffers());
     }
     for (upload, (n, (geometry, shard))) in uploads.into_iter().zip(shards) {
         let source = ShardSource::Upload(upload.finish().unwrap());
@@ -49,7 +50,6 @@ fn uploads_that_wait_hold_few_buffers() {
         rig.call(DriveRequest::Accept(Box::new(request))).unwrap();
         assert_eq!(rig.read_shard(n, geometry).unwrap(), shard, "{n}");
     }
-    assert_eq!(port.buffers(), 0);
 }
 
 /// What the background is given: enough ticks for all that follows from one another.

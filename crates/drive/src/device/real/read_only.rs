@@ -157,6 +157,10 @@ impl DiskFile for ReadOnlyFile {
         refuse(&self.path)
     }
 
+    fn write_pieces_at(&self, _: u64, _: &[&[u8]]) -> Result<(), DiskError> {
+        refuse(&self.path)
+    }
+
     fn write_zeros(&self, _: u64, _: u64) -> Result<(), DiskError> {
         refuse(&self.path)
     }

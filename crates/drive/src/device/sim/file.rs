@@ -144,6 +144,10 @@ impl DiskFile for SimFile {
         mishap.map_or(Ok(()), Err)
     }
 
+    fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        self.write_at(offset, &pieces.concat())
+    }
+
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let (mut state, mishap) = self.disk.enter_change("write zeros", &self.path)?;
         self.allocate(&mut state, blocks_of(offset, len))?;

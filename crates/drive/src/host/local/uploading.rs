@@ -1,7 +1,13 @@
-//! Shards on their way to this process's drives: chunks queue for each target, its drive's I/O threads
-//! write them in order.
+//! Shards on their way to this process's drives. Blocks are verified as they arrive and queue for
+//! each target. An I/O thread is woken when they make a whole run, and writes them in one call.
+//!
+//! A shorter run is written when the shard ends, memory is scarce, or its sender pauses.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
@@ -13,7 +19,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::{
     device::io_pool::Priority,
     host::supervisor::{Bulk, NodeShared, TARGET_BYTES},
-    volume::upload::VolumeUpload,
+    volume::{
+        assembler::{BlockAssembler, VerifiedBlock},
+        upload::VolumeUpload,
+    },
 };
 
 /// A drive that takes no byte for this long is lost to the upload,
@@ -29,43 +38,90 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
 
+/// Bytes that are written at once. The other half of a target's window fills meanwhile.
+const RUN_BYTES: usize = TARGET_BYTES / 2;
+
+/// A short run is written when it has not grown for this long, or at most twice as long.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Short runs wait only while one part in this many of the drive's and of the node's memory for
+/// streams is free. The memory that a sender waits for is therefore being written.
+const RESERVE_SHARE: usize = 4;
+
 type ShardEnd = Result<UploadHandle, DriveError>;
 
 /// An upload to some drives of this process.
 pub(crate) struct LocalUpload {
     targets: Vec<ReceivingDrive>,
+    /// Whether [`write_paused_runs`] has been started.
+    is_watched: bool,
 }
 
 struct ReceivingDrive {
     drive: DriveId,
-    lane: Result<Arc<ShardQueue>, DriveError>,
+    lane: Result<(Arc<ShardQueue>, BlockAssembler), DriveError>,
     window: Arc<Semaphore>,
     share: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
+    /// See [`RESERVE_SHARE`].
+    share_reserve: usize,
+    bulk_reserve: usize,
     /// Of all targets of the upload.
     lanes: Arc<[Arc<ShardQueue>]>,
     /// How many of them may be left behind before [`TIMEOUT`] is over.
     spare: usize,
 }
 
-/// The chunks of one shard, in order, and who writes them.
+/// The blocks of one shard, in order, and who writes them.
 struct ShardQueue {
     drive: DriveId,
     bulk: Bulk,
+    span: tracing::Span,
     state: Mutex<LaneState>,
 }
 
+#[derive(Default)]
 struct LaneState {
-    queue: VecDeque<UploadStep>,
+    queue: VecDeque<QueuedBlock>,
+    /// Set when no more blocks follow.
+    end: Option<oneshot::Sender<ShardEnd>>,
+    /// Whether the queue is written even if it is shorter than a run.
+    is_urgent: bool,
+    /// Whether a block came since the last check for a pause.
+    has_grown: bool,
     /// Taken by the I/O thread that is at work; gone after the end or an error.
     upload: Option<Box<VolumeUpload>>,
     is_running: bool,
     failed: Option<DriveError>,
 }
 
-enum UploadStep {
-    Write { blocks: Bytes, _permits: [OwnedSemaphorePermit; 3], span: tracing::Span },
-    Finish(oneshot::Sender<ShardEnd>),
+/// A block and its memory. A shard's short last block is not counted.
+type QueuedBlock = (VerifiedBlock, Option<[OwnedSemaphorePermit; 3]>);
+
+impl LaneState {
+    /// The number of blocks in the first run, if it is whole.
+    fn whole_run(&self) -> Option<usize> {
+        let mut bytes = 0;
+        let last = self.queue.iter().position(|(block, _)| {
+            bytes += block.size();
+            bytes >= RUN_BYTES
+        });
+        last.map(|last| last + 1)
+    }
+
+    fn has_work(&self) -> bool {
+        let has_run = self.whole_run().is_some() || (self.is_urgent && !self.queue.is_empty());
+        has_run || self.end.is_some()
+    }
+
+    /// Takes the next run out, and the end if it is the last one.
+    fn take_run(&mut self) -> (Vec<QueuedBlock>, Option<oneshot::Sender<ShardEnd>>) {
+        let count = self.whole_run().unwrap_or(self.queue.len());
+        let run = self.queue.drain(..count).collect();
+        let is_drained = self.queue.is_empty();
+        self.is_urgent &= !is_drained;
+        (run, self.end.take_if(|_| is_drained))
+    }
 }
 
 impl LocalUpload {
@@ -76,34 +132,49 @@ impl LocalUpload {
         let open = |target: UploadTarget| {
             let lane = routes.route_to(target.drive).and_then(|route| {
                 let upload = Box::new(route.bulk.uploads.begin(&target)?);
-                let state = LaneState {
-                    queue: VecDeque::new(),
-                    upload: Some(upload),
-                    is_running: false,
-                    failed: None,
-                };
+                let assembler = upload.assembler();
+                let state = Mutex::new(LaneState { upload: Some(upload), ..LaneState::default() });
                 let bulk = route.bulk.clone();
-                Ok(Arc::new(ShardQueue { drive: target.drive, bulk, state: Mutex::new(state) }))
+                let span = tracing::Span::current();
+                Ok((Arc::new(ShardQueue { drive: target.drive, bulk, span, state }), assembler))
             });
             (target.drive, lane)
         };
         let opened: Vec<_> = targets.into_iter().map(open).collect();
         let lanes: Arc<[Arc<ShardQueue>]> =
-            opened.iter().filter_map(|(_, lane)| lane.as_ref().ok().cloned()).collect();
-        let target = |(drive, lane): (DriveId, Result<Arc<ShardQueue>, DriveError>)| {
+            opened.iter().filter_map(|(_, lane)| Some(lane.as_ref().ok()?.0.clone())).collect();
+        let reserve = shared.limits.bulk_bytes / RESERVE_SHARE;
+        let target = |(drive, lane): (DriveId, Result<(Arc<ShardQueue>, _), DriveError>)| {
             let idle = || Arc::new(Semaphore::new(0));
-            let share = lane.as_ref().map_or_else(|_| idle(), |lane| lane.bulk.bytes.clone());
+            let share = lane.as_ref().map_or_else(|_| idle(), |(lane, _)| lane.bulk.bytes.clone());
             ReceivingDrive {
                 drive,
                 lane,
                 window: Arc::new(Semaphore::new(TARGET_BYTES)),
                 share,
                 bulk: Arc::clone(&shared.bulk_bytes),
+                share_reserve: (reserve / shared.limits.share.max(1)).max(RUN_BYTES),
+                bulk_reserve: reserve.max(RUN_BYTES),
                 lanes: lanes.clone(),
                 spare,
             }
         };
-        Self { targets: opened.into_iter().map(target).collect() }
+        Self { targets: opened.into_iter().map(target).collect(), is_watched: false }
+    }
+}
+
+/// Writes the short runs of an upload whose sender pauses, until the upload is gone.
+async fn write_paused_runs(lanes: Weak<[Arc<ShardQueue>]>) {
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let Some(lanes) = lanes.upgrade() else { return };
+        for lane in lanes.iter() {
+            // A lane that has failed keeps its error for the end of the upload.
+            let _ = lane.update(|state| {
+                let has_grown = std::mem::take(&mut state.has_grown);
+                state.is_urgent |= !has_grown && !state.queue.is_empty();
+            });
+        }
     }
 }
 
@@ -130,25 +201,26 @@ fn are_few(hanging: usize, lost: usize, spare: usize, all: usize, waited: Durati
 }
 
 impl ReceivingDrive {
-    /// Waits for room and queues a chunk; a target that fails or makes no progress is lost from here
-    /// on, and the others go on.
-    async fn send(&mut self, mut blocks: Bytes) {
-        while !blocks.is_empty() {
-            let Ok(lane) = &self.lane else { return };
-            if lane.state.lock().failed.is_some() {
-                return;
-            }
-            let chunk = blocks.split_to(blocks.len().min(limits::CHUNK_BYTES));
+    /// Queues the blocks that `bytes` complete, and returns whether there were any. A target that
+    /// fails or makes no progress is lost from here on, and the others go on.
+    async fn send(&mut self, mut bytes: Bytes) -> bool {
+        let mut has_queued = false;
+        while let Ok((lane, assembler)) = &mut self.lane
+            && let Some(block) = assembler.next_block(&mut bytes).transpose()
+        {
             let lane = Arc::clone(lane);
-            if let Err(error) = self.queue(&lane, chunk).await {
-                lane.fail(&error);
-                self.lane = Err(error);
+            match async { self.queue(&lane, block?).await }.await {
+                Ok(()) => has_queued = true,
+                Err(error) => self.lane = Err(lane.fail(&error)),
             }
         }
+        has_queued
     }
 
-    async fn queue(&self, lane: &Arc<ShardQueue>, chunk: Bytes) -> Result<(), DriveError> {
-        let count = u32::try_from(chunk.len()).expect("a chunk is short");
+    /// Waits for memory and queues a block.
+    async fn queue(&self, lane: &Arc<ShardQueue>, block: VerifiedBlock) -> Result<(), DriveError> {
+        lane.state.lock().failed.clone().map_or(Ok(()), Err)?;
+        let count = u32::try_from(block.size().min(RUN_BYTES)).expect("a run is short");
         // The node's last: who waits for a drive that hangs holds nothing that others need.
         let all = async {
             let window = Arc::clone(&self.window).acquire_many_owned(count).await?;
@@ -160,8 +232,13 @@ impl ReceivingDrive {
         let permits = permits.map_err(|_| {
             DriveError::failed(self.drive, ErrorClass::Unavailable, "the node is shutting down")
         })?;
-        let span = holdfast_trace::span!("shard.write", drive = %self.drive, bytes = count);
-        lane.push(UploadStep::Write { blocks: chunk, _permits: permits, span })
+        let is_scarce = self.share.available_permits() < self.share_reserve
+            || self.bulk.available_permits() < self.bulk_reserve;
+        lane.update(|state| {
+            state.queue.push_back((block, Some(permits)));
+            state.is_urgent |= is_scarce;
+            state.has_grown = true;
+        })
     }
 
     /// What comes of `work` at the drive; `None` when it is lost to the upload.
@@ -193,31 +270,33 @@ impl ReceivingDrive {
         DriveError::failed(self.drive, ErrorClass::TimedOut, message)
     }
 
-    async fn finish(self) -> ShardEnd {
-        let lane = self.lane.clone()?;
+    async fn finish(mut self) -> ShardEnd {
+        let (lane, assembler) = self.lane.as_mut().map_err(|error| error.clone())?;
+        let last = assembler.end_block().map_err(|error| lane.fail(&error))?;
+        let lane = Arc::clone(lane);
         let (ended, end) = oneshot::channel();
-        lane.push(UploadStep::Finish(ended))?;
+        lane.update(|state| {
+            state.queue.extend(last.map(|block| (block, None)));
+            state.end = Some(ended);
+        })?;
         match self.in_time(&lane, end).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(lane.lost()),
-            None => {
-                lane.fail(&self.stalled());
-                Err(self.stalled())
-            }
+            None => Err(lane.fail(&self.stalled())),
         }
     }
 }
 
 impl ShardQueue {
-    /// Queues a step and sees that a thread works on the lane.
-    fn push(self: &Arc<Self>, step: UploadStep) -> Result<(), DriveError> {
+    /// Changes the queue, and wakes a thread if there is work for one.
+    fn update(self: &Arc<Self>, change: impl FnOnce(&mut LaneState)) -> Result<(), DriveError> {
         let start = {
             let mut state = self.state.lock();
             if let Some(error) = &state.failed {
                 return Err(error.clone());
             }
-            state.queue.push_back(step);
-            !std::mem::replace(&mut state.is_running, true)
+            change(&mut state);
+            state.has_work() && !std::mem::replace(&mut state.is_running, true)
         };
         if !start {
             return Ok(());
@@ -225,54 +304,59 @@ impl ShardQueue {
         let lane = Arc::clone(self);
         self.bulk.io.submit(Priority::Foreground, lane.work()).map_err(|refusal| {
             let class = ErrorClass::Overloaded;
-            let error = DriveError::failed(self.drive, class, refusal.to_string());
-            self.fail(&error);
-            error
+            self.fail(&DriveError::failed(self.drive, class, refusal.to_string()))
         })
     }
 
     /// Whether all that was sent is done.
     fn is_idle(&self) -> bool {
         let state = self.state.lock();
-        !state.is_running && state.failed.is_none()
+        !state.is_running && state.queue.is_empty() && state.failed.is_none()
     }
 
-    /// Writes what is queued. Runs on an I/O thread of the drive; one thread at a time.
+    /// Writes the runs that are due. Runs on an I/O thread of the drive; one thread at a time.
     async fn work(self: Arc<Self>) {
         loop {
-            let (step, upload) = {
+            let ((run, end), upload) = {
                 let mut state = self.state.lock();
-                let step = state.queue.pop_front();
-                let Some(step) = step.filter(|_| state.failed.is_none()) else {
+                if !state.has_work() {
                     state.is_running = false;
                     return;
-                };
-                (step, state.upload.take())
+                }
+                (state.take_run(), state.upload.take())
             };
             let Some(mut upload) = upload else {
                 self.fail(&self.lost());
                 continue;
             };
-            match step {
-                UploadStep::Write { blocks, _permits, span } => {
-                    let write = || span.in_scope(|| upload.write(&blocks));
-                    let written = self.bulk.meter.measure(write).await;
-                    self.state.lock().upload = Some(upload);
-                    if let Err(error) = written {
-                        self.fail(&error);
-                    }
-                }
-                UploadStep::Finish(ended) => {
-                    // Whoever waited may have gone; then the upload expires.
-                    let finished = self.bulk.meter.measure(|| upload.finish()).await;
-                    let _ = ended.send(finished);
-                }
+            if let Err(error) = self.write(&mut upload, run).await {
+                self.fail(&error);
+            } else if let Some(ended) = end {
+                // Whoever waited may have gone; then the upload expires.
+                let _ = ended.send(self.bulk.meter.measure(|| upload.finish()).await);
+            } else {
+                self.state.lock().upload = Some(upload);
             }
-            let has_more = !self.state.lock().queue.is_empty();
+            let has_more = self.state.lock().has_work();
             if has_more && self.bulk.io.waiting() > 0 {
                 return self.requeue();
             }
         }
+    }
+
+    async fn write(
+        &self,
+        upload: &mut VolumeUpload,
+        run: Vec<QueuedBlock>,
+    ) -> Result<(), DriveError> {
+        if run.is_empty() {
+            return Ok(());
+        }
+        let (blocks, _memory): (Vec<_>, Vec<_>) = run.into_iter().unzip();
+        let bytes: usize = blocks.iter().map(VerifiedBlock::size).sum();
+        let span = || holdfast_trace::span!("shard.write", drive = %self.drive, bytes);
+        let write = || self.span.in_scope(|| span().in_scope(|| upload.write_blocks(&blocks)));
+        self.bulk.meter.measure(write).await
     }
 
     /// Goes to the back of the drive's queue. An upload that kept its thread would starve the
@@ -283,21 +367,15 @@ impl ShardQueue {
         }
     }
 
-    /// The lane is lost for this reason: what waits is dropped.
-    fn fail(&self, error: &DriveError) {
-        let dropped = {
+    /// Gives the lane up and drops what waits. Returns the first reason for which it was lost.
+    fn fail(&self, error: &DriveError) -> DriveError {
+        let (first, dropped) = {
             let mut state = self.state.lock();
             let first = state.failed.get_or_insert_with(|| error.clone()).clone();
-            let queue = std::mem::take(&mut state.queue);
-            (first, queue, state.upload.take())
+            (first, (std::mem::take(&mut state.queue), state.upload.take(), state.end.take()))
         };
-        let (first, queue, upload) = dropped;
-        for step in queue {
-            if let UploadStep::Finish(ended) = step {
-                let _ = ended.send(Err(first.clone()));
-            }
-        }
-        drop(upload);
+        drop(dropped);
+        first
     }
 
     fn lost(&self) -> DriveError {
@@ -316,7 +394,9 @@ impl ShardUpload for LocalUpload {
             let message = format!("send shard: there is no target {target}");
             return Err(DriveError::failed(DriveId::NIL, ErrorClass::Invalid, message));
         };
-        target.send(blocks).await;
+        if target.send(blocks).await && !std::mem::replace(&mut self.is_watched, true) {
+            tokio::spawn(write_paused_runs(Arc::downgrade(&target.lanes)));
+        }
         Ok(())
     }
 

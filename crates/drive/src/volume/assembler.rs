@@ -1,0 +1,139 @@
+//! Turns the bytes of an arriving shard into verified blocks that `O_DIRECT` can write.
+//!
+//! A whole block in aligned memory is shared, as those of this node's encoder are. Other bytes are
+//! copied once, and verified while they are in the CPU cache.
+
+use bytes::{Buf, Bytes, BytesMut};
+use holdfast_drive_api::DriveError;
+use holdfast_erasure::{BUFFER_ALIGN, Salt, aligned_buffer, open_block};
+
+use crate::device::BLOCK;
+
+const _: () = assert!(BUFFER_ALIGN.is_multiple_of(BLOCK));
+
+/// A block whose checksum is right (INV-BLOCK-1).
+pub(crate) struct VerifiedBlock {
+    /// With zeros up to a multiple of [`BLOCK`], if it is a shard's short last block.
+    padded: Bytes,
+    len: usize,
+}
+
+impl VerifiedBlock {
+    /// Its length without padding.
+    pub(crate) const fn size(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn padded(&self) -> &[u8] {
+        &self.padded
+    }
+}
+
+/// The position in one shard.
+pub(crate) struct BlockAssembler {
+    salt: Salt,
+    block_bytes: usize,
+    verified: u64,
+    /// The beginning of a block whose end has not come.
+    partial: Option<BytesMut>,
+}
+
+impl BlockAssembler {
+    pub(super) const fn new(salt: Salt, block_bytes: usize) -> Self {
+        Self { salt, block_bytes, verified: 0, partial: None }
+    }
+
+    /// Takes from `bytes` until a block is whole. `None` when they run out first.
+    ///
+    /// # Errors
+    /// `Damaged` when the block's checksum is wrong.
+    pub(crate) fn next_block(
+        &mut self,
+        bytes: &mut Bytes,
+    ) -> Result<Option<VerifiedBlock>, DriveError> {
+        let is_aligned = bytes.as_ptr().addr().is_multiple_of(BLOCK);
+        if self.partial.is_none() && is_aligned && bytes.len() >= self.block_bytes {
+            return self.verify(bytes.split_to(self.block_bytes), self.block_bytes).map(Some);
+        }
+        self.copy_block(bytes)
+    }
+
+    /// As [`Self::next_block`], for bytes that cannot be shared.
+    pub(super) fn copy_block(
+        &mut self,
+        bytes: &mut impl Buf,
+    ) -> Result<Option<VerifiedBlock>, DriveError> {
+        while bytes.has_remaining() {
+            let partial = self.partial.get_or_insert_with(|| aligned_buffer(self.block_bytes));
+            let step = bytes.chunk().len().min(self.block_bytes - partial.len());
+            partial.extend_from_slice(&bytes.chunk()[..step]);
+            bytes.advance(step);
+            if partial.len() == self.block_bytes {
+                return self.end_block();
+            }
+        }
+        Ok(None)
+    }
+
+    /// Ends the block that has begun, if there is one. Only a shard's last block may be short.
+    ///
+    /// # Errors
+    /// As [`Self::next_block`].
+    pub(crate) fn end_block(&mut self) -> Result<Option<VerifiedBlock>, DriveError> {
+        let Some(mut block) = self.partial.take() else { return Ok(None) };
+        let len = block.len();
+        block.resize(len.next_multiple_of(BLOCK), 0);
+        self.verify(block.freeze(), len).map(Some)
+    }
+
+    fn verify(&mut self, padded: Bytes, len: usize) -> Result<VerifiedBlock, DriveError> {
+        if let Err(error) = open_block(&self.salt, self.verified, &padded[..len]) {
+            return Err(DriveError::failed(self.salt.drive, error.class(), error.to_string()));
+        }
+        self.verified += 1;
+        Ok(VerifiedBlock { padded, len })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_erasure::seal_owned;
+    use holdfast_types::{DriveId, OperationId, ShardIndex};
+
+    use super::*;
+
+    const SALT: Salt = Salt { operation: OperationId(1), drive: DriveId(2), shard: ShardIndex(3) };
+    const BLOCK_BYTES: usize = 2 * BLOCK;
+
+    /// A block in memory that begins `shift` bytes behind an aligned address.
+    fn block(number: u64, len: usize, shift: usize) -> Bytes {
+        let mut buffer = aligned_buffer(shift + len);
+        buffer.resize(shift, 0);
+        buffer.extend_from_slice(&seal_owned(&SALT, number, vec![0xff; len - 16]));
+        buffer.freeze().slice(shift..)
+    }
+
+    #[test]
+    fn aligned_blocks_are_shared_and_others_are_aligned_and_padded_with_zeros() {
+        let mut assembler = BlockAssembler::new(SALT, BLOCK_BYTES);
+        for (number, shift) in [(0, 0), (1, 9)] {
+            let sent = block(number, BLOCK_BYTES, shift);
+            let taken = assembler.next_block(&mut sent.clone()).unwrap().unwrap();
+            assert!(taken.padded == sent && taken.padded.as_ptr().addr().is_multiple_of(BLOCK));
+            assert_eq!(taken.padded.as_ptr() == sent.as_ptr(), shift == 0);
+        }
+        let sent = block(2, 100, 0);
+        assert!(assembler.next_block(&mut sent.clone()).unwrap().is_none());
+        let last = assembler.end_block().unwrap().unwrap();
+        assert!(last.size() == 100 && last.padded == [&sent[..], &[0; BLOCK - 100]].concat());
+    }
+
+    #[test]
+    fn wrong_checksum_is_refused_in_shared_copied_and_last_blocks() {
+        for (len, shift) in [(BLOCK_BYTES, 0), (BLOCK_BYTES, 9), (100, 0)] {
+            let mut assembler = BlockAssembler::new(SALT, BLOCK_BYTES);
+            let taken = assembler.next_block(&mut block(7, len, shift));
+            assert!(taken.and_then(|_| assembler.end_block()).is_err(), "{len} {shift}");
+        }
+    }
+}
