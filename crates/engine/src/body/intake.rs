@@ -96,6 +96,9 @@ impl<'a> Intake<'a> {
             if let Ok(chunk) = tokio::time::timeout(pause, self.body.next()).await {
                 let Some(chunk) = chunk.transpose()? else { return Ok(None) };
                 self.buffered += chunk.len();
+                if matches!(self.unit, IntakeUnit::Stripe(_)) {
+                    self.seniority = Seniority::Started;
+                }
                 if let Some(kept) = &mut self.kept {
                     kept.pieces.push(chunk.clone());
                 }

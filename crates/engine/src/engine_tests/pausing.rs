@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{StreamExt, future::join_all, stream};
+use futures::{FutureExt, StreamExt, future::join_all, stream};
 
 use super::{World, get, open, put};
 use crate::{
@@ -179,4 +179,32 @@ async fn who_pauses_while_sending_makes_way() {
         stored.unwrap();
         assert!(get(&world.engine, &format!("slow/{at}"), Wanted::Whole).await.unwrap() == bytes);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn upload_within_its_first_stripe_waits_for_memory_as_long_as_it_takes() {
+    let bytes = pattern(1, 2 << 20);
+    let knobs = Knobs { background: false, body_bytes_max: 64 << 20, ..Knobs::default() };
+    let (engine, _nodes) = cluster_with(4, 4, knobs);
+    let parts = [(0, 0..1 << 20), (5, 1 << 20..9 << 17), (0, 9 << 17..2 << 20)];
+    let parts = parts.map(|(pause, range)| (pause, bytes.slice(range)));
+    let body = stream::iter(parts).then(|(pause, part)| async move {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        Ok(part)
+    });
+    let put = PutObject { key: "k".into(), length: Some(2 << 20), ..PutObject::default() };
+    let stored = async {
+        let began = tokio::time::Instant::now();
+        let body = body_from(body.boxed());
+        engine.store.objects.put_under(bucket_stamp(), put, body).await.unwrap();
+        assert!(began.elapsed() >= 2 * MINUTE, "the memory was not full");
+    };
+    let others = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let take = || engine.store.admission.ask(MemoryUse::Receiving, 64 << 10).now_or_never();
+        let _all: Vec<_> = std::iter::from_fn(take).collect();
+        tokio::time::sleep(2 * MINUTE).await;
+    };
+    tokio::join!(stored, others);
+    assert!(get(&engine, "k", Wanted::Whole).await.unwrap() == bytes);
 }
