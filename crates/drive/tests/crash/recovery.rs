@@ -314,6 +314,8 @@ impl World {
                 };
                 if !named.all(is_readable) {
                     self.delete(key, *version);
+                    // Without checkpoints, the deletes fill the memtable and are refused.
+                    self.background();
                 }
             }
         }
