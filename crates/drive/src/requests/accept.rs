@@ -5,10 +5,12 @@ use holdfast_drive_api::{
     Accept, DriveReply, Guard, Install, Purge, Scope, Settle, SettleBatch, SettleItem, ShardSource,
 };
 use holdfast_register::{
-    AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Refusal, Remembered, SettleVerdict,
-    ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
+    AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Recheck, Refusal, Remembered,
+    SettleVerdict, ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
 };
-use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, VersionId, limits};
+use holdfast_types::{
+    BucketPhase, Entry, ErrorClass, Quorum, RegisterKey, ShardIndex, VersionId, limits,
+};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -86,38 +88,66 @@ impl Decide for Accept {
 
 impl Decide for Install {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
-        core.admit(&self.scope, false, basis)?;
-        let (version, entry) = (self.version, &self.entry);
-        check_entry(&self.key, entry, self.shard)?;
-        let encoded = Bytes::from(self.key.encode_register(version));
-        let key = encoded.slice_ref(key_of(&encoded));
-        let found = core.table.key(&key, KeyExtent::Only(version))?;
-        basis.add(found.basis);
-        let register = found.state.registers.get(&version);
-        let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
-        let incoming = incoming.with_parts(core, register, entry)?;
-        let view = core.view(&self.scope);
-        let view = core.rechecks.context(view, &encoded, entry.ballot, self.recheck);
-        let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
-        if verdict == AcceptVerdict::Already {
-            core.rechecks.cancel(&encoded);
-            return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
+        let decision = install_entry(self, core, basis);
+        // A restored shard that was not taken would occupy its blocks until it expires.
+        if let ShardSource::Upload(handle) = self.source
+            && is_last_attempt(self, &decision)
+            && core.uploads.find(handle).is_some_and(|up| up.operation == self.entry.operation)
+        {
+            core.uploads.discard(handle);
         }
-        core.check_room()?;
-        core.check_space(SpaceClass::of(self.key.space, entry, register.is_some()).repaired())?;
-        let set_size = entry.geometry.total_shards;
-        let note = Note { shard: self.shard, set_size, at: view.now.micros() };
-        let held = Held {
-            entry: entry.clone(),
-            shard: incoming.status,
-            settled: true,
-            holders: self.holders,
-        };
-        let status = incoming.store(core, encoded.clone(), (held, note), basis)?;
-        core.rechecks.cancel(&encoded);
-        core.bounds.note(&key, version, entry.ballot, basis.batch());
-        Ok(DriveReply::Accepted(status))
+        decision
     }
+}
+
+/// Whether nobody will send this Install again with the same upload.
+const fn is_last_attempt(install: &Install, decision: &DriveDecision) -> bool {
+    match decision {
+        Err(Rejection::Refused(Refusal::Purged { .. })) => {
+            !matches!(install.recheck, Some(Recheck::Begin(_)))
+        }
+        Ok(_)
+        | Err(
+            Rejection::Refused(Refusal::Stale { .. } | Refusal::BallotReused | Refusal::Locked)
+            | Rejection::Failed(ErrorClass::Full, _),
+        ) => true,
+        Err(_) => false,
+    }
+}
+
+fn install_entry(install: &Install, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
+    core.admit(&install.scope, false, basis)?;
+    let version = install.version;
+    let entry = &install.entry;
+    check_entry(&install.key, entry, install.shard)?;
+    let encoded = Bytes::from(install.key.encode_register(version));
+    let key = encoded.slice_ref(key_of(&encoded));
+    let found = core.table.key(&key, KeyExtent::Only(version))?;
+    basis.add(found.basis);
+    let register = found.state.registers.get(&version);
+    let incoming = IncomingShard::of(core, entry, install.shard, &install.source)?;
+    let incoming = incoming.with_parts(core, register, entry)?;
+    let view = core.view(&install.scope);
+    let view = core.rechecks.context(view, &encoded, entry.ballot, install.recheck);
+    let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
+    if verdict == AcceptVerdict::Already {
+        core.rechecks.cancel(&encoded);
+        return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
+    }
+    core.check_room()?;
+    core.check_space(SpaceClass::of(install.key.space, entry, register.is_some()).repaired())?;
+    let set_size = entry.geometry.total_shards;
+    let note = Note { shard: install.shard, set_size, at: view.now.micros() };
+    let held = Held {
+        entry: entry.clone(),
+        shard: incoming.status,
+        settled: true,
+        holders: install.holders,
+    };
+    let status = incoming.store(core, encoded.clone(), (held, note), basis)?;
+    core.rechecks.cancel(&encoded);
+    core.bounds.note(&key, version, entry.ballot, basis.batch());
+    Ok(DriveReply::Accepted(status))
 }
 
 /// The answer does not wait for the log: settling again is harmless.

@@ -8,7 +8,8 @@ use holdfast_drive::{
     drive::run_jobs,
     volume::VolumeSizes,
 };
-use holdfast_drive_api::{DriveRequest, ShardSource};
+use holdfast_drive_api::{Accept, DriveRequest, Install, ShardSource};
+use holdfast_register::HolderMask;
 use holdfast_types::{ClusterLevel, DriveState, ErrorClass, SharedLevel, seam::SeededRandom};
 
 use crate::{
@@ -152,6 +153,27 @@ fn space_of_small_objects_serves_large_ones() {
     }
     assert!(stored >= 4, "{stored} large objects fit into the 11 MB of the deleted ones");
     check(&disk, &mut rig, &kept);
+}
+
+/// The story: a new drive filled up during its rebuild. Shards that were restored twice, or whose
+/// objects had been overwritten meanwhile, kept their blocks for ten minutes.
+#[test]
+fn a_restored_shard_that_is_not_needed_frees_its_blocks() {
+    let (disk, mut rig) = drive(64 * MIB, without_moves());
+    let overwritten = (fresh(&rig), MEDIUM);
+    let restored = put(&mut rig, MEDIUM).unwrap();
+    let name = format!("k{}", restored.0);
+    for object in [restored, overwritten] {
+        let (geometry, shard) = shard_of(object.0, &body(object));
+        let source = rig.upload(&name, object.0, &shard, geometry);
+        let Accept { scope, key, version, entry, shard, source, .. } =
+            accept(&name, entry(object.0, geometry), source);
+        let holders = HolderMask::full(1);
+        let install = Install { scope, key, version, entry, shard, source, holders, recheck: None };
+        let installed = rig.call(DriveRequest::Install(Box::new(install)));
+        assert_eq!(installed.is_ok(), object == restored);
+        check(&disk, &mut rig, &[restored]);
+    }
 }
 
 /// Goal: a drive that can still be rolled back has no holes, and reports its free blocks as
