@@ -225,7 +225,7 @@ pub struct RebuildView {
     pub rate: u64,
     /// Seconds since it began.
     pub seconds: u64,
-    /// Seconds left in this phase, as far as can be told.
+    /// The estimated seconds until the rebuild is complete.
     pub seconds_left: Option<u64>,
     /// Proof: versions counted.
     pub versions: u64,
