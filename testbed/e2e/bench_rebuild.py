@@ -206,7 +206,7 @@ def rebuild_with_clients(server: Holdfast, options: argparse.Namespace) -> tuple
         samples.append((due, time.monotonic() - due))
 
     def load(pool: concurrent.futures.Executor) -> None:
-        sent = []
+        sent: list[concurrent.futures.Future[None]] = []
         while not is_over.wait(1 / options.requests):
             sent.append(pool.submit(get, len(sent), time.monotonic()))
         for request in sent:
