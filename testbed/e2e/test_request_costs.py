@@ -50,6 +50,7 @@ def check_budgets(cluster, option, budgets):
             assert 0 < report[option][f"{name}_per_object"] <= budget[index] + periodic, (operation, report[option])
 
 
+@pytest.mark.alone
 def test_small_requests_stay_within_their_budget_of_allocations(nodes):
     check_budgets(nodes, "serial", DAEMON_BUDGETS)
 
