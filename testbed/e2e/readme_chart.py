@@ -36,11 +36,12 @@ Row = dict[str, str]
 
 
 def read_rows(page: str) -> list[Row]:
-    """The rows of the comparison's first table, with their cells by column title."""
+    """The rows of the comparison's first table that have a CPU time, with their cells by column title."""
     lines = page[page.index("## Comparison with MinIO") :].splitlines()
     rest = dropwhile(lambda line: not line.startswith("|"), lines)
     table = [[cell.strip() for cell in line.split("|")[1:-1]] for line in takewhile(bool, rest)]
-    return [dict(zip(table[0], cells, strict=True)) for cells in table[2:]]
+    rows = [dict(zip(table[0], cells, strict=True)) for cells in table[2:]]
+    return [row for row in rows if row["Holdfast CPU (us)"] != "-"]
 
 
 def cpu_percent(row: Row) -> float:
