@@ -1,6 +1,6 @@
 //! MD5's steps for eight or sixteen lanes by NEON. A register holds a word of four lanes. A step
 //! waits some ten cycles for the one before it and has seven instructions, so two registers take
-//! no longer than one, and four fill both vector pipes.
+//! the same time as one, and four fill both vector pipes.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vbslq_u32, vdupq_n_u32, veorq_u32, vld1q_u8, vld1q_u32, vornq_u32,

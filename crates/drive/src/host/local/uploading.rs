@@ -332,7 +332,7 @@ impl ShardQueue {
             if let Err(error) = self.write(&mut upload, run).await {
                 self.fail(&error);
             } else if let Some(ended) = end {
-                // Whoever waited may have gone; then the upload expires.
+                // If the caller has stopped waiting, the finished upload expires.
                 let _ = ended.send(self.bulk.meter.measure(|| upload.finish()).await);
             } else {
                 self.state.lock().upload = Some(upload);

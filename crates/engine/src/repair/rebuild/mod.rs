@@ -389,7 +389,7 @@ impl Rebuild {
         }
     }
 
-    /// Fails if the drives that the node has to rebuild are no longer those of this rebuild.
+    /// Fails unless this rebuild covers exactly the drives that the node has to rebuild.
     async fn check_drives(&self) -> Result<(), StoreError> {
         let slots = rebuilding_slots(&self.set, self.set.drives.slot(self.slots[0]).node).await;
         let drives = slots.into_iter().map(|slot| self.set.drives.slot(slot).drive);
