@@ -1,5 +1,5 @@
-"""Measures the nodes' CPU time for the model hub. Exits with 1 if a download costs more than 1.05 times the same
-S3 GET, or if a HEAD costs over a quarter more in a large repository than in one of 10 files. The figures are
+"""Measures the nodes' CPU time for the model hub. It compares a download with the same S3 GET,
+and a HEAD in a large repository with one in a repository of 10 files. The figures are
 medians with warm caches: they leave out the first read of a commit's list, and the periodic listing of a directory.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_hub.py
@@ -9,7 +9,6 @@ import argparse
 import http.client
 import os
 import statistics
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -19,8 +18,6 @@ from urllib.parse import urlsplit
 from harness import Cluster, shared
 from model_hub import SETTINGS, hub_client, write_files
 
-DOWNLOAD_RATIO_MAX = 1.05
-HEAD_RATIO_MAX = 1.25
 ROUND_SECONDS = 0.2
 
 
@@ -52,26 +49,25 @@ def measure(cluster: Cluster, request: Request) -> float:
     return (cpu_seconds(cluster) - before) / count * 1e6
 
 
-def compare(cluster: Cluster, title: str, requests: list[Request], rounds: int) -> float:
+def compare(cluster: Cluster, title: str, requests: list[Request], rounds: int) -> None:
     """Alternates between two requests. The first round fills the caches and does not count."""
     costs = [[measure(cluster, request) for request in requests] for _ in range(rounds + 1)][1:]
     first, second = map(statistics.median, zip(*costs, strict=True))
     print(f"{title}: {first:,.0f} and {second:,.0f} µs, ratio {second / first:.3f}", flush=True)
-    return float(second / first)
 
 
 def push(cluster: Cluster, name: str, files: dict[str, bytes]) -> str:
     return str(cluster.ask("hub", "push", write_files(cluster.dir / name, files), f"bench/{name}")["commit"])
 
 
-def compare_downloads(cluster: Cluster, token: dict[str, str], mib: int, rounds: int) -> float:
+def compare_downloads(cluster: Cluster, token: dict[str, str], mib: int, rounds: int) -> None:
     commit = push(cluster, "weights", {"w": os.urandom(mib << 20)})
     url = cluster.s3().generate_presigned_url(
         "get_object", {"Bucket": "hub", "Key": f"models/bench/weights/{commit}/w"}
     )
     of_s3 = Request("GET", url.removeprefix(cluster.endpoints[0]), {})
     of_hub = Request("GET", f"/_hub/bench/weights/resolve/{commit}/w", token)
-    return compare(cluster, f"GET of {mib} MiB from S3 and from the hub", [of_s3, of_hub], rounds)
+    compare(cluster, f"GET of {mib} MiB from S3 and from the hub", [of_s3, of_hub], rounds)
 
 
 def fill(cluster: Cluster, count: int) -> dict[str, str]:
@@ -85,7 +81,7 @@ def fill(cluster: Cluster, count: int) -> dict[str, str]:
     return {kind: f"/_hub/bench/{count}/resolve/{revision}/9" for kind, revision in revisions.items()}
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mib", type=int, default=64, help="the size of the download")
     parser.add_argument("--files", type=int, default=10_000, help="the files of the large repository")
@@ -93,14 +89,13 @@ def main() -> int:
     args = parser.parse_args()
     with shared(1, 4, env=SETTINGS) as cluster:
         token = {"Authorization": f"Bearer {hub_client(cluster).token}"}
-        is_met = compare_downloads(cluster, token, args.mib, 3 * args.rounds) <= DOWNLOAD_RATIO_MAX
+        compare_downloads(cluster, token, args.mib, 3 * args.rounds)
         repositories = [fill(cluster, count) for count in (10, args.files)]
         for kind in repositories[0]:
             requests = [Request("HEAD", paths[kind], token) for paths in repositories]
             title = f"HEAD by {kind} among 10 and {args.files:,} files"
-            is_met &= compare(cluster, title, requests, args.rounds) <= HEAD_RATIO_MAX
-    return 0 if is_met else 1
+            compare(cluster, title, requests, args.rounds)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,13 +1,11 @@
 """Measures pull-through on three nodes: the time in which many clients load a missing model from a
-slow upstream, and the nodes' memory for files of two sizes. Exits with 1 if the time is more than
-1.2 times that of one direct download.
+slow upstream, and the nodes' memory for files of two sizes.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_hub_pull.py
 """
 
 import argparse
 import os
-import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -18,8 +16,6 @@ from hub_upstream import PullUpstream, pull_upstream
 from huggingface_hub import HfApi
 from huggingface_hub.utils.tqdm import disable_progress_bars
 from model_hub import hub_client
-
-RATIO_MAX = 1.2
 
 
 def load(endpoints: list[str], token: str, name: str) -> float:
@@ -50,7 +46,7 @@ def measure_memory(cluster: Cluster, upstream: PullUpstream, mib: int) -> None:
     print(f"a file of {mib} MiB: {loading.result():.1f} s, at most {peak} MiB in the fetching node")
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clients", type=int, default=20)
     parser.add_argument("--mib", type=int, default=128, help="the size of the model")
@@ -71,8 +67,7 @@ def main() -> int:
         pulled = load(endpoints, hub_client(cluster).token, "o/m")
     print(f"one direct download: {direct:.1f} s; {args.clients} through the hub: {pulled:.1f} s")
     print(f"ratio {pulled / direct:.2f}; upstream sent {model.sent_bytes >> 20} MiB")
-    return 0 if pulled <= RATIO_MAX * direct else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

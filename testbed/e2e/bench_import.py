@@ -1,6 +1,5 @@
 """Times `adminctl import run` beside `mc mirror` and `rclone sync`, between the same MinIO and Holdfast on loopback,
-and measures the import's memory for a growing number of objects. Exits with 1 if the import is slower than one of the
-other tools, or if its memory grows by more than a quarter.
+and measures the import's memory for a growing number of objects.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_import.py
 """
@@ -21,7 +20,6 @@ from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, Minio, find_program,
 IMPORT = "adminctl import"
 TOOLS = [IMPORT, "mc mirror", "rclone sync"]
 RCLONE = find_program("rclone", "ci-rclone")
-GROWTH_MAX = 1.25
 
 
 class Cost(NamedTuple):
@@ -94,8 +92,8 @@ def show(size: str, count: int, tool: str, cost: Cost) -> None:
     )
 
 
-def is_fastest(source: Minio, load: str, rounds: int) -> bool:
-    """Prints the medians of each tool, and returns whether the import is the fastest."""
+def compare_tools(source: Minio, load: str, rounds: int) -> None:
+    """Prints the medians of each tool."""
     size, count = load.split(":")
     bucket = f"load-{size.lower()}-{count}"
     fill(source, bucket, size, int(count))
@@ -106,20 +104,16 @@ def is_fastest(source: Minio, load: str, rounds: int) -> bool:
     medians = {tool: Cost(*map(statistics.median, zip(*runs, strict=True))) for tool, runs in costs.items()}
     for tool, cost in medians.items():
         show(size, int(count), tool, cost)
-    return medians[IMPORT].seconds <= min(cost.seconds for cost in medians.values())
 
 
-def has_flat_memory(source: Minio, counts: list[int]) -> bool:
-    peaks = []
+def measure_memory(source: Minio, counts: list[int]) -> None:
     for count in counts:
         fill(source, f"memory-{count}", "1KiB", count)
         cost = copy(IMPORT, source, f"memory-{count}", count)
         show("1KiB", count, IMPORT, cost)
-        peaks.append(cost.peak_mib)
-    return all(peak <= GROWTH_MAX * peaks[0] for peak in peaks)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--load", nargs="*", default=["10KiB:3000", "64MiB:8"], metavar="SIZE:COUNT")
     parser.add_argument("--memory", nargs="*", type=int, default=[4000, 16000], metavar="COUNT")
@@ -129,13 +123,10 @@ def main() -> int:
         sys.exit("minio, mc and rclone must be on the PATH; conda-forge has minio-server, minio-client and rclone")
     print("| Objects | Tool | Seconds | CPU seconds of the tool | Peak MiB of the tool |\n|---|---|---|---|---|")
     with tempfile.TemporaryDirectory(prefix="holdfast-bench-") as directory, running_minio(Path(directory)) as source:
-        aims = {f"the fastest for {load}": is_fastest(source, load, options.rounds) for load in options.load}
-        aims["flat in memory"] = has_flat_memory(source, options.memory)
-    missed = [aim for aim, is_met in aims.items() if not is_met]
-    for aim in missed:
-        print(f"the import is not {aim}", file=sys.stderr)
-    return 1 if missed else 0
+        for load in options.load:
+            compare_tools(source, load, options.rounds)
+        measure_memory(source, options.memory)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

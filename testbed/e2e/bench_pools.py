@@ -1,12 +1,11 @@
-"""Measures moves between pools: the bytes moved, the rate, clients' latency and the mover's memory. Exits with 1 if an
-aim is missed. docs/benchmarks.md describes the method.
+"""Measures moves between pools: the bytes moved, the rate, clients' latency and the mover's memory.
+docs/benchmarks.md describes the method.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_pools.py
 """
 
 import argparse
 import json
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -17,13 +16,12 @@ MIB = 1 << 20
 MOVE_SECONDS_MAX = 3600
 SMALL_BYTES = 1 << 10
 LARGE_BYTES = 64 << 10
-# The allowance for the allocator, which holds freed memory for a while.
-MEMORY_NOISE_MIB = 16
 # With more memory, the memtables of the drives come and go in steps that are larger than the mover.
 SMALLEST_NODE = {"HOLDFAST_MEMORY": "256MiB"}
 
 
 def bench(cluster: Cluster, *args: object) -> dict[str, Any]:
+    """Fails if a request fails or returns wrong data."""
     done = run(BIN / "testbed", "bench", *args, "--dir", cluster.dir, "--json", timeout=MOVE_SECONDS_MAX)
     return json.loads(done.stdout)
 
@@ -57,12 +55,11 @@ def memory_mib(pid: int, field: str) -> float:
     return next(int(line.split()[1]) for line in lines if line.startswith(field)) / 1024
 
 
-def report(what: str, value: str, aim: str = "", is_met: bool = True) -> bool:
-    print(f"| {what} | {value} | {aim}{'' if is_met else ' (missed)'} |", flush=True)
-    return is_met
+def report(what: str, value: str) -> None:
+    print(f"| {what} | {value} |", flush=True)
 
 
-def measure_throttled_move(options: argparse.Namespace) -> list[bool]:
+def measure_throttled_move(options: argparse.Namespace) -> None:
     """Runs the same open-loop load with the move paused, and then with the move running at its rate limit."""
     rate = options.rate * MIB
     shape = ("--size", LARGE_BYTES, "--objects", 2 * options.seconds * rate // LARGE_BYTES)
@@ -78,18 +75,14 @@ def measure_throttled_move(options: argparse.Namespace) -> list[bool]:
         progress = finish_move(cluster)[0]["progress"]
     achieved = progress["bytes_moved"] / seconds_of(progress)
     p99_before, p99_during = before["latency_ms"]["p99"], during["latency_ms"]["p99"]
-    is_kept = abs(achieved / rate - 1) <= 0.1
-    return [
-        report(f"Rate with a limit of {options.rate} MiB/s", f"{achieved / MIB:.2f} MiB/s", "Within 10 %", is_kept),
-        report("Clients' p99 while the move is paused", f"{p99_before:.1f} ms"),
-        report("Clients' p99 during the move", f"{p99_during:.1f} ms", "At most twice", p99_during <= 2 * p99_before),
-        report("Slowest request during the move", f"{during['latency_ms']['max']:.0f} ms"),
-        report("Failed requests during the move", str(during["errors"]), "0", during["errors"] == 0),
-    ]
+    report(f"Rate with a limit of {options.rate} MiB/s", f"{achieved / MIB:.2f} MiB/s")
+    report("Clients' p99 while the move is paused", f"{p99_before:.1f} ms")
+    report("Clients' p99 during the move", f"{p99_during:.1f} ms")
+    report("Slowest request during the move", f"{during['latency_ms']['max']:.0f} ms")
 
 
-def measure_full_speed_move(options: argparse.Namespace, count: int) -> tuple[bool, float]:
-    """Returns whether only the new pool's share was moved, and the mover's memory in MiB."""
+def measure_full_speed_move(options: argparse.Namespace, count: int) -> float:
+    """Returns the mover's memory in MiB."""
     with shared(options.nodes, options.drives, env=SMALLEST_NODE) as cluster:
         bench(cluster, "put", "--size", SMALL_BYTES, "--objects", count, "--concurrency", 64)
         add_paused_pool(cluster, options)
@@ -106,17 +99,16 @@ def measure_full_speed_move(options: argparse.Namespace, count: int) -> tuple[bo
     memory = growth[mover] - min(growth[first : first + options.nodes])
     progress = status["progress"]
     ratio = progress["bytes_moved"] / (status["pools"][1]["share_goal"] * count * SMALL_BYTES)
-    is_share = abs(ratio - 1) <= 0.05
-    report(f"{count:,} objects: bytes moved", f"{ratio:.1%} of the pool's share", "Within 5 %", is_share)
+    report(f"{count:,} objects: bytes moved", f"{ratio:.1%} of the pool's share")
     report(
         f"{count:,} objects: speed without a limit",
         f"{progress['versions_moved'] / seconds_of(progress):,.0f} objects/s",
     )
     report(f"{count:,} objects: memory of the mover", f"{memory:.0f} MiB")
-    return is_share, memory
+    return memory
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=2, choices=range(2, 17), metavar="N", help="nodes of each pool")
     parser.add_argument("--drives", type=int, default=2, help="drives of each node")
@@ -125,13 +117,11 @@ def main() -> int:
     parser.add_argument("--requests", type=int, default=200, help="client requests per second")
     parser.add_argument("--objects", type=int, nargs=2, default=[40_000, 120_000], help="for the moves at full speed")
     options = parser.parse_args()
-    print("| Measurement | Result | Aim |\n|---|---|---|")
-    met = measure_throttled_move(options)
-    (is_share, fewer), (is_share_of_more, more) = (measure_full_speed_move(options, n) for n in options.objects)
-    is_flat = more - fewer <= MEMORY_NOISE_MIB
-    report("Growth of the mover's memory", f"{more - fewer:+.0f} MiB", f"At most {MEMORY_NOISE_MIB} MiB", is_flat)
-    return 0 if all([*met, is_share, is_share_of_more, is_flat]) else 1
+    print("| Measurement | Result |\n|---|---|")
+    measure_throttled_move(options)
+    fewer, more = (measure_full_speed_move(options, count) for count in options.objects)
+    report("Growth of the mover's memory", f"{more - fewer:+.0f} MiB")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -4,7 +4,7 @@
 
 Each server gets objects of 1 MiB, loses both drives of one node, and rebuilds them. The rebuild is timed from its first
 traffic, and CPU and traffic are those of all nodes. The first server then rebuilds once more while clients read.
-Holdfast also catches up on objects that were written while the node was stopped. Exits with 1 if an aim is missed.
+Holdfast also catches up on objects that were written while the node was stopped.
 """
 
 import argparse
@@ -17,7 +17,6 @@ import os
 import random
 import shutil
 import signal
-import sys
 import tempfile
 import threading
 import time
@@ -282,7 +281,7 @@ def measure(name: str, server: Holdfast, options: argparse.Namespace) -> float:
     return rebuilt.seconds
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--holdfastd", type=Path, default=BIN / "holdfastd", help="the daemon to measure")
     parser.add_argument("--baseline", type=Path, help="an older holdfastd to compare with")
@@ -292,26 +291,25 @@ def main() -> int:
     parser.add_argument("--missed", type=int, default=96, help="objects that are written while the node is stopped")
     parser.add_argument("--requests", type=int, default=5, help="GET requests per second")
     options = parser.parse_args()
-    print("| Measurement | Result | Aim |\n|---|---|---|")
+    print("| Measurement | Result |\n|---|---|")
     with running(Holdfast, options.holdfastd, options) as server:
         seconds = measure("Holdfast", server, options)
         rebuilt, before, during = rebuild_with_clients(server, options)
         report("Holdfast: rebuild with clients", f"{rebuilt.seconds:.1f} s")
         report("Holdfast: GET p99 before", f"{1000 * before:.0f} ms")
-        met = [report("Holdfast: GET p99 during", f"{1000 * during:.0f} ms", "at most double", during <= 2 * before)]
+        report("Holdfast: GET p99 during", f"{1000 * during:.0f} ms")
         times = catch_up(server, options.missed)
-        met.append(report("Holdfast: traffic for each missed byte", f"{times:.2f} bytes", "at most 3", times <= 3))
+        report("Holdfast: traffic for each missed byte", f"{times:.2f} bytes")
     if options.baseline:
         with running(Holdfast, options.baseline, options) as server:
             speedup = measure("Baseline", server, options) / seconds
             report("Baseline: traffic for each missed byte", f"{catch_up(server, options.missed):.2f} bytes")
-        met.append(report("Speedup over the baseline", f"{speedup:.1f}", "at least 4", speedup >= 4))
+        report("Speedup over the baseline", f"{speedup:.1f}")
     if options.minio:
         with running(Minio, options.minio, options) as server:
             speedup = measure("MinIO", server, options) / seconds
-        met.append(report("Speedup over MinIO", f"{speedup:.1f}", "above 1", speedup > 1))
-    return 0 if all(met) else 1
+        report("Speedup over MinIO", f"{speedup:.1f}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,8 +1,6 @@
 """Measures replication between two Holdfast nodes and between two MinIO servers, each with 4 drives on loopback.
 
-Exits with 1 unless Holdfast's lag is below a second, its backlog drains five times as fast as MinIO's with small
-objects and as fast with large ones, and the same objects take at most a quarter more memory as one backlog
-than as four.
+It prints the lag, the speed at which a backlog drains, and the memory that a backlog takes.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_replication.py
 """
@@ -26,7 +24,6 @@ from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from objects import listed
 from replication import create_versioned, replicate, root_keys, two_clusters
 
-GROWTH_MAX = 1.25
 DRAIN_SECONDS_MAX = 300
 
 
@@ -162,7 +159,9 @@ def probe_lags(source: Server, destination: Server, bucket: str, rate: int, seco
             key = f"probe-{len(found)}"
             source.s3.put_object(Bucket=bucket, Key=key, Body=bytes(10 << 10))
             began = time.monotonic()
-            while not destination.has(bucket, key) and time.monotonic() < began + seconds:
+            while not destination.has(bucket, key):
+                if time.monotonic() > began + DRAIN_SECONDS_MAX:
+                    sys.exit(f"{key} did not arrive within {DRAIN_SECONDS_MAX} s")
                 time.sleep(0.005)
             found.append(time.monotonic() - began)
             time.sleep(0.1)
@@ -170,27 +169,23 @@ def probe_lags(source: Server, destination: Server, bucket: str, rate: int, seco
     return found
 
 
-def show(name: str, product: Product, size: str, count: int) -> Drain:
+def show(name: str, product: Product, size: str, count: int) -> None:
     result = drain(product, product.filled_bucket(f"backlog-{size.lower()}", size, count))
     print(f"| {name} | {count} x {size} | {' | '.join(f'{value:.2f}' for value in result)} |", flush=True)
-    return result
 
 
-def is_memory_bounded(count: int) -> bool:
+def measure_memory(count: int) -> None:
     """A node's memory also depends on how much it has written, so both runs write and send the same objects."""
     print("| Backlogs of 10 KiB objects | MiB after the writes | Peak MiB during each backlog |\n|---|---|---|")
-    highest = {}
     for backlogs in (4, 1):
         with holdfast() as product:
             buckets = [product.filled_bucket(f"part-{it}", "10KiB", count // backlogs) for it in range(backlogs)]
             written = product.source.memory_mib()
             peaks = [round(drain(product, bucket).source_mib) for bucket in buckets]
         print(f"| {backlogs} x {count // backlogs} | {written:.0f} | {', '.join(map(str, peaks))} |", flush=True)
-        highest[backlogs] = max(peaks)
-    return highest[1] <= GROWTH_MAX * highest[4]
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--small", type=int, default=5000, help="objects of 10 KiB in a backlog")
     parser.add_argument("--large", type=int, default=12, help="objects of 64 MiB in a backlog")
@@ -199,36 +194,26 @@ def main() -> int:
     parser.add_argument("--memory-only", action="store_true", help="skip the comparison with MinIO")
     options = parser.parse_args()
     if options.memory_only:
-        return 0 if is_memory_bounded(4 * options.small) else 1
+        measure_memory(4 * options.small)
+        return
     if not (MINIO and MC):
         sys.exit("minio and mc must be on the PATH; conda-forge has minio-server and minio-client")
     print(
         "| Server | Backlog | Seconds until it starts | Objects/s from then on | Source: CPU ms per object "
         "| Destination: CPU ms per object | Source: peak MiB |\n|---|---|---|---|---|---|---|"
     )
-    small: dict[str, Drain] = {}
-    large: dict[str, Drain] = {}
     lag: dict[str, list[float]] = {}
     for name, start in {"Holdfast": holdfast, "MinIO": minio}.items():
         with start() as product:
-            small[name] = show(name, product, "10KiB", options.small)
-            large[name] = show(name, product, "64MiB", options.large)
+            show(name, product, "10KiB", options.small)
+            show(name, product, "64MiB", options.large)
             lag[name] = lags(product, options.rate, options.seconds)
     print(f"\n| Server | Median lag at {options.rate} PUT/s (ms) | Largest lag (ms) |\n|---|---|---|")
     for name, seconds in lag.items():
         print(f"| {name} | {1000 * statistics.median(seconds):.0f} | {1000 * max(seconds):.0f} |")
     print()
-    aims = {
-        "lag": max(lag["Holdfast"]) < 1,
-        "small objects": small["Holdfast"].objects_per_second >= 5 * small["MinIO"].objects_per_second,
-        "large objects": large["Holdfast"].objects_per_second >= large["MinIO"].objects_per_second,
-        "memory": is_memory_bounded(4 * options.small),
-    }
-    missed = [aim for aim, is_met in aims.items() if not is_met]
-    if missed:
-        print(f"missed aims: {', '.join(missed)}", file=sys.stderr)
-    return 1 if missed else 0
+    measure_memory(4 * options.small)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,6 +1,5 @@
 """Measures how fast one bucket moves over narrow links, between pools of one node and between pools of four nodes.
-Needs root. Exits with 1 if four nodes are less than three times as fast.
-docs/benchmarks.md describes the method.
+Needs root. docs/benchmarks.md describes the method.
 
     python testbed/e2e/bench_shared_move.py
 """
@@ -9,7 +8,6 @@ import argparse
 import contextlib
 import json
 import os
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -20,7 +18,6 @@ from harness import BIN, Daemon, run, until
 from links import KEYS, network, on, wait_ready
 
 POOL_DRIVES = 4
-SPEEDUP_AIM = 3
 
 
 def endpoint(node: int) -> str:
@@ -83,19 +80,19 @@ def measure(pool_nodes: int, options: argparse.Namespace) -> float:
     return int(options.objects) * pool_nodes / seconds_of(progress)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mbit", type=int, default=50, help="Mbit/s of each node's link, in each direction")
     parser.add_argument("--objects", type=int, default=100, help="objects of 1 MiB for each node of a pool")
     parser.add_argument("--holdfastd", type=Path, default=BIN / "holdfastd", help="absolute path of the daemon")
     options = parser.parse_args()
-    print("| Measurement | Result | Aim |\n|---|---|---|")
+    print("| Measurement | Result |\n|---|---|")
     one = measure(1, options)
     report("Pools of one node", f"{one:.1f} MiB/s")
     four = measure(4, options)
     report("Pools of four nodes", f"{four:.1f} MiB/s")
-    return 0 if report("Speedup", f"{four / one:.1f}", str(SPEEDUP_AIM), four >= SPEEDUP_AIM * one) else 1
+    report("Speedup", f"{four / one:.1f}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

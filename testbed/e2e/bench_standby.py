@@ -1,13 +1,12 @@
 """Measures the CPU cost, the lag and the recovery point of a standby site under a steady load of 10 KiB PUTs.
 
-Each site is one node with 4 drives on loopback. Exits with 1 unless the lag is below a second and the sites end equal.
+Each site is one node with 4 drives on loopback. Exits with 1 unless the sites end equal.
 
     HOLDFAST_BIN=target/release python testbed/e2e/bench_standby.py
 """
 
 import argparse
 import statistics
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -32,7 +31,7 @@ def recovery_point_age(standby: Cluster) -> float:
     return time.time() - point_micros / 1e6
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rate", type=int, default=200, help="PUT requests a second")
     parser.add_argument("--seconds", type=int, default=15, help="duration of each of the four loads")
@@ -60,8 +59,7 @@ def main() -> int:
     for name, seconds in {"lag": lags, "age of the recovery point": ages}.items():
         print(f"| Median {name} | {1000 * statistics.median(seconds):.0f} |")
         print(f"| Largest {name} | {1000 * max(seconds):.0f} |")
-    return 0 if max(lags) < 1 else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

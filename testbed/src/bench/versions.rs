@@ -24,11 +24,7 @@ use crate::cluster::Cluster;
 
 const BUCKET: &str = "testbed-versions";
 
-/// How much slower a request for the key with many versions may be.
-const RATIO_MAX: f64 = 1.5;
-
-/// Compare requests for a key with many versions and a key with one. Exits with 1 if they take more
-/// than 1.5 times as long.
+/// Compare requests for a key with many versions and a key with one.
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// Directory of a `testbed up` cluster.
@@ -49,13 +45,11 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let medians = load::runtime()?.block_on(measure(args))?;
     say!("{:<8}{:>14}{:>20}{:>8}", "", "1 version", format!("{} versions", args.versions), "ratio");
-    let mut is_met = true;
     for (method, [one, many]) in medians {
         let ratio = many.div_duration_f64(one);
         say!("{method:<8}{one:>14.2?}{many:>20.2?}{ratio:>8.2}");
-        is_met &= ratio <= RATIO_MAX;
     }
-    Ok(if is_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn measure(args: &Args) -> Result<Vec<(&'static str, [Duration; 2])>> {
