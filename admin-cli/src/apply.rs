@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let query = [("dry-run", if args.dry_run { "true" } else { "false" })];
     let client = client.with_timeout(TIMEOUT);
     match client.order("/minio/admin/holdfast/v1/apply", &query, body.into()).await {
-        Err(ClientError::Refused { code, message }) if code == "InvalidManifest" => {
+        Err(ClientError::Refused { code, message, .. }) if code == "InvalidManifest" => {
             Err(invalid(message))
         }
         report => shown::<ApplyReport>(&report?, json, |report| describe(report, args.dry_run)),

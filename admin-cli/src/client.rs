@@ -14,7 +14,7 @@ use holdfast_remote::{
 };
 use holdfast_sigv4::sign;
 use holdfast_tls::TlsError;
-use holdfast_types::view::TicketView;
+use holdfast_types::{ErrorCause, view::TicketView};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
@@ -46,7 +46,7 @@ pub(crate) enum ClientError {
     #[error("cannot reach {endpoint}: {detail}")]
     Unreachable { endpoint: String, detail: String },
     #[error("the node returned {code}: {message}")]
-    Refused { code: String, message: String },
+    Refused { code: String, message: String, cause: Option<ErrorCause> },
     #[error("{0}")]
     Authorities(#[from] TlsError),
     #[error("the response is not a valid Holdfast response: {detail}")]
@@ -122,7 +122,7 @@ impl ClientError {
                 "check that holdfastd is running there (with TLS for https://; --ca sets the CA \
                  certificate), or pass another node as --endpoint"
             }
-            Self::Refused { message, .. } if message.contains("adminctl level raise") => {
+            Self::Refused { cause: Some(ErrorCause::LevelTooLow), .. } => {
                 "repeat this command after the raise; see docs/upgrade.md"
             }
             Self::Refused { code, .. } => fix_for_code(code),
@@ -404,8 +404,8 @@ fn ticket_in(body: &[u8]) -> Result<String, ClientError> {
 }
 
 fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
-    let ErrorDocument { code, message, .. } = ErrorDocument::read(status, body);
-    ClientError::Refused { code, message }
+    let document = ErrorDocument::read(status, body);
+    ClientError::Refused { cause: document.cause(), code: document.code, message: document.message }
 }
 
 #[cfg(test)]

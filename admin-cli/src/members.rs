@@ -161,6 +161,7 @@ mod tests {
             used_bytes: 0,
             free_bytes: 0,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),

@@ -20,9 +20,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 const LINK_TIME: Duration = Duration::from_millis(300);
 const LINK_BYTES: u64 = 16 << 20;
 
-/// What is told of a name that was misspelt.
-const STRANGER: &str = "not a node of this cluster";
-
 /// The checks, and whether none failed.
 pub(crate) async fn run(
     client: Client,
@@ -64,12 +61,11 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
         }
     }
     let is_known = |name: &&String| known.iter().any(|url| is_named(url, name));
-    let strangers = wanted.iter().filter(|name| !is_known(name)).cloned();
-    silent.extend(strangers.map(|name| (name, STRANGER.to_owned())));
+    let unknown: Vec<_> = wanted.iter().filter(|name| !is_known(name)).cloned().collect();
     nodes.sort_by(|one, other| one.node.cmp(&other.node));
     let mut links: Vec<NodeLink> = perf::links(&client, LINK_BYTES, LINK_TIME).await?;
     let runs = |url: &str| links.iter().any(|link| link.from == url && link.error.is_empty());
-    let daemons = daemons(nodes.len(), &silent, runs);
+    let daemons = daemons(nodes.len(), &silent, &unknown, runs);
     // Of a node that does not answer one line says so, not one for each way to it.
     let answers = |url: &str| nodes.iter().any(|node| node.node == url);
     links.retain(|link| answers(&link.from) && answers(&link.to));
@@ -79,21 +75,27 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
 }
 
 /// Whether all nodes answer the one that was asked. Others may know that a node `runs` which does not.
-fn daemons(count: usize, silent: &[(String, String)], runs: impl Fn(&str) -> bool) -> Check {
+fn daemons(
+    count: usize,
+    silent: &[(String, String)],
+    unknown: &[String],
+    runs: impl Fn(&str) -> bool,
+) -> Check {
     let line = |(node, why): &(String, String)| match runs(node) {
         true => format!("{node} responds to other nodes, but not to the endpoint node: {why}"),
         false => format!("{node}: {why}"),
     };
-    let (strange, known): (Vec<_>, Vec<_>) = silent.iter().partition(|(_, why)| why == STRANGER);
-    let (cut_off, down): (Vec<_>, Vec<_>) = known.into_iter().partition(|(node, _)| runs(node));
+    let (cut_off, down): (Vec<_>, Vec<_>) = silent.iter().partition(|(node, _)| runs(node));
     let cures = [
-        (!strange.is_empty()).then_some("adminctl cluster info"),
+        (!unknown.is_empty()).then_some("adminctl cluster info"),
         (!down.is_empty()).then_some("systemctl status holdfast"),
         (!cut_off.is_empty()).then_some("# check the firewalls between these nodes"),
     ];
-    let (verdict, found) = match silent {
+    let unknown = unknown.iter().map(|name| format!("{name}: not a node of this cluster"));
+    let lines: Vec<_> = silent.iter().map(line).chain(unknown).collect();
+    let (verdict, found) = match lines[..] {
         [] => (CheckVerdict::Pass, format!("{count} responding")),
-        _ => (CheckVerdict::Fail, silent.iter().map(line).collect::<Vec<_>>().join("\n")),
+        _ => (CheckVerdict::Fail, lines.join("\n")),
     };
     let why = "an unreachable node does not serve the cluster, and its machine cannot be checked";
     let cure = cures.into_iter().flatten().collect::<Vec<_>>().join("\n");
@@ -147,17 +149,17 @@ mod tests {
 
     #[test]
     fn silent_nodes_fail() {
-        assert_eq!(daemons(2, &[], |_| true).verdict, CheckVerdict::Pass);
+        assert_eq!(daemons(2, &[], &[], |_| true).verdict, CheckVerdict::Pass);
         let silent =
             [("n8", "late"), ("n9", "refused")].map(|(n, why)| (n.to_owned(), why.to_owned()));
-        let failed = daemons(1, &silent, |node| node == "n8");
+        let failed = daemons(1, &silent, &[], |node| node == "n8");
         assert_eq!(failed.verdict, CheckVerdict::Fail);
         assert!(
             failed.found.starts_with("n8 responds to other nodes")
                 && failed.found.ends_with("\nn9: refused")
         );
         assert!(failed.cure.contains("firewall") && failed.cure.contains("systemctl"));
-        let misspelt = daemons(1, &[("n0".to_owned(), STRANGER.to_owned())], |_| false);
+        let misspelt = daemons(1, &[], &["n0".to_owned()], |_| false);
         assert_eq!(
             (misspelt.verdict, misspelt.cure.as_str()),
             (CheckVerdict::Fail, "adminctl cluster info")

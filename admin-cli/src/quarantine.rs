@@ -15,9 +15,6 @@ use crate::{
 /// A node that has versions on record asks the cluster for the names of their buckets, and may wait for a drive that hangs.
 const RECORD_TIME: Duration = Duration::from_secs(15);
 
-/// The start of a node's response for a version that it could not restore.
-const INCOMPLETE: &str = "still incomplete";
-
 /// Lists, shows or tries to restore.
 pub(crate) async fn quarantine(
     client: &Client,
@@ -37,9 +34,22 @@ pub(crate) async fn quarantine(
                     let query = [("register", row.register.as_str())];
                     let there = client.at(&view.node)?;
                     let done = there.post("/_admin/v1/quarantine/restore", &query).await;
-                    is_done &= done.as_ref().is_ok_and(|text| !text.starts_with(INCOMPLETE));
+                    is_done &= done.is_ok();
                     let done = done.unwrap_or_else(|error| error.to_string());
                     lines.push(format!("{}: {}: {done}", view.node, name(row)));
+                }
+                // A node keeps the versions that it could not restore on its list.
+                match list_of(client, &view.node).await {
+                    Ok(left) => {
+                        let was_tried = |row: &QuarantineRow| {
+                            view.entries.iter().any(|tried| tried.register == row.register)
+                        };
+                        is_done &= !left.entries.iter().any(was_tried);
+                    }
+                    Err(error) => {
+                        is_done = false;
+                        lines.push(format!("{}: cannot check the result: {error}", view.node));
+                    }
                 }
             }
             let report = lines.join("\n");
@@ -53,18 +63,16 @@ async fn ask(client: &Client) -> Result<Vec<QuarantineView>, ClientError> {
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
     let mut views = Vec::new();
     for node in &cluster.nodes {
-        let asked = async {
-            client.at(&node.node)?.with_timeout(RECORD_TIME).get("/_admin/v1/quarantine", &[]).await
-        };
-        let view = match asked.await {
-            Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
+        let view = list_of(client, &node.node).await.map_err(|error| error.to_string());
         let silent = |error| QuarantineView { error, ..QuarantineView::default() };
         let view = view.unwrap_or_else(silent);
         views.push(QuarantineView { node: node.node.clone(), ..view });
     }
     Ok(views)
+}
+
+async fn list_of(client: &Client, node: &str) -> Result<QuarantineView, ClientError> {
+    client.at(node)?.with_timeout(RECORD_TIME).view("/_admin/v1/quarantine").await
 }
 
 /// The rows of one key, by the nodes that have them.

@@ -307,6 +307,7 @@ mod tests {
             used_bytes: 0,
             free_bytes: 0,
             detail: "fsync failed".to_owned(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),

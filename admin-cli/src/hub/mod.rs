@@ -113,7 +113,9 @@ fn now_seconds() -> u64 {
 
 fn failure(error: CallError) -> ClientError {
     match error {
-        CallError::Refused { code, message, .. } => ClientError::Refused { code, message },
+        CallError::Refused { code, message, cause, .. } => {
+            ClientError::Refused { code, message, cause }
+        }
         _ => ClientError::Hub(error.to_string()),
     }
 }

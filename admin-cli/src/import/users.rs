@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use holdfast_minio_drives::MinioIdentities;
-use holdfast_types::view::ImportedView;
+use holdfast_types::{legacy_messages, view::ImportedView};
 use serde_json::Value;
 
 use super::{
@@ -120,7 +120,7 @@ impl UsersPass<'_> {
     }
 
     fn record(&self, entry: &ImportedView) {
-        let ImportedView { kind, name, outcome, why } = entry;
+        let ImportedView { kind, name, outcome, why, is_left_out } = entry;
         let subject = FindingSubject::default();
         if is_change(entry) {
             self.report.difference(subject, &format!("{kind} {name}: not {outcome} yet"));
@@ -129,7 +129,7 @@ impl UsersPass<'_> {
             self.report.problem(subject, &format!("{kind} {name}: {why}"));
         } else if outcome == "withheld" {
             self.report.warn(subject, &format!("{kind} {name}: {why}"));
-        } else if why.contains("identity provider") || why.contains("expired") {
+        } else if is_left_out.unwrap_or_else(|| legacy_messages::is_left_out(why)) {
             self.report.warn(subject, &format!("{kind} {name}: not imported, because {why}"));
         }
     }

@@ -7,7 +7,7 @@ mod workers;
 use clap::Subcommand;
 use holdfast_diagnosis::{self as problems, Problem, fullest};
 use holdfast_types::{
-    ClusterLevel,
+    ClusterLevel, ErrorCause,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
@@ -148,10 +148,10 @@ pub(crate) async fn run(
 /// Without a read quorum, a node cannot read the users, so it authorizes only root.
 fn explain(error: ClientError) -> ClientError {
     match error {
-        ClientError::Refused { code, message } if problems::is_quorum_error(&message) => {
+        ClientError::Refused { code, cause: cause @ Some(ErrorCause::NoQuorum), .. } => {
             let message = "reads and writes have stopped because too few drives are online; \
                            until they are back, only root can see the cluster's state";
-            ClientError::Refused { code, message: message.to_owned() }
+            ClientError::Refused { code, message: message.to_owned(), cause }
         }
         other => other,
     }

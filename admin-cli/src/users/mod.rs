@@ -283,7 +283,7 @@ async fn send(client: &Client, order: &UserOrder, json: bool) -> Result<String, 
     let body: Bytes = serde_json::to_vec(order)?.into();
     let answer = match waiting(client.order(&call("users"), &[], body)).await {
         // It is as it was asked for, which scripts take for success.
-        Err(ClientError::Refused { code, message }) if code == ALREADY => return Ok(message),
+        Err(ClientError::Refused { code, message, .. }) if code == ALREADY => return Ok(message),
         answer => answer?,
     };
     match serde_json::from_slice::<MadeKeyView>(&answer) {

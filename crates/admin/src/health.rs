@@ -157,6 +157,7 @@ mod tests {
             used_bytes: 0,
             free_bytes: 1,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),

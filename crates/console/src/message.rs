@@ -56,7 +56,7 @@ impl From<CallError> for ConsoleError {
 
 impl From<ConsoleError> for CallError {
     fn from(ConsoleError { status, code, message }: ConsoleError) -> Self {
-        Self::Refused { role: ServerRole::Source, status, code, message }
+        Self::Refused { role: ServerRole::Source, status, code, message, cause: None }
     }
 }
 

@@ -101,7 +101,7 @@
  * @typedef {{node: string, answers: boolean, drives: number, detail: string}} NodeView
  * @typedef {{set: number, pool: number, drives: number, drives_serving: number,
  *   drives_rebuilding: number, write_failures_left: number | null,
- *   read_failures_left: number | null, uneven: string, cure: string,
+ *   read_failures_left: number | null, uneven: string, cure: string, can_recover: boolean,
  *   redundancy: RedundancyView}} SetView
  * @typedef {{state: "reduced" | "unknown" | "partial" | "full", running: boolean, error: string,
  *   last: {finished_at: number, spare_shards: number, shards_sampled: number} | null

@@ -14,7 +14,7 @@ use holdfast_types::{
 };
 use serde::Serialize;
 
-pub use crate::outage::{headline, is_quorum_error};
+pub use crate::outage::headline;
 
 /// Above it an operator should make room: a set that is full takes no writes.
 const FULL_PERCENT: u64 = 85;
@@ -102,7 +102,7 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(cluster.warnings.iter().map(risk));
     if has_outage {
         // Every background job fails for the same reason, which the first problem gives.
-        found.retain(|it| !is_quorum_error(&it.what) && !is_quorum_error(&it.cure));
+        found.retain(|it| !outage::is_quorum_error(&it.what) && !outage::is_quorum_error(&it.cure));
     }
     found
 }

@@ -1,21 +1,20 @@
 //! What has stopped and why, in one sentence.
 
-use holdfast_types::view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView};
+use holdfast_types::{
+    DriveCause,
+    view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
+};
 
 use crate::{Area, Problem, critical, is_away, problem};
 
 /// A sentence names this many nodes or sets, and counts the others.
 const NAMES_MAX: usize = 4;
 
-/// How nodes of every release describe a drive after `adminctl drive offline`.
-const TAKEN_OFFLINE: &str = "an operator took it out";
-
 /// What the error of every request without a quorum contains.
 const NO_QUORUM: &str = " lacks drives: need ";
 
 /// Whether a message reports that a request found no quorum.
-#[must_use]
-pub fn is_quorum_error(message: &str) -> bool {
+pub(crate) fn is_quorum_error(message: &str) -> bool {
     message.contains(NO_QUORUM)
 }
 
@@ -39,8 +38,8 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     let missing = missing.filter(|drive| sets.iter().any(|set| set.set == drive.set));
     let (on_down_nodes, others): (Vec<&DriveView>, Vec<&DriveView>) =
         missing.partition(|drive| is_away(cluster, &drive.node));
-    let offline = others.iter().filter(|drive| drive.detail.starts_with(TAKEN_OFFLINE)).count();
-    let refused = others.iter().filter(|drive| drive.detail.contains(ACCEPT_COMMAND)).count();
+    let offline = others.iter().filter(|drive| drive.has_cause(DriveCause::Operator)).count();
+    let refused = others.iter().filter(|drive| drive.has_cause(DriveCause::LostWrites)).count();
     let nodes = down_nodes(cluster).filter(|it| on_down_nodes.iter().any(|on| on.node == it.node));
     let causes = [
         unreachable(nodes),
@@ -161,7 +160,7 @@ mod tests {
             nodes: vec![down],
             sets: (0..8).map(set).collect(),
             drives: vec![
-                drive("http://a", DriveState::Offline, TAKEN_OFFLINE),
+                drive("http://a", DriveState::Offline, "an operator took it out"),
                 drive("http://a", DriveState::Faulty, "fsync failed"),
                 drive("http://b", DriveState::Offline, "transport error"),
             ],

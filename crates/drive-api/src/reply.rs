@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyView, ShardStatus};
 use holdfast_types::{
-    Ballot, BucketId, BucketUsage, DriveId, DriveIo, DriveState, Footprint, OperationId,
-    RegisterKey, ShardIndex, VersionId,
+    Ballot, BucketId, BucketUsage, DriveCause, DriveId, DriveIo, DriveState, Footprint,
+    OperationId, RegisterKey, ShardIndex, VersionId,
 };
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
@@ -100,6 +100,8 @@ pub struct DriveFacts {
     pub state: DriveState,
     /// One line of cause and one of cure when it does not serve; empty otherwise.
     pub reason: String,
+    /// The kind of that cause.
+    pub cause: DriveCause,
     /// Bytes of the file system it is on.
     pub capacity_bytes: u64,
     /// Bytes that can still be stored.

@@ -83,9 +83,7 @@ impl ServedBucket {
         if status.is_success() {
             return Ok(response);
         }
-        let ErrorDocument { code, message, .. } =
-            ErrorDocument::read(status, &read_document(response).await?);
-        Err(CallError::Refused { role, status, code, message })
+        Err(ErrorDocument::read(status, &read_document(response).await?).into_error(role, status))
     }
 
     pub(crate) fn unsigned(

@@ -47,6 +47,30 @@ pub struct DriveIo {
     pub waiting: u64,
 }
 
+/// Why a drive is out of service, where that decides what an operator should do. Nodes exchange
+/// the numbers.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DriveCause {
+    /// An operator ran `adminctl drive offline`.
+    Operator = 1,
+    /// It may have lost acknowledged writes, and `adminctl drive accept` would open it.
+    LostWrites = 2,
+    /// Any other cause, or none.
+    #[default]
+    #[serde(other)]
+    Other = 0,
+}
+
+impl DriveCause {
+    /// The cause with this number.
+    #[must_use]
+    pub fn numbered(number: u32) -> Self {
+        let known = [Self::Operator, Self::LostWrites];
+        known.into_iter().find(|cause| *cause as u32 == number).unwrap_or_default()
+    }
+}
+
 /// The state of a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -3,6 +3,32 @@
 
 use crate::limits::ERROR_MESSAGE_BYTES_MAX;
 
+/// The `Cause` field of an error response, for errors that share their S3 code with others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorCause {
+    /// The feature needs a higher cluster level.
+    LevelTooLow,
+    /// Too few drives of an erasure set are available.
+    NoQuorum,
+}
+
+impl ErrorCause {
+    /// The value of the field.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::LevelTooLow => "LevelTooLow",
+            Self::NoQuorum => "NoQuorum",
+        }
+    }
+
+    /// The cause with this name, if this version knows it.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::LevelTooLow, Self::NoQuorum].into_iter().find(|cause| cause.name() == name)
+    }
+}
+
 /// Limits a message to [`ERROR_MESSAGE_BYTES_MAX`]. The middle is dropped, because a message starts
 /// with the cause and ends with the fix.
 #[must_use]

@@ -28,6 +28,7 @@
 //! | [`footprint`] | the space that versions take beyond their size and parity |
 //! | [`moves`] | the progress of data moves between pools |
 //! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
+//! | [`legacy_messages`] | facts that version 0.2 sends only as text |
 //! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
 //! | [`sabotage`] | bugs that test builds plant to see them caught |
@@ -46,6 +47,7 @@ pub mod footprint;
 pub mod geometry;
 pub mod id;
 pub mod key;
+pub mod legacy_messages;
 pub mod level;
 pub mod limits;
 pub mod lock;
@@ -64,9 +66,9 @@ pub mod view;
 
 pub use ballot::{Ballot, BallotClock, Drawn, HybridTime};
 pub use bucket::{BucketEpoch, BucketPhase, BucketStamp};
-pub use drive::{DriveIo, DriveState, Lsn, ScrubOrder, SetEpoch};
+pub use drive::{DriveCause, DriveIo, DriveState, Lsn, ScrubOrder, SetEpoch};
 pub use entry::{Entry, EntryId, EntryKind, PartRef};
-pub use error::ErrorClass;
+pub use error::{ErrorCause, ErrorClass};
 pub use footprint::Footprint;
 pub use geometry::Geometry;
 pub use id::{

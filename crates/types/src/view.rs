@@ -67,7 +67,8 @@ pub use self::{
     workers::NodeWorkerView,
 };
 use crate::{
-    drive::{DriveIo, DriveState},
+    drive::{DriveCause, DriveIo, DriveState},
+    legacy_messages,
     level::ClusterLevel,
 };
 
@@ -158,6 +159,8 @@ pub struct SetView {
     pub uneven: String,
     /// What an operator can do when writes have stopped; empty when they go on.
     pub cure: String,
+    /// Whether that is `adminctl set recover`.
+    pub can_recover: bool,
     /// What the comparison of its drives has found.
     pub redundancy: RedundancyView,
 }
@@ -191,12 +194,23 @@ pub struct DriveView {
     /// Why it does not serve, or what is the matter though it does, in words that are no state's name.
     #[serde(default)]
     pub detail: String,
+    /// Why it does not serve; `None` from older releases. Use [`Self::has_cause`].
+    #[serde(default)]
+    pub cause: Option<DriveCause>,
     /// The place the layout gives it, `http://host:port/path`, when it was moved away from there; else empty.
     #[serde(default)]
     pub moved_from: String,
     /// What its device did since it was opened.
     #[serde(default)]
     pub io: DriveIo,
+}
+
+impl DriveView {
+    /// Whether it is out of service for this cause.
+    #[must_use]
+    pub fn has_cause(&self, cause: DriveCause) -> bool {
+        self.cause.unwrap_or_else(|| legacy_messages::drive_cause(&self.detail)) == cause
+    }
 }
 
 /// The rebuild of one drive.

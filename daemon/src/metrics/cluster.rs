@@ -250,6 +250,7 @@ mod tests {
             path: String::new(),
             state,
             reason: String::new(),
+            cause: Default::default(),
             capacity_bytes: 0,
             free_bytes: 0,
             used_bytes: 0,

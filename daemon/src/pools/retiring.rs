@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::reports::keys::unwrap_failure;
 use holdfast_placement::{Layout, PoolState, SetLayout};
 use holdfast_types::{
     DriveId, NodeIndex, Quorum,
@@ -102,7 +101,7 @@ async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<Dri
         return Err(format!("{url} has not stored the new layout yet; if this lasts, see its log"));
     }
     let keys = node.report::<NodeKmsView>(&NodeQuestion::Keys, KEYS_TIMEOUT).await;
-    match keys.as_ref().map_or_else(Some, unwrap_failure) {
+    match keys.as_ref().map_or_else(Some, NodeKmsView::unwrap_failure) {
         Some(why) => Err(format!(
             "{url} cannot unwrap the key ring ({why}); restart it with the KMS settings of the old \
              nodes, and check `adminctl kms status`; if no node can unwrap a key, give it up with \

@@ -49,6 +49,8 @@ pub enum SeatAction {
     LookAround,
     /// This node can do nothing. The text says what is wrong, and what somebody else can do.
     Explain(String),
+    /// As `Explain`, for a drive that has lost writes and has the only copy of its data.
+    AwaitAccept(String),
     /// The drive's files are gone or were replaced while it served.
     Fail {
         /// The drive that served there.
@@ -225,7 +227,7 @@ impl ObservedState<'_> {
         }
         match (last == self.me, self.layout.slot_of(drive)) {
             (_, None) => SeatAction::Nothing,
-            (true, Some((set, _))) if set.drives.len() == 1 => SeatAction::Explain(format!(
+            (true, Some((set, _))) if set.drives.len() == 1 => SeatAction::AwaitAccept(format!(
                 "drive {drive} has lost part of its data, and no other copy exists, so its files \
                  are left untouched; `adminctl drive accept` uses them as they are, and `adminctl \
                  drive replace` moves them aside and starts with an empty drive"

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_drive::host::supervisor::{SeatReport, Trouble};
 use holdfast_engine::{Holdings, StoreError};
-use holdfast_types::{DriveId, DriveState, SetIndex};
+use holdfast_types::{DriveCause, DriveId, DriveState, SetIndex};
 
 use crate::{
     drives::{folder_contents::FolderContents, folders::Folders, layout_document::LayoutDocument},
@@ -31,6 +31,18 @@ const UNREAD_KEPT: &str = "bad sectors keep it from opening; it is replaced once
 /// Separates the cause from the advice in the status of an amnesic drive.
 const UNTOUCHED: &str = "; its files are left untouched";
 
+/// Why an action on a seat failed.
+pub(super) struct SeatFailure {
+    pub(super) why: String,
+    pub(super) cause: DriveCause,
+}
+
+impl From<String> for SeatFailure {
+    fn from(why: String) -> Self {
+        Self { why, cause: DriveCause::Other }
+    }
+}
+
 impl Reconciler {
     /// Carries out what was decided about a seat.
     pub(super) async fn carry_out(
@@ -39,11 +51,15 @@ impl Reconciler {
         seat: &SeatReport,
         action: SeatAction,
         is_ordered: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), SeatFailure> {
         match action {
             SeatAction::Nothing | SeatAction::LookAround => Ok(()),
             SeatAction::Explain(reason) => {
-                self.explain(at, seat, &reason);
+                self.explain(at, seat, &reason, DriveCause::Other);
+                Ok(())
+            }
+            SeatAction::AwaitAccept(reason) => {
+                self.explain(at, seat, &reason, DriveCause::LostWrites);
                 Ok(())
             }
             SeatAction::Fail { drive, state, reason } => {
@@ -69,29 +85,7 @@ impl Reconciler {
                 Ok(())
             }
             SeatAction::Replace { set, gone, set_aside } => {
-                // Nothing is moved before the engine agrees to the replacement.
-                let holdings = self.holdings(at, seat, is_ordered, set_aside);
-                if holdings == Holdings::Lost && set_aside && !is_ordered {
-                    self.check_spare(seat, set, gone).await?;
-                }
-                let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
-                can.map_err(|error| match (holdings, &error) {
-                    (Holdings::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
-                    _ => replacement_failure(&error),
-                })?;
-                if holdings == Holdings::Unread {
-                    tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
-                                           replacing it with a new drive");
-                }
-                let made = match self.check_place(seat, gone, is_ordered).await {
-                    Ok(()) => self.replace(at, seat, (set, gone), set_aside, holdings).await,
-                    Err(why) => Err(why),
-                };
-                match &made {
-                    Ok(()) => self.history.makings.end(at),
-                    Err(_) => self.history.makings.begin(at, MAKING_PAUSE_MAX),
-                }
-                made
+                self.replace_if_safe(at, seat, (set, gone), set_aside, is_ordered).await
             }
             SeatAction::TakeOver(drive, from) => {
                 if self.history.tried.insert((at, drive, self.incarnations.of(drive).count)) {
@@ -104,17 +98,55 @@ impl Reconciler {
         }
     }
 
+    async fn replace_if_safe(
+        &mut self,
+        at: usize,
+        seat: &SeatReport,
+        (set, gone): (SetIndex, DriveId),
+        set_aside: bool,
+        is_ordered: bool,
+    ) -> Result<(), SeatFailure> {
+        // Nothing is moved before the engine agrees to the replacement.
+        let holdings = self.holdings(at, seat, is_ordered, set_aside);
+        if holdings == Holdings::Lost && set_aside && !is_ordered {
+            self.check_spare(seat, set, gone).await?;
+        }
+        let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
+        can.map_err(|error| match (holdings, &error) {
+            (Holdings::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
+            _ => replacement_failure(&error),
+        })?;
+        if holdings == Holdings::Unread {
+            tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
+                                   replacing it with a new drive");
+        }
+        let made = match self.check_place(seat, gone, is_ordered).await {
+            Ok(()) => {
+                self.replace(at, seat, (set, gone), set_aside, holdings).await.map_err(Into::into)
+            }
+            Err(failure) => Err(failure),
+        };
+        match &made {
+            Ok(()) => self.history.makings.end(at),
+            Err(_) => self.history.makings.begin(at, MAKING_PAUSE_MAX),
+        }
+        made
+    }
+
     /// Checks that a set can spare an amnesic drive, whose older shards are intact (INV-MEMBER-6).
     async fn check_spare(
         &self,
         seat: &SeatReport,
         set: SetIndex,
         gone: DriveId,
-    ) -> Result<(), String> {
+    ) -> Result<(), SeatFailure> {
         if seat.trouble != Trouble::Amnesic {
             return Ok(());
         }
         let membership = &self.engine.membership;
+        let damage = seat.reason.split(UNTOUCHED).next().unwrap_or_default();
+        let describe =
+            |obstacle| format!("{damage}{UNTOUCHED}, and it cannot be rebuilt yet: {obstacle}");
         let obstacle = match membership.check_replaceable(set, gone, Holdings::Lost).await {
             Ok(()) if membership.check_restorable(set).await.is_ok() => return Ok(()),
             Ok(()) => format!(
@@ -126,10 +158,9 @@ impl Reconciler {
                 "set {set} has {have} of the {need} other drives needed for that; bring the \
                  missing drives back, or use the drives as they are with `adminctl drive accept`"
             ),
-            Err(other) => other.to_string(),
+            Err(other) => return Err(describe(other.to_string()).into()),
         };
-        let cause = seat.reason.split(UNTOUCHED).next().unwrap_or_default();
-        Err(format!("{cause}{UNTOUCHED}, and it cannot be rebuilt yet: {obstacle}"))
+        Err(SeatFailure { why: describe(obstacle), cause: DriveCause::LostWrites })
     }
 
     /// Checks that the successor of `gone` may be created in a seat's directory.
@@ -138,16 +169,17 @@ impl Reconciler {
         seat: &SeatReport,
         gone: DriveId,
         is_ordered: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), SeatFailure> {
         if !is_ordered {
             self.check_not_unlisted(&seat.path, gone).await?;
             let path = seat.path.clone();
             if self.blocking(move |folders| folders.is_being_accepted(&path)).await {
-                return Err("`adminctl drive accept` has not finished; run it again".to_owned());
+                let why = "`adminctl drive accept` has not finished; run it again".to_owned();
+                return Err(SeatFailure { why, cause: DriveCause::LostWrites });
             }
         }
         let path = seat.path.clone();
-        self.blocking(move |folders| folders.try_place(&path, is_ordered)).await
+        Ok(self.blocking(move |folders| folders.try_place(&path, is_ordered)).await?)
     }
 
     /// Fails if a drive is missing only because the volumes no longer name its directory. A

@@ -24,7 +24,9 @@ use holdfast_engine::{Engine, Holdings};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec};
-use holdfast_types::{DriveId, DriveState, NodeIndex, error::limit_message, seam::Random};
+use holdfast_types::{
+    DriveCause, DriveId, DriveState, NodeIndex, error::limit_message, seam::Random,
+};
 use tokio::sync::watch;
 
 use crate::{
@@ -163,6 +165,7 @@ impl Worker for Reconciler {
 impl Reconciler {
     /// Gives the engine what this node and its drives knew before the start.
     async fn load(&mut self) {
+        self.incarnations.report_to(&self.engine);
         let places = self.incarnations.places(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
@@ -238,7 +241,7 @@ impl Reconciler {
     ) -> bool {
         let reason = outside::reason(layout, self.me, &self.volumes, folder);
         if let Some(why) = reason.as_ref().filter(|_| !seat.serves) {
-            self.explain(at, seat, why);
+            self.explain(at, seat, why, DriveCause::Other);
         }
         reason.is_some()
     }
@@ -269,7 +272,7 @@ impl Reconciler {
             let closed = closed.get(&seat.path);
             self.note(at, &mut seat, there, closed);
             if let Some(why) = closed.filter(|_| !seat.serves && !seat.is_busy) {
-                self.explain(at, &seat, why);
+                self.explain(at, &seat, why, DriveCause::Other);
                 continue;
             }
             if self.is_outside(at, &seat, layout, there) {
@@ -318,7 +321,7 @@ impl Reconciler {
             let is_ordered = desired.is_some();
             match self.carry_out(at, &seat, action, is_ordered).await {
                 Ok(()) => drop(self.history.troubles.remove(&at)),
-                Err(why) => self.trouble(at, &seat, why),
+                Err(failure) => self.trouble(at, &seat, failure.why, failure.cause),
             }
         }
     }
@@ -345,7 +348,11 @@ impl Reconciler {
             SeatAction::Replace { .. } => self.history.makings.is_paused(at),
             SeatAction::OpenAgain(_) if self.history.openings.is_paused(at) => {
                 if !seat.reason.ends_with(TRIED_AGAIN) {
-                    self.drives.explain(at, &format!("{}; {TRIED_AGAIN}", seat.reason));
+                    self.drives.explain(
+                        at,
+                        &format!("{}; {TRIED_AGAIN}", seat.reason),
+                        DriveCause::Other,
+                    );
                 }
                 true
             }
@@ -354,10 +361,10 @@ impl Reconciler {
     }
 
     /// Reports that a seat could not be reconciled: in the log when it is new, and to clients that ask for the drive.
-    fn trouble(&mut self, at: usize, seat: &SeatReport, why: String) {
+    fn trouble(&mut self, at: usize, seat: &SeatReport, why: String, cause: DriveCause) {
         let why = limit_message(why);
         if seat.reason != why {
-            self.drives.explain(at, &why);
+            self.drives.explain(at, &why, cause);
         }
         if self.history.troubles.get(&at) != Some(&why) {
             tracing::warn!(path = seat.path, "drive maintenance failed: {why}");
@@ -366,11 +373,11 @@ impl Reconciler {
     }
 
     /// Reports why a seat does not serve.
-    fn explain(&self, at: usize, seat: &SeatReport, reason: &str) {
+    fn explain(&self, at: usize, seat: &SeatReport, reason: &str, cause: DriveCause) {
         let reason = limit_message(reason);
         if seat.reason != reason {
             tracing::warn!(path = seat.path, "a drive directory is not in service: {reason}");
-            self.drives.explain(at, &reason);
+            self.drives.explain(at, &reason, cause);
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     drives::{failure_domains, incarnations::Incarnations},
     reconciler::{
         Reconciler,
-        desired_state::{DesiredState, DesiredStates, TAKEN_OFFLINE},
+        desired_state::{DesiredState, DesiredStates},
     },
     server::acceptance::DriveAcceptance,
 };
@@ -120,13 +120,6 @@ impl AdminView for NodeAdmin {
         for node in view.nodes.iter_mut().filter(|node| !node.answers) {
             let peer = peers.iter().find(|peer| peer.name() == node.node);
             node.detail = peer.and_then(|peer| peer.why_down()).unwrap_or_default();
-        }
-        for set in view.sets.iter_mut().filter(|set| set.write_failures_left.is_none()) {
-            // The engine takes these drives for lost, and would suggest giving them up.
-            if view.drives.iter().any(|it| it.set == set.set && it.detail == TAKEN_OFFLINE) {
-                "drives were taken offline; bring them back with `adminctl drive online ID`"
-                    .clone_into(&mut set.cure);
-            }
         }
         let mut warnings = failure_domains::of_cluster(
             &self.engine.membership.current_layout(),

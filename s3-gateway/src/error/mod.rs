@@ -1,7 +1,7 @@
 //! The table from the store's errors to S3's codes. Their messages are in [`messages`].
 
 use holdfast_engine::{StoreError, error::DeleteMarker};
-use holdfast_types::replica;
+use holdfast_types::{ErrorCause, replica};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use s3s::{S3Error, S3ErrorCode, StdError};
 
@@ -115,6 +115,12 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         }
         StoreError::Overloaded { .. } => {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        StoreError::LevelTooLow { .. } => {
+            answer = with_elements(answer, &[("Cause", ErrorCause::LevelTooLow.name())]);
+        }
+        StoreError::BelowQuorum { .. } => {
+            answer = with_elements(answer, &[("Cause", ErrorCause::NoQuorum.name())]);
         }
         _ => {}
     }

@@ -304,8 +304,9 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
         .unwrap_or_default();
     answer.headers_mut().remove(header::CONTENT_LENGTH);
     if request_info.is_minio_api() {
-        let more = more.iter().find(|(name, _)| *name == "Detail").map(|(_, detail)| &detail[..]);
-        write_minio_error(request_info, answer, (code, message, detail.or(more)));
+        let field = |wanted| more.iter().find(|(name, _)| *name == wanted).map(|(_, it)| &it[..]);
+        let detail = detail.or(field("Detail"));
+        write_minio_error(request_info, answer, (code, message, detail), field("Cause"));
         return;
     }
     let mut written = format!("{DECLARATION}\n<Error><Code>{code}</Code>");
@@ -338,18 +339,22 @@ fn write_minio_error(
     request_info: &RequestInfo,
     answer: &mut Response<s3s::Body>,
     (code, message, detail): (&str, &str, Option<&str>),
+    cause: Option<&str>,
 ) {
     let message = match detail {
         Some(detail) => format!("{}: {detail}", message.trim_end_matches('.')),
         None => message.to_owned(),
     };
-    let error = serde_json::json!({
+    let mut error = serde_json::json!({
         "Code": code,
         "Message": message,
         "Resource": request_info.path,
         "RequestId": request_info.request_id,
         "HostId": request_info.request_id,
     });
+    if let Some(cause) = cause {
+        error["Cause"] = cause.into();
+    }
     *answer.body_mut() = error.to_string().into();
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);

@@ -20,22 +20,21 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
     one(async move {
         let refreshed = tokio::time::timeout(REFRESH_WAIT, keys.refresh()).await;
         let status = keys.status().await.map_err(|error| error.to_string())?;
-        let mut warnings = warnings(&status);
+        let mut failures = unwrap_failures(&status);
         if refreshed.is_err() {
-            warnings.push(format!("the KMS did not unwrap all keys within {REFRESH_WAIT:?}"));
+            failures.push(format!("the KMS did not unwrap all keys within {REFRESH_WAIT:?}"));
         }
         if status.keys.is_empty() {
-            warnings.extend(test_default_key(&keys, &status).await);
+            failures.extend(test_default_key(&keys, &status).await);
         }
-        Ok(NodeKmsView { node, root_keys: status.node_roots, warnings, error: String::new() })
+        Ok(NodeKmsView {
+            node,
+            unwrap_error: Some(failures.first().cloned().unwrap_or_default()),
+            warnings: failures.into_iter().chain(root_warning(&status)).collect(),
+            root_keys: status.node_roots,
+            error: String::new(),
+        })
     })
-}
-
-/// Why the node that sent a report cannot unwrap the whole ring. Older releases say so only in the
-/// text of a warning.
-#[must_use]
-pub fn unwrap_failure(report: &NodeKmsView) -> Option<&String> {
-    report.warnings.iter().find(|warning| warning.contains("unwrap"))
 }
 
 /// Why the first encrypted write would fail to create the default key, if it would.
@@ -78,10 +77,14 @@ fn old_root(status: &RingStatus) -> Option<&String> {
     status.previous_root.as_ref().or(old)
 }
 
-/// The node's problems with the ring, the worst first, each with its fix. See
-/// [`NodeKmsView::can_use_keys`] before you change their words.
+/// The node's problems with the ring, the worst first, each with its fix.
 #[must_use]
 pub fn warnings(status: &RingStatus) -> Vec<String> {
+    unwrap_failures(status).into_iter().chain(root_warning(status)).collect()
+}
+
+/// Version 0.2 recognises these warnings by the word "unwrap".
+fn unwrap_failures(status: &RingStatus) -> Vec<String> {
     let Some(root) = &status.root else { return Vec::new() };
     let mut warnings = Vec::new();
     let mut failures = status.keys.iter().filter_map(|key| key.failure.as_ref());
@@ -100,18 +103,23 @@ pub fn warnings(status: &RingStatus) -> Vec<String> {
              ring; run `adminctl kms rewrap` to see the cause"
                 .to_owned(),
         );
-    } else if let Some(old) = old_root(status) {
-        warnings.push(format!(
-            "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
-             before you remove that key"
-        ));
-    } else if root == LocalRootKey::UNPROTECTED {
-        warnings.push(
-            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY"
-                .to_owned(),
-        );
     }
     warnings
+}
+
+/// A problem of the root key that does not keep the ring from working.
+fn root_warning(status: &RingStatus) -> Option<String> {
+    match (status.root.as_ref()? == LocalRootKey::UNPROTECTED, old_root(status)) {
+        (false, Some(old)) => Some(format!(
+            "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
+             before you remove that key"
+        )),
+        (true, None) => Some(
+            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY"
+                .to_owned(),
+        ),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -104,16 +104,18 @@ pub(crate) fn imported(entry: Imported) -> ImportedView {
         ImportedKind::UserPolicies | ImportedKind::FederatedPolicies => "policies of user",
         ImportedKind::GroupPolicies => "policies of group",
     };
+    let is_left_out = Some(matches!(entry.outcome, EntryOutcome::LeftOut(_)));
     let (outcome, why) = match entry.outcome {
         EntryOutcome::Added => ("added", String::new()),
         EntryOutcome::Updated => ("updated", String::new()),
         EntryOutcome::Removed => ("removed", String::new()),
         EntryOutcome::Skipped(why) => ("skipped", why),
+        EntryOutcome::LeftOut(why) => ("skipped", why.to_owned()),
         EntryOutcome::Withheld(why) => ("withheld", why),
         EntryOutcome::Failed(why) => ("failed", why),
     };
     let (kind, outcome) = (kind.to_owned(), outcome.to_owned());
-    ImportedView { kind, name: entry.name, outcome, why }
+    ImportedView { kind, name: entry.name, outcome, why, is_left_out }
 }
 
 fn texts(names: &SortedNames) -> Vec<String> {

@@ -37,6 +37,7 @@ fn drive(index: usize) -> DriveView {
         used_bytes: 1,
         free_bytes: 9,
         detail: String::new(),
+        cause: None,
         moved_from: String::new(),
         share: None,
         io: Default::default(),

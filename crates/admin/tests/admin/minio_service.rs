@@ -98,6 +98,7 @@ impl AdminView for Three {
             used_bytes: 0,
             free_bytes: 0,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),

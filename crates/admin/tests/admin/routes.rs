@@ -27,6 +27,7 @@ impl AdminView for OneDrive {
             used_bytes: 1,
             free_bytes: 9,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),
@@ -42,6 +43,10 @@ impl AdminView for OneDrive {
     ) -> Result<ObjectView, StoreError> {
         if bucket == "none" {
             return Err(StoreError::NoSuchBucket { bucket: bucket.to_owned() });
+        }
+        if key == b"unavailable" {
+            let set = holdfast_types::SetIndex(0);
+            return Err(StoreError::BelowQuorum { set, need: 2, have: 1, detail: String::new() });
         }
         let key = String::from_utf8_lossy(key).into_owned();
         Ok(ObjectView { bucket: bucket.to_owned(), key, ..ObjectView::default() })
@@ -79,6 +84,13 @@ async fn objects_are_located_by_any_key() {
     assert_eq!(view.key, "a//../b c&d=\u{e9}+");
     get(&harness, "/_admin/v1/object?bucket=none&key=k").await.refused(404, "NoSuchBucket");
     get(&harness, "/_admin/v1/object?bucket=bkt").await.refused(400, "InvalidArgument");
+}
+
+#[tokio::test]
+async fn an_error_with_an_ambiguous_code_names_its_cause() {
+    let response = get(&harness(), "/_admin/v1/object?bucket=bkt&key=unavailable").await;
+    assert!(response.text().contains("<Cause>NoQuorum</Cause>"), "{}", response.text());
+    response.refused(503, "ServiceUnavailable");
 }
 
 /// Goal: what an operator asks for arrives as it was meant, or is refused. Method: every action; malformed

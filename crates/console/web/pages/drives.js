@@ -88,9 +88,7 @@ function setTable(cluster, mayManage) {
     const rebuilding = set.drives_rebuilding ? `, ${set.drives_rebuilding} rebuilding` : "";
     const percent = fullness(cluster, set.set);
     const recover =
-      mayManage &&
-      set.cure.includes("set recover") &&
-      textButton("Recover", () => recoverSet(cluster, set.set));
+      mayManage && set.can_recover && textButton("Recover", () => recoverSet(cluster, set.set));
     return [
       `Set ${set.set}`,
       set.pool,

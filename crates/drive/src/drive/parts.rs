@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use holdfast_drive_api::{
     DeviceFacts, DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, Standing,
 };
-use holdfast_types::{DriveIo, DriveState};
+use holdfast_types::{DriveCause, DriveIo, DriveState};
 
 use crate::{
     device::{io_pool::IoPool, suspect::Meter},
@@ -183,6 +183,7 @@ impl Parts {
             path: core.disk.name().to_owned(),
             state,
             reason,
+            cause: DriveCause::Other,
             capacity_bytes: core.room.device.capacity_bytes,
             free_bytes: core.puttable_bytes(),
             used_bytes: facts.used_bytes,

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_register::{Candidate, bucket::KeyRange};
-use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError};
+use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError, legacy_messages};
 use prost::Message;
 
 use crate::{
@@ -118,6 +118,15 @@ pub(crate) struct Blocker {
     /// The bucket is not tried again before this time.
     #[prost(uint64, tag = "4")]
     pub(crate) retry_micros: u64,
+    /// Whether the target is full. An older release ignores this field, and drops it.
+    #[prost(bool, optional, tag = "5")]
+    pub(crate) is_about_space: Option<bool>,
+}
+
+impl Blocker {
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.is_about_space.unwrap_or_else(|| legacy_messages::waits_for_space(&self.cause))
+    }
 }
 
 /// The result of scanning a drained pool.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest};
-use holdfast_types::{DriveState, ErrorClass, view::ACCEPT_COMMAND};
+use holdfast_types::{DriveCause, DriveState, ErrorClass};
 
 use crate::task;
 
@@ -53,7 +53,7 @@ pub(crate) async fn probe(drives: &SetDrives) {
     };
     let replies = futures::future::join_all(down.map(ask)).await;
     let is_refused = replies.iter().any(|(_, reply)| {
-        matches!(reply, Some(Ok(DriveReply::Facts(it))) if it.reason.contains(ACCEPT_COMMAND))
+        matches!(reply, Some(Ok(DriveReply::Facts(it))) if it.cause == DriveCause::LostWrites)
     });
     drives.has_refused_drive.store(is_refused, Relaxed);
     for (slot, facts) in replies {

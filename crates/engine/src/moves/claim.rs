@@ -11,7 +11,7 @@ use crate::{
     error::StoreError,
 };
 
-use super::{Moves, headroom::is_about_space, subject::MoveSubject};
+use super::{Moves, subject::MoveSubject};
 
 /// How often a lease is renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ struct ClaimState {
     counts: MoveCounts,
     position: String,
     /// The keys that were left behind, and why.
-    blockers: Vec<(String, String)>,
+    blockers: Vec<Blocker>,
     /// The number of further keys that were left behind.
     unnamed_blockers: u64,
     bytes_per_second: u64,
@@ -190,7 +190,7 @@ impl<'a> MoveClaim<'a> {
     /// and only expires.
     pub(super) async fn release(&self, error: Option<&StoreError>) -> Result<(), StoreError> {
         if let Some(error) = error {
-            self.leave_behind(b"", error.to_string());
+            self.leave_behind(b"", error);
         }
         let release = |progress: &mut Progress| {
             self.report(progress, 0);
@@ -220,7 +220,7 @@ impl<'a> MoveClaim<'a> {
             progress.counts.lost += state.counts.lost.saturating_sub(reported.lost);
         }
         if state.counts.versions > 0 && !self.is_worker {
-            progress.blockers.retain(|it| it.bucket != self.bucket || !is_about_space(&it.cause));
+            progress.blockers.retain(|it| it.bucket != self.bucket || !it.waits_for_space());
         }
         // The blockers of the last attempt stay visible until this one has its own, or has ended.
         if self.is_worker || (until_micros > 0 && state.blockers.is_empty()) {
@@ -230,12 +230,12 @@ impl<'a> MoveClaim<'a> {
         let rests = self.accepted_loss_in(progress) == state.accepted_loss_at_start;
         let retry_micros = if rests { self.moves.sets.now_micros() + RETRY_MICROS } else { 0 };
         let more = Some(state.unnamed_blockers).filter(|count| *count > 0);
-        let more = more.map(|count| (String::new(), format!("{count} more keys cannot be copied")));
-        let blocker = |(key, cause): &(String, String)| {
-            let key = key.clone();
-            let cause = cause.clone();
-            Blocker { bucket: self.bucket.clone(), key, cause, retry_micros }
-        };
+        let more = more.map(|count| Blocker {
+            cause: format!("{count} more keys cannot be copied"),
+            ..Blocker::default()
+        });
+        let blocker =
+            |it: &Blocker| Blocker { bucket: self.bucket.clone(), retry_micros, ..it.clone() };
         progress.blockers.retain(|blocker| blocker.bucket != self.bucket);
         progress.blockers.splice(..0, state.blockers.iter().chain(&more).map(blocker));
         progress.blockers.truncate(BLOCKERS_MAX);
@@ -312,11 +312,20 @@ impl<'a> MoveClaim<'a> {
     }
 
     /// Reports a key that could not be moved.
-    pub(super) fn leave_behind(&self, key: &[u8], cause: String) {
+    pub(super) fn leave_behind(&self, key: &[u8], error: &StoreError) {
+        self.add_blocker(key, &error.to_string(), matches!(error, StoreError::Full { .. }));
+    }
+
+    /// Reports why a key cannot be moved or, if `key` is empty, the bucket.
+    pub(super) fn add_blocker(&self, key: &[u8], cause: &str, lacks_space: bool) {
         let mut state = self.state.lock();
         if key.is_empty() || state.blockers.len() < BLOCKERS_OF_BUCKET_MAX {
-            let cause = cause.chars().take(CAUSE_CHARS).collect();
-            state.blockers.push((String::from_utf8_lossy(key).into_owned(), cause));
+            state.blockers.push(Blocker {
+                key: String::from_utf8_lossy(key).into_owned(),
+                cause: cause.chars().take(CAUSE_CHARS).collect(),
+                is_about_space: Some(lacks_space),
+                ..Blocker::default()
+            });
         } else {
             state.unnamed_blockers += 1;
         }

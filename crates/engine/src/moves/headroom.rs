@@ -28,8 +28,6 @@ const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
 /// The wait before a node that has used up its share measures again.
 const MEASUREMENT_PAUSE: Duration = Duration::from_millis(100);
 
-const WAITS_FOR_SPACE: &str = "the move waits for free space";
-
 /// The space that this node's movers may use, by target set.
 #[derive(Default)]
 pub(super) struct Headroom(Mutex<HashMap<SetIndex, Arc<TargetSpace>>>);
@@ -169,17 +167,12 @@ impl TargetSpace {
     }
 }
 
-/// Whether the cause of a blocker is a lack of free space.
-pub(super) fn is_about_space(cause: &str) -> bool {
-    cause.contains(WAITS_FOR_SPACE)
-}
-
 fn too_full(sets: &Sets, set: &Set, slot: usize) -> StoreError {
     let index = set.index();
     let pool = sets.layout().pool_of(index).unwrap_or_default();
     let drive = set.drives.place(slot);
     let message = format!(
-        "{WAITS_FOR_SPACE} in set {index} of pool {pool}, because the last \
+        "the move waits for free space in set {index} of pool {pool}, because the last \
          {MOVE_FREE_PERCENT}% are kept for clients' writes (the fullest drive is {drive}); add \
          capacity with `adminctl pool add`, run `adminctl pool cancel`, or delete objects"
     );

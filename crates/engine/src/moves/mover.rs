@@ -157,7 +157,7 @@ impl<'a> Mover<'a> {
                 tokio::time::sleep_until(self.next_window_at).await;
                 match self.plan(placed, range, from).await {
                     Err(StoreError::Full { message }) => {
-                        claim.leave_behind(b"", message);
+                        claim.add_blocker(b"", &message, true);
                         return Ok(None);
                     }
                     planned => planned?,
@@ -357,11 +357,11 @@ impl<'a> Mover<'a> {
         if outcome.is_record_full {
             self.cursors.insert(window.from, None);
             let cause = behind::record_full(self.moves.has_recovery_level());
-            self.claim.leave_behind(b"", cause);
+            self.claim.add_blocker(b"", &cause, false);
         }
         for (key, error) in outcome.behind {
             match error {
-                Some(error) => self.claim.leave_behind(&key, error.to_string()),
+                Some(error) => self.claim.leave_behind(&key, &error),
                 None if is_retry => self.busy_keys.push(key),
                 None => {}
             }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use holdfast_drive_api::{DriveFacts, DriveReply, node::Node};
 use holdfast_placement::{DriveSlot, PoolState};
 use holdfast_types::{
-    DriveId, DriveState, NodeIndex,
+    DriveCause, DriveId, DriveState, NodeIndex,
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, PoolView, SetView},
 };
 
@@ -114,6 +114,7 @@ fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
             used_bytes: heard.map_or(0, |facts| facts.used_bytes),
             free_bytes: heard.map_or(0, |facts| facts.free_bytes),
             detail: heard.map_or(why, |facts| facts.reason.clone()),
+            cause: Some(heard.map(|facts| facts.cause).unwrap_or_default()),
             moved_from: if is_home { String::new() } else { moved_from() },
             io: heard.map_or_else(Default::default, |facts| facts.device.io),
             share: None,
@@ -129,6 +130,7 @@ fn explain_displaced(drives: &mut [DriveView]) {
     let taken: BTreeMap<_, _> = serving.map(|view| (place(view), view.drive.clone())).collect();
     for view in drives.iter_mut().filter(|view| !view.state.serves()) {
         if let Some(other) = taken.get(&place(view)) {
+            view.cause = Some(DriveCause::Other);
             view.detail = format!(
                 "its directory now contains drive {other}; mount this drive, or an empty disk to \
                  replace it, in the directory that became free"
@@ -167,6 +169,8 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     let write_failures_left =
         quorum.write_failures_left(down, full).map(u32::from).min(left(counting, quorum.read()));
     let read_failures_left = left(counting, quorum.n() - quorum.parity());
+    let (cure, can_recover) =
+        if write_failures_left.is_none() { cure(set, pool, drives) } else { Default::default() };
     SetView {
         set: set.index().0.into(),
         pool,
@@ -177,7 +181,8 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         write_failures_left,
         read_failures_left,
         uneven: uneven(&members, &set.drives.nodes),
-        cure: if write_failures_left.is_none() { cure(set, pool, drives) } else { String::new() },
+        cure,
+        can_recover,
         redundancy: Default::default(),
     }
 }
@@ -194,8 +199,8 @@ fn hangs(set: &Set, drive: &DriveView) -> bool {
     drive.state.serves() && slot.is_some_and(|slot| health.is_down(slot) || health.is_stuck(slot))
 }
 
-/// What can be done about a set that takes no writes.
-fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
+/// What can be done about a set that takes no writes, and whether that is `adminctl set recover`.
+fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
     let (quorum, members) = (set.quorum(), set.drives.members.now());
     let gone: Vec<&DriveView> =
         drives.iter().filter(|drive| !drive.state.serves()).copied().collect();
@@ -207,44 +212,44 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
     let named = named.collect::<Vec<_>>().join(" ");
     let left = quorum.n() - gone.len() as u8;
     let (count, index) = (gone.len(), set.index());
-    let refused = gone.iter().filter(|drive| drive.detail.contains(ACCEPT_COMMAND)).count();
-    if refused > 0 {
-        return format!(
+    let refused = gone.iter().filter(|drive| drive.has_cause(DriveCause::LostWrites)).count();
+    let hanging = drives.iter().filter(|drive| hangs(set, drive)).count();
+    let mut can_recover = false;
+    let cure = if gone.iter().any(|drive| drive.has_cause(DriveCause::Operator)) {
+        "drives were taken offline; bring them back with `adminctl drive online ID`".to_owned()
+    } else if refused > 0 {
+        format!(
             "recent writes are missing on {refused} of its drives, because of a restore or a \
              damaged log; {ACCEPT_COMMAND} shows what may be lost, and continues without it"
-        );
-    }
-    if left < quorum.read() {
-        return format!(
+        )
+    } else if left < quorum.read() {
+        format!(
             "{count} of its drives are out of service, and too few are left to recover without \
              them; bring some back or, if they are permanently lost, see what `adminctl pool \
              abandon {pool} --set {index} --dry-run` would give up"
-        );
-    }
-    if left < quorum.write() && !named.is_empty() {
-        return format!(
+        )
+    } else if left < quorum.write() && !named.is_empty() {
+        can_recover = true;
+        format!(
             "{count} of its drives are out of service, more than it tolerates; bring them back \
              (`adminctl drive list` shows the causes) or, if they are permanently lost, give up \
              the objects that need them with: adminctl set recover {index} --dead {named}"
-        );
-    }
-    let hanging = drives.iter().filter(|drive| hangs(set, drive)).count();
-    if hanging > 0 {
-        return format!(
+        )
+    } else if hanging > 0 {
+        format!(
             "{hanging} of its drives do not respond in time; check their devices, restart their \
              nodes or replace them"
-        );
-    }
-    if drives.iter().any(|drive| drive.space().lacks_inodes && is_full(drive)) {
-        return "drives have no free inodes: delete other files in their file systems".to_owned();
-    }
-    if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
-        return "drives are full: free up space in their file systems, add a pool, or delete objects"
-            .to_owned();
-    }
-    if count > 0 {
-        return "too few of its drives are healthy; bring back the drives that are out of service"
-            .to_owned();
-    }
-    "a drive is being rebuilt; writes resume automatically".to_owned()
+        )
+    } else if drives.iter().any(|drive| drive.space().lacks_inodes && is_full(drive)) {
+        "drives have no free inodes: delete other files in their file systems".to_owned()
+    } else if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
+        "drives are full: free up space in their file systems, add a pool, or delete objects"
+            .to_owned()
+    } else if count > 0 {
+        "too few of its drives are healthy; bring back the drives that are out of service"
+            .to_owned()
+    } else {
+        "a drive is being rebuilt; writes resume automatically".to_owned()
+    };
+    (cure, can_recover)
 }

@@ -144,6 +144,7 @@ mod tests {
             path: String::new(),
             state: DriveState::Healthy,
             reason: String::new(),
+            cause: Default::default(),
             capacity_bytes: 1000,
             free_bytes: shared + 10,
             used_bytes: used,
@@ -172,6 +173,7 @@ mod tests {
             free_bytes: 0,
             share: None,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             io: DriveIo::default(),
         });

@@ -10,8 +10,8 @@ use holdfast_register::{
     state::{Held, RegisterState, Registers, Remembered},
 };
 use holdfast_types::{
-    BucketUsage, DriveId, DriveIo, DriveState, Footprint, HybridTime, OperationId, ShardIndex,
-    error::limit_message,
+    BucketUsage, DriveCause, DriveId, DriveIo, DriveState, Footprint, HybridTime, OperationId,
+    ShardIndex, error::limit_message, legacy_messages,
 };
 
 use super::{
@@ -237,6 +237,7 @@ fn facts(facts: &DriveFacts) -> v1::DriveFacts {
         path: facts.path.clone(),
         state: facts.state.name().to_owned(),
         reason: limit_message(facts.reason.as_str()),
+        cause: Some(facts.cause as u32),
         capacity_bytes: facts.capacity_bytes,
         free_bytes: facts.free_bytes,
         used_bytes: facts.used_bytes,
@@ -286,6 +287,10 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
         drive: DriveId::from_bytes(value::read_id(&message.drive, "drive")?),
         path: message.path,
         state: state.ok_or(WireError::Malformed("drive state"))?,
+        cause: match message.cause {
+            Some(number) => DriveCause::numbered(number),
+            None => legacy_messages::drive_cause(&message.reason),
+        },
         reason: limit_message(message.reason),
         capacity_bytes: message.capacity_bytes,
         free_bytes: message.free_bytes,

@@ -318,6 +318,7 @@ fn facts(state: DriveState) -> DriveReply {
         path: "/mnt/holdfast1".to_owned(),
         state,
         reason: "because".to_owned(),
+        cause: holdfast_types::DriveCause::LostWrites,
         capacity_bytes: 1,
         free_bytes: 2,
         used_bytes: 3,

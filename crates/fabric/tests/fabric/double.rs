@@ -52,6 +52,7 @@ pub fn facts(drive: DriveId) -> DriveReply {
         path: "/mnt/holdfast1".to_owned(),
         state: DriveState::Healthy,
         reason: String::new(),
+        cause: Default::default(),
         capacity_bytes: 1,
         free_bytes: 2,
         used_bytes: 3,

@@ -35,7 +35,13 @@ fn etag_of(body: &[u8]) -> String {
 
 fn refusal(code: &str) -> CallError {
     let status = StatusCode::BAD_REQUEST;
-    CallError::Refused { role: ServerRole::Source, status, code: code.into(), message: code.into() }
+    CallError::Refused {
+        role: ServerRole::Source,
+        status,
+        code: code.into(),
+        message: code.into(),
+        cause: None,
+    }
 }
 
 fn unfetched_list() -> CommitList {

@@ -104,8 +104,7 @@ impl FileTransfer<'_> {
         let root = expect_root(&result, "CompleteMultipartUploadResult").map_err(|_| {
             // A slow completion reports its error after the status 200.
             let status = StatusCode::SERVICE_UNAVAILABLE;
-            let ErrorDocument { code, message, .. } = ErrorDocument::read(status, &result);
-            CallError::Refused { role: ServerRole::Destination, status, code, message }
+            ErrorDocument::read(status, &result).into_error(ServerRole::Destination, status)
         })?;
         self.progress.send_modify(|record| record.upload = None);
         Ok(root.text_of("ETag").to_owned())

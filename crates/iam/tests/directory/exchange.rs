@@ -108,7 +108,7 @@ fn an_archive_of_minio() {
         let reported = outcomes.map(|outcome| match outcome {
             EntryOutcome::Added => "added",
             EntryOutcome::Updated | EntryOutcome::Removed => "changed",
-            EntryOutcome::Skipped(_) => "skipped",
+            EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) => "skipped",
             EntryOutcome::Withheld(_) => "withheld",
             EntryOutcome::Failed(_) => "failed",
         });
@@ -197,7 +197,7 @@ fn a_repeated_import_follows_the_source_and_spares_older_entries() {
         let update = ImportUpdate { since_micros: NOW + 1, prunes };
         let report = directory.import_again(&import, update, NOW + 2).expect("there is room");
         let outcomes = report.into_iter().filter_map(|entry| match entry.outcome {
-            EntryOutcome::Skipped(_) => None,
+            EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) => None,
             EntryOutcome::Failed(_) => Some(format!("{} Failed", entry.name)),
             outcome => Some(format!("{} {outcome:?}", entry.name)),
         });

@@ -27,7 +27,7 @@ fn import_twice(directory: &mut Directory, files: ExportFiles) -> Vec<String> {
     let report = directory.import_again(&import, update, NOW + SECOND).expect("imported");
     let withheld = report.into_iter().filter_map(|entry| match entry.outcome {
         EntryOutcome::Withheld(_) => Some(entry.name),
-        EntryOutcome::Skipped(_) | EntryOutcome::Failed(_) => None,
+        EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) | EntryOutcome::Failed(_) => None,
         _ => panic!("the second pass has changed {entry:?}"),
     });
     withheld.collect()

@@ -72,7 +72,7 @@ fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
     if data.is_empty() {
         return idle("drives-alike", why, nothing);
     }
-    let mut kinds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut kinds: BTreeMap<(String, bool), Vec<&str>> = BTreeMap::new();
     for disk in data {
         let unnamed = |text: &str, else_: &str| {
             if text.is_empty() { else_.to_owned() } else { text.to_owned() }
@@ -86,13 +86,16 @@ fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
             (unnamed(&disk.model, "no model"), unnamed(&disk.firmware, "unknown"));
         let size = decimal(disk.bytes);
         let kind = format!("{kind}, {model}, {size}, firmware {firmware}");
-        kinds.entry(kind).or_default().push(&disk.name);
+        let is_slow = disk.is_rotating && !disk.is_nvme();
+        kinds.entry((kind, is_slow)).or_default().push(&disk.name);
     }
     let mut findings: Vec<Finding> = Vec::new();
-    let fine =
-        kinds.keys().next().map(|kind| format!("{} of {kind}", data.len())).unwrap_or_default();
-    for (kind, names) in &kinds {
-        let is_slow = kind.starts_with("hard disk");
+    let fine = kinds
+        .keys()
+        .next()
+        .map(|(kind, _)| format!("{} of {kind}", data.len()))
+        .unwrap_or_default();
+    for ((kind, is_slow), names) in &kinds {
         let (verdict, cure) = match (is_slow, kinds.len()) {
             (true, _) => (CheckVerdict::Warn, "# replace the hard disks with NVMe drives"),
             (false, 1) => (CheckVerdict::Pass, ""),

@@ -203,8 +203,7 @@ impl PooledClient {
     /// The error for a response with this status and body.
     #[must_use]
     pub fn refused(&self, status: StatusCode, body: &[u8]) -> CallError {
-        let ErrorDocument { code, message, .. } = ErrorDocument::read(status, body);
-        CallError::Refused { role: self.role, status, code, message }
+        ErrorDocument::read(status, body).into_error(self.role, status)
     }
 
     fn stalled(&self, url: &str) -> CallError {

@@ -1,5 +1,6 @@
 //! Why an S3 request failed.
 
+use holdfast_types::{ErrorCause, legacy_messages};
 use http::StatusCode;
 use serde::Deserialize;
 
@@ -36,6 +37,8 @@ pub enum CallError {
         code: String,
         /// The explanation.
         message: String,
+        /// The cause, if the server is Holdfast and the code is ambiguous.
+        cause: Option<ErrorCause>,
     },
     /// Something that no retry changes, such as a malformed response.
     #[error("{0}")]
@@ -103,6 +106,7 @@ pub struct ErrorDocument {
     pub message: String,
     /// The region that the server expects.
     pub(super) region: Option<String>,
+    cause: Option<String>,
 }
 
 impl ErrorDocument {
@@ -122,7 +126,24 @@ impl ErrorDocument {
             // S3's message says less than the server's detail.
             message: tag("Detail").or_else(|| tag("Message")).unwrap_or_else(|| status.to_string()),
             region: tag("Region"),
+            cause: tag("Cause"),
         }
+    }
+
+    /// The cause, if the server is Holdfast and the code is ambiguous.
+    #[must_use]
+    pub fn cause(&self) -> Option<ErrorCause> {
+        match &self.cause {
+            Some(name) => ErrorCause::named(name),
+            None => legacy_messages::error_cause(&self.message),
+        }
+    }
+
+    /// The error of the request that got this response.
+    #[must_use]
+    pub fn into_error(self, role: ServerRole, status: StatusCode) -> CallError {
+        let cause = self.cause();
+        CallError::Refused { role, status, code: self.code, message: self.message, cause }
     }
 }
 

@@ -12,7 +12,7 @@ use holdfast_services::{
     users::fill,
 };
 use holdfast_types::{
-    ClusterLevel,
+    ClusterLevel, ErrorCause,
     view::{ClusterRole, NewStandby},
 };
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,7 @@ pub struct PairRequest {
     cluster: String,
     /// The ID that the standby must have, if the primary is paired already.
     standby: Option<String>,
+    #[serde(deserialize_with = "link::read_term")]
     term: u64,
     secret: String,
     link: SiteLink,
@@ -44,6 +45,7 @@ pub struct PairRequest {
 #[derive(Serialize, Deserialize)]
 pub struct PairReply {
     cluster: String,
+    #[serde(deserialize_with = "link::read_term")]
     term: u64,
     /// Whether the standby was empty, so that it has nothing that the primary once lost.
     #[serde(default)]
@@ -154,7 +156,10 @@ async fn send(
     let client = connect(&asked.endpoints)?;
     let unsupported = || refused("the other server is not a Holdfast release with standby sites");
     let explain = |error: CallError| match error.status_from(ServerRole::Destination) {
-        Some(404 | 405 | 426 | 501) if !error.to_string().contains("level") => unsupported(),
+        _ if matches!(error, CallError::Refused { cause: Some(ErrorCause::LevelTooLow), .. }) => {
+            link::failure(error)
+        }
+        Some(404 | 405 | 426 | 501) => unsupported(),
         _ => link::failure(error),
     };
     let body = serde_json::to_vec(request).expect("plain values");

@@ -61,7 +61,10 @@ pub(super) enum VersionVerdict {
     /// The source cannot read the body.
     UnreadableOriginal(String),
     /// The destination cannot read the body.
-    Unreadable(String),
+    Unreadable {
+        why: String,
+        is_archived: bool,
+    },
 }
 
 /// One version on both sides.

@@ -53,7 +53,8 @@ impl ContentCheck<'_> {
             (_, Err(error)) => {
                 // Ends the job if the whole destination is gone.
                 self.pair.head(&self.call(Method::HEAD)).await?;
-                VersionVerdict::Unreadable(error.to_string())
+                let is_archived = error.has_code("InvalidObjectState");
+                VersionVerdict::Unreadable { why: error.to_string(), is_archived }
             }
         })
     }

@@ -138,7 +138,7 @@ pub(super) async fn recheck_corrupt(
 fn is_corrupt(pair: &BucketPair, key: &ComparedKey) -> bool {
     pair.compares_content
         && key.versions.iter().any(|it| match (&it.verdict, &it.original, &it.copy) {
-            (VersionVerdict::Unreadable(why), ..) => !why.contains("InvalidObjectState"),
+            (VersionVerdict::Unreadable { is_archived, .. }, ..) => !is_archived,
             (VersionVerdict::Different(_), Some(original), Some(copy)) => {
                 original.content != copy.content
             }
@@ -159,7 +159,7 @@ fn is_lost(pair: &BucketPair, version: &ComparedVersion) -> bool {
     match version.verdict {
         VersionVerdict::Missing => !version.was_shared,
         VersionVerdict::Different(_) => !pair.is_two_way,
-        VersionVerdict::Unreadable(_) => true,
+        VersionVerdict::Unreadable { .. } => true,
         _ => false,
     }
 }

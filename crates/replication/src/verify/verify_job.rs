@@ -111,7 +111,7 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
         VersionVerdict::Extra => Some(("extra", "only at the destination".to_owned())),
         VersionVerdict::Later => Some(("later", "the mirror has a later object".to_owned())),
         VersionVerdict::Different(what) => Some(("different", format!("different {what}"))),
-        VersionVerdict::Unreadable(why) | VersionVerdict::UnreadableOriginal(why) => {
+        VersionVerdict::Unreadable { why, .. } | VersionVerdict::UnreadableOriginal(why) => {
             Some(("unreadable", format!("unreadable ({why})")))
         }
     };

@@ -160,6 +160,7 @@ mod tests {
                 free_bytes,
                 share: None,
                 detail: String::new(),
+                cause: None,
                 moved_from: String::new(),
                 io: DriveIo::default(),
             }));

@@ -80,16 +80,27 @@ pub struct NodeKmsView {
     pub root_keys: Vec<String>,
     /// Its problems with the key ring, each with its fix.
     pub warnings: Vec<String>,
+    /// The warning which says that it cannot unwrap the whole ring; empty if it can, and `None`
+    /// from older releases. Use [`Self::unwrap_failure`].
+    pub unwrap_error: Option<String>,
     /// Why it reported nothing; empty if it did.
     pub error: String,
 }
 
 impl NodeKmsView {
-    /// Whether the node reported that it can use all keys. Nodes of all releases have the word
-    /// "unwrap" in the warnings that say otherwise, and in no other.
+    /// Whether the node reported that it can use all keys.
     #[must_use]
     pub fn can_use_keys(&self) -> bool {
-        self.error.is_empty() && !self.warnings.iter().any(|warning| warning.contains("unwrap"))
+        self.error.is_empty() && self.unwrap_failure().is_none()
+    }
+
+    /// Why the node cannot unwrap the whole ring.
+    #[must_use]
+    pub fn unwrap_failure(&self) -> Option<&String> {
+        match &self.unwrap_error {
+            Some(error) => (!error.is_empty()).then_some(error),
+            None => crate::legacy_messages::unwrap_failure(&self.warnings),
+        }
     }
 }
 

@@ -110,6 +110,8 @@ pub struct ImportedView {
     pub outcome: String,
     /// Why it was not added.
     pub why: String,
+    /// Whether it was skipped although the cluster lacks it; `None` from older releases.
+    pub is_left_out: Option<bool>,
 }
 
 /// Whether somebody may do something.

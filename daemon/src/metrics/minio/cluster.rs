@@ -133,6 +133,7 @@ mod tests {
             used_bytes: bytes / 2,
             free_bytes: bytes / 4,
             detail: String::new(),
+            cause: None,
             moved_from: String::new(),
             share: None,
             io: Default::default(),

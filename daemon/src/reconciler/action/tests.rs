@@ -155,7 +155,10 @@ fn what_is_done_about_a_seat() {
     let sets = alone.layout.pools.iter_mut().flat_map(|pool| &mut pool.sets);
     sets.for_each(|set| set.drives.retain(|slot| slot.drive == mine_alone));
     let forgetful = seat(Some(mine_alone), false, Trouble::Amnesic);
-    assert!(explains(&alone.act(&forgetful), "no other copy exists"), "its files are all there is");
+    let SeatAction::AwaitAccept(why) = alone.act(&forgetful) else {
+        panic!("its files are all there is")
+    };
+    assert!(why.contains("no other copy exists"));
     let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
     assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
     let before = seat(Some(DriveId(9)), false, Trouble::Other);

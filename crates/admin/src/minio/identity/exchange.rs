@@ -60,7 +60,7 @@ fn report(imported: Vec<Imported>) -> Value {
         let (became, entry) = match outcome {
             EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),
             EntryOutcome::Removed => ("removed", entry),
-            EntryOutcome::Skipped(_) => ("skipped", entry),
+            EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) => ("skipped", entry),
             EntryOutcome::Failed(why) | EntryOutcome::Withheld(why) => {
                 ("failed", json!({ "name": format!("{name} ({why})") }))
             }

@@ -78,7 +78,7 @@ impl Handler<Fail> for NodeSupervisor {
         self.seats[at].incarnation += 1;
         let incarnation = self.seats[at].incarnation;
         self.claims.lock().retain(|_, seat| *seat != at);
-        let view = SeatView::down(&self.seats[at].seat, state, &reason);
+        let view = SeatView::taken_out(&self.seats[at].seat, state, &reason);
         self.shared.set_seat(at, view.closing());
         let address = ctx.address();
         self.close(at, move || address.do_send(Left { seat: at, incarnation, state, reason }));
@@ -100,7 +100,7 @@ impl Handler<Left> for NodeSupervisor {
 
     fn handle(&mut self, left: Left, _: &mut Self::Context) {
         if self.seats[left.seat].incarnation == left.incarnation {
-            let view = SeatView::down(&self.seats[left.seat].seat, left.state, &left.reason);
+            let view = SeatView::taken_out(&self.seats[left.seat].seat, left.state, &left.reason);
             self.shared.set_seat(left.seat, view);
         }
     }

@@ -4,7 +4,9 @@ use std::{collections::HashMap, sync::Arc};
 
 use actix::Addr;
 use holdfast_drive_api::{DriveError, DriveFacts};
-use holdfast_types::{DriveId, DriveState, ErrorClass, error::limit_message, limits, seam::Clock};
+use holdfast_types::{
+    DriveCause, DriveId, DriveState, ErrorClass, error::limit_message, limits, seam::Clock,
+};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, Semaphore};
 
@@ -71,6 +73,8 @@ pub(crate) struct SeatView {
     pub state: DriveState,
     /// Why it does not serve.
     pub reason: String,
+    /// What other nodes learn about that reason.
+    pub cause: DriveCause,
     /// What kind of trouble that is.
     pub trouble: Trouble,
     /// Whether the drive that was there is still being closed: its folder is not free.
@@ -93,6 +97,7 @@ impl SeatView {
             drive: seat.expected,
             state,
             reason: limit_message(reason),
+            cause: DriveCause::Other,
             trouble: Trouble::Other,
             is_closing: false,
             is_opening: false,
@@ -100,12 +105,20 @@ impl SeatView {
         }
     }
 
+    /// A drive that was taken out of service. Only operators take a drive offline.
+    pub(crate) fn taken_out(seat: &Seat, state: DriveState, reason: &str) -> Self {
+        let cause =
+            if state == DriveState::Offline { DriveCause::Operator } else { DriveCause::Other };
+        Self { cause, ..Self::down(seat, state, reason) }
+    }
+
     pub(crate) fn serving(seat: &Seat, drive: DriveId, route: DriveRoute) -> Self {
         Self { route: Some(route), drive: Some(drive), ..Self::down(seat, DriveState::Healthy, "") }
     }
 
     pub(crate) fn with_trouble(self, trouble: Trouble) -> Self {
-        Self { trouble, ..self }
+        let cause = if trouble == Trouble::Amnesic { DriveCause::LostWrites } else { self.cause };
+        Self { cause, trouble, ..self }
     }
 
     pub(crate) fn closing(self) -> Self {
@@ -123,6 +136,7 @@ impl SeatView {
             path: self.path.clone(),
             state: self.state,
             reason: self.reason.clone(),
+            cause: self.cause,
             capacity_bytes: 0,
             free_bytes: 0,
             used_bytes: 0,
@@ -234,11 +248,12 @@ impl NodeShared {
     }
 
     /// A better reason for a seat that does not serve and is not about to.
-    pub(crate) fn explain(&self, at: usize, reason: &str) {
+    pub(crate) fn explain(&self, at: usize, reason: &str, cause: DriveCause) {
         self.change(|routes| {
             let seat = routes.seats.get_mut(at).and_then(Option::as_mut);
             if let Some(seat) = seat.filter(|seat| seat.route.is_none() && !seat.is_opening) {
                 seat.reason = limit_message(reason);
+                seat.cause = cause;
             }
         });
     }
@@ -267,6 +282,7 @@ impl NodeShared {
                 seat.route = None;
                 "its node is shutting down".clone_into(&mut seat.reason);
                 seat.state = DriveState::Offline;
+                seat.cause = DriveCause::Other;
             }
         });
     }

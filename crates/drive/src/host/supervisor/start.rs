@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use actix::prelude::*;
 use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest, node::Node as _};
 use holdfast_macros::dyn_async;
-use holdfast_types::{DriveId, DriveState};
+use holdfast_types::{DriveCause, DriveId, DriveState};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -158,8 +158,8 @@ impl NodeHandle {
     }
 
     /// Says of a seat that does not serve what is the matter and what is to be done.
-    pub fn explain(&self, seat: usize, reason: &str) {
-        self.shared.explain(seat, reason);
+    pub fn explain(&self, seat: usize, reason: &str, cause: DriveCause) {
+        self.shared.explain(seat, reason, cause);
     }
 
     /// What `drive` lies on is gone from under it: it serves no more.

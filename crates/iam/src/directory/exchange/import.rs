@@ -110,9 +110,9 @@ fn import_entries<'a, 'b>(
     for (name, mapping) in &files.federated_policies {
         let done = match DistinguishedName::parse(name) {
             Some(_) => to.attach(Holder::User(name.clone()), true, mapping),
-            None => {
-                Err(skipped("users of an identity provider get their policies from its tokens"))
-            }
+            None => Err(EntryOutcome::LeftOut(
+                "users of an identity provider get their policies from its tokens",
+            )),
         };
         to.tell(ImportedKind::FederatedPolicies, name, done);
     }
@@ -265,7 +265,7 @@ impl<'a> Importing<'a, '_> {
             return Err(skipped("it already exists"));
         }
         if self.update.is_some() && (1..=self.edit.now).contains(&key.expiration.0) {
-            return Err(skipped("it has expired"));
+            return Err(EntryOutcome::LeftOut("it has expired"));
         }
         self.edit.dialect = self.files.key_dialect(access_key);
         self.edit.apply(Change::AddKey(NewKey {

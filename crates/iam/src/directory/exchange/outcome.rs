@@ -43,6 +43,8 @@ pub enum EntryOutcome {
     Removed,
     /// There was no need, for this reason.
     Skipped(String),
+    /// It is not here, and would have no effect, for this reason.
+    LeftOut(&'static str),
     /// It has less access than the files give it, for this reason. This is not a failure.
     Withheld(String),
     /// It is not here, for this reason.
