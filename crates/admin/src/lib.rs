@@ -5,14 +5,14 @@
 //! hands a request over, and never touches a disk or the real clock, which belong to the daemon.
 //!
 //! ```text
-//! gateway --> service --> permissions --> routes (adminctl, console) --+--> Admin --> engine
+//! gateway --> service --> route_table --> routes (adminctl, console) --+--> Admin --> engine
 //!                                     `-> minio (mc, MinIO's SDKs) ----'
 //! ```
 //!
 //! | module | holds |
 //! |---|---|
-//! | `service` | [`install`], and the dispatch of a request to its API |
-//! | `permissions` | the policy action of each path |
+//! | `service` | [`install`], and the checks that precede every handler |
+//! | `route_table`, `route` | each route's path, permission, replay guard and handler |
 //! | `routes` | `/_admin/v1/...` and `/minio/admin/holdfast/v1/...` |
 //! | `minio` | `/minio/admin/v3/...` |
 //! | `operations` | [`Admin`], which both APIs call |
@@ -49,7 +49,6 @@ mod kms_usage;
 mod level;
 mod minio;
 mod operations;
-mod permissions;
 mod pools;
 pub mod provision;
 mod quota;
@@ -58,6 +57,8 @@ mod replication;
 pub mod reports;
 mod response;
 mod restart;
+mod route;
+mod route_table;
 mod routes;
 mod sealed;
 mod service;

@@ -142,11 +142,8 @@ impl ReplayGuard {
     }
 
     /// Admits the order that a verified request is, once.
-    pub(crate) async fn admit_request(
-        &self,
-        request: &AdminRequest<'_>,
-        ticket: Option<&str>,
-    ) -> AdminResult<()> {
+    pub(crate) async fn admit_request(&self, request: &AdminRequest<'_>) -> AdminResult<()> {
+        let ticket = request.parameter("ticket");
         let signed_at = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
         let room = room_of(request.permissions.caller());
         self.admit(request.signature, ticket, signed_at, request.host, room).await

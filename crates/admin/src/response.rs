@@ -7,6 +7,40 @@ use futures::{Stream, StreamExt as _, stream};
 use holdfast_s3_gateway::admin::AdminBody;
 use http::{HeaderValue, Response, header};
 use serde::Serialize;
+use serde_json::Value;
+
+/// What a handler returns.
+pub(crate) enum ResponseForm {
+    Ready(Response<AdminBody>),
+    /// Status 200 without a body.
+    Done,
+    /// Status 204.
+    Gone,
+    /// JSON.
+    Plain(Value),
+    /// JSON that is encrypted with the caller's secret key.
+    Sealed(Value),
+    /// An archive.
+    Zip(Vec<u8>),
+}
+
+impl From<Response<AdminBody>> for ResponseForm {
+    fn from(response: Response<AdminBody>) -> Self {
+        Self::Ready(response)
+    }
+}
+
+impl From<Value> for ResponseForm {
+    fn from(value: Value) -> Self {
+        Self::Plain(value)
+    }
+}
+
+impl From<String> for ResponseForm {
+    fn from(message: String) -> Self {
+        Self::Ready(text(message))
+    }
+}
 
 /// A response with a content type.
 pub(crate) fn typed(content_type: &'static str, body: AdminBody) -> Response<AdminBody> {

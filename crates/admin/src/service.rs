@@ -1,4 +1,4 @@
-//! Receives admin requests from the gateway, authorizes them, and passes each to its API.
+//! Receives admin requests from the gateway, authorizes them, and calls their handlers.
 
 use std::sync::Arc;
 
@@ -11,23 +11,22 @@ use futures::{
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     GatewayService,
-    admin::{AdminBody, AdminRequest, AdminRequestBody, Administration, error::AdminResult},
+    admin::{
+        AdminBody, AdminRequest, AdminRequestBody, Administration,
+        error::{AdminError, AdminResult, denied, not_implemented},
+    },
 };
 use holdfast_types::view::NodeQuestion;
-use http::Response;
+use http::{Response, StatusCode};
 
 use crate::{
     incoming, kms_rewrap,
-    minio::{self, MinioApi},
+    minio::{self, heal::HealRuns, refusals},
     operations::{Admin, AdminConfig},
-    permissions, routes,
+    response::{self, ResponseForm},
+    route::{AdminApi, AdminRoute, HandlerInput, ReplayRule, RouteAccess},
+    route_table::ROUTES,
 };
-
-/// The paths of adminctl and the console that take no body. `_admin` is not a valid bucket name.
-const ROUTES: &str = "/_admin/";
-
-/// Their paths that take a body.
-const BODY_ROUTES: &str = "/minio/admin/holdfast/v1/";
 
 /// What a former primary still does for its administrators.
 const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_admin/v1/site/rejoin"];
@@ -39,14 +38,14 @@ const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_adm
 pub fn install(gateway: &GatewayService, config: AdminConfig) -> Arc<Admin> {
     let admin = Arc::new(Admin::new(gateway, config));
     kms_rewrap::register(&admin);
-    let service = AdminService { admin: admin.clone(), minio: MinioApi::new(&admin) };
+    let service = AdminService { admin: admin.clone(), heals: HealRuns::new(&admin) };
     gateway.install_administration(Arc::new(service));
     admin
 }
 
 struct AdminService {
     admin: Arc<Admin>,
-    minio: MinioApi,
+    heals: HealRuns,
 }
 
 #[dyn_async]
@@ -54,48 +53,43 @@ impl Administration for AdminService {
     async fn handle(
         &self,
         request: &AdminRequest<'_>,
-        mut body: AdminRequestBody,
+        mut unread: AdminRequestBody,
     ) -> AdminResult<Response<AdminBody>> {
         let caller = request.permissions.caller();
         if !(caller.is_root() || caller.is_site() || REJOIN_ROUTES.contains(&request.path)) {
             self.admin.site().admit(false).await?;
         }
-        if let Some(path) = request.path.strip_prefix(ROUTES) {
-            let path = path.strip_prefix("v1/").unwrap_or_default();
-            permissions::check_path(request, path).await?;
-            return routes::answer(&self.admin, request, path).await;
+        let Self { admin, heals } = self;
+        let (api, path) = AdminApi::of(request);
+        let (bucket, _) = request.bucket_call().unwrap_or_default();
+        let route = authorize(request, bucket).await?;
+        if api == AdminApi::Minio {
+            minio::check_version(request.path)?;
         }
-        if let Some((bucket, call)) = request.bucket_call() {
-            let answer = minio::replication::answer_bucket_call(&self.admin, request, bucket, call);
-            return Box::pin(answer).await;
+        let body = &match api {
+            AdminApi::Query | AdminApi::Bucket => Bytes::new(),
+            AdminApi::Body | AdminApi::Minio => incoming::read(&mut unread, path).await?,
+        };
+        if !route.has_method_of(request) {
+            return Err(match api {
+                AdminApi::Query | AdminApi::Body => {
+                    not_implemented("this method on an admin API path")
+                }
+                AdminApi::Minio | AdminApi::Bucket => {
+                    refusals::unsupported(&format!("{} {path}", request.method))
+                }
+            });
         }
-        permissions::check_call(request).await?;
-        if let Some(path) = request.path.strip_prefix(BODY_ROUTES) {
-            let bytes = incoming::read(&mut body, path).await?;
-            if routes::kms::serves(path) {
-                return routes::kms::answer(&self.admin, request, path, &bytes).await;
-            }
-            if path.starts_with("site/") {
-                return Box::pin(routes::site::answer(&self.admin, request, path, &bytes)).await;
-            }
-            if path == "apply" {
-                return Box::pin(routes::apply::answer(&self.admin, request, &bytes)).await;
-            }
-            if path == "import/check" {
-                return Box::pin(routes::import::check(&self.admin, request, &bytes)).await;
-            }
-            if path == "replication/add" {
-                let answer = routes::replication::answer(&self.admin, request, path, &bytes);
-                return Box::pin(answer).await;
-            }
-            if path == "events/set" {
-                return routes::events::answer(&self.admin, request, path, &bytes).await;
-            }
-            return routes::users::answer(&self.admin, request, path, bytes).await;
+        let is_guarded = match route.replay {
+            ReplayRule::Repeatable => false,
+            ReplayRule::Once => true,
+            ReplayRule::OnceIf(has_effect) => has_effect(request, body),
+        };
+        if is_guarded {
+            admin.replay_guard.admit_request(request).await?;
         }
-        let call = minio::call_of(request.path)?;
-        let bytes = incoming::read(&mut body, call).await?;
-        self.minio.answer(&self.admin, request, call, &bytes).await
+        let input = HandlerInput { admin, heals, request, path, bucket, body };
+        respond(admin, request, (route.handler)(input).await?).await
     }
 
     async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>> {
@@ -104,4 +98,54 @@ impl Administration for AdminService {
         let streams = reports.into_iter().filter_map(|node| node.report.ok());
         Some(stream::select_all(streams).filter_map(|document| ready(document.ok())).boxed())
     }
+}
+
+/// The route of a request, if its sender may use it.
+async fn authorize(request: &AdminRequest<'_>, bucket: &str) -> AdminResult<&'static AdminRoute> {
+    let (api, path) = AdminApi::of(request);
+    let permissions = &request.permissions;
+    let caller = permissions.caller();
+    let route = AdminRoute::find(ROUTES, request);
+    if caller.is_site() && matches!(api, AdminApi::Body | AdminApi::Minio) {
+        let link = route.filter(|route| matches!(route.access, RouteAccess::SiteLink));
+        return link.ok_or_else(|| denied("the link key of a site is not an administrator's"));
+    }
+    let route = route.ok_or_else(|| unknown_path(api, path))?;
+    match route.access {
+        RouteAccess::Action(action) => permissions.check(action).await?,
+        RouteAccess::OnBucket(action) => permissions.check_bucket(action, bucket).await?,
+        RouteAccess::Signed if caller.is_anonymous() => {
+            return Err(denied("admin requests must be signed"));
+        }
+        RouteAccess::Signed => {}
+        RouteAccess::SiteLink => return Err(unknown_path(api, path)),
+    }
+    Ok(route)
+}
+
+fn unknown_path(api: AdminApi, path: &str) -> AdminError {
+    match api {
+        AdminApi::Query => not_implemented("this admin API path"),
+        AdminApi::Body => refusals::unsupported(&format!("v1/{path}")),
+        AdminApi::Minio | AdminApi::Bucket => refusals::unsupported(path),
+    }
+}
+
+async fn respond(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    form: ResponseForm,
+) -> AdminResult<Response<AdminBody>> {
+    Ok(match form {
+        ResponseForm::Ready(response) => response,
+        ResponseForm::Done => Response::new(AdminBody::empty()),
+        ResponseForm::Gone => {
+            let mut response = Response::new(AdminBody::empty());
+            *response.status_mut() = StatusCode::NO_CONTENT;
+            response
+        }
+        ResponseForm::Plain(value) => response::json(&value),
+        ResponseForm::Sealed(value) => admin.seal(request, value.to_string()).await?,
+        ResponseForm::Zip(archive) => response::typed("application/zip", AdminBody::whole(archive)),
+    })
 }

@@ -173,7 +173,7 @@ pub fn uuid(id: &str) -> String {
 }
 
 /// `info`: the whole cluster.
-pub(super) async fn info(admin: &Admin) -> AdminResult<Value> {
+pub(crate) async fn info(admin: &Admin) -> AdminResult<Value> {
     let (view, usage, processes) = tokio::join!(
         admin.cluster(),
         admin.usage.look(),
@@ -215,7 +215,7 @@ pub(super) async fn info(admin: &Admin) -> AdminResult<Value> {
 }
 
 /// `storageinfo`: drives alone.
-pub(super) fn storage(view: &ClusterView) -> Value {
+pub(crate) fn storage(view: &ClusterView) -> Value {
     let (parities, (sets, set_drives)) = (parities(view), sizes(view));
     let data: Vec<u32> = set_drives
         .iter()

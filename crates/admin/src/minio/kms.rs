@@ -1,40 +1,27 @@
 //! `mc admin kms key`: `/minio/kms/v1/...`, and `/minio/admin/v3/kms/...` for older clients.
+//!
+//! Policies can name single keys only for the former, whose routes pass `by_key`.
 
 use holdfast_engine::StoreError;
 use holdfast_s3_gateway::admin::{AdminRequest, Permissions, error::AdminResult};
 use serde_json::{Value, json};
 
-use super::{refusals, rfc_3339};
+use super::rfc_3339;
 use crate::operations::Admin;
 
-/// Carries out a call. `call` is what follows `kms/`.
-pub(super) async fn answer(
+pub(crate) async fn create(
     admin: &Admin,
+    by_key: Option<&Permissions>,
     request: &AdminRequest<'_>,
-    call: &str,
 ) -> AdminResult<Value> {
-    // Policies can name single keys only for the `kms:` actions of this API's first version. The
-    // older paths have `admin:` actions, which were checked before.
-    let by_key = call.starts_with("v1/").then_some(&request.permissions);
-    match (request.method.as_str(), call.strip_prefix("v1/").unwrap_or(call)) {
-        ("GET" | "POST", "status") => status(admin).await,
-        ("GET", "key/list") => list(admin, by_key, request.value("pattern")).await,
-        ("GET", "key/status") => key_status(admin, by_key, request.value("key-id")).await,
-        ("POST", "key/create") => {
-            if let Some(permissions) = by_key {
-                permissions.check_key("kms:CreateKey", request.value("key-id")).await?;
-            }
-            admin.replay_guard.admit_request(request, None).await?;
-            admin.create_kms_key(request.required("key-id")?).await?;
-            Ok(json!({}))
-        }
-        _ => Err(refusals::refused(
-            "keys can be created, listed and checked; adminctl kms --help lists the other commands",
-        )),
+    if let Some(permissions) = by_key {
+        permissions.check_key("kms:CreateKey", request.value("key-id")).await?;
     }
+    admin.create_kms_key(request.required("key-id")?).await?;
+    Ok(json!({}))
 }
 
-async fn status(admin: &Admin) -> AdminResult<Value> {
+pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
     let status = admin.key_ring()?.status().await?;
     let is_online = status.keys.iter().all(|key| key.failure.is_none());
     let root = status.root.or(status.node_roots.into_iter().next()).unwrap_or_default();
@@ -46,7 +33,11 @@ async fn status(admin: &Admin) -> AdminResult<Value> {
 }
 
 /// The keys that the sender may list and whose names start with `pattern`, which may end with `*`.
-async fn list(admin: &Admin, by_key: Option<&Permissions>, pattern: &str) -> AdminResult<Value> {
+pub(crate) async fn list(
+    admin: &Admin,
+    by_key: Option<&Permissions>,
+    pattern: &str,
+) -> AdminResult<Value> {
     const ACTION: &str = "kms:ListKeys";
     let mut keys = admin.kms_keys().await?;
     if let Some(permissions) = by_key {
@@ -70,7 +61,11 @@ async fn list(admin: &Admin, by_key: Option<&Permissions>, pattern: &str) -> Adm
 }
 
 /// Tests a key, or the default key. As in MinIO, a key that does not work is not an HTTP error.
-async fn key_status(admin: &Admin, by_key: Option<&Permissions>, name: &str) -> AdminResult<Value> {
+pub(crate) async fn key_status(
+    admin: &Admin,
+    by_key: Option<&Permissions>,
+    name: &str,
+) -> AdminResult<Value> {
     let ring = admin.key_ring()?;
     let name = if name.is_empty() { ring.default_key() } else { name.to_owned() };
     if let Some(permissions) = by_key {

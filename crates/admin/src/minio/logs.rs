@@ -20,7 +20,7 @@ use crate::{operations::Admin, reports::ReportStream};
 const LEVELS: [&str; 5] = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
 /// Answers with the logs of all nodes, or of the one that is named.
-pub(super) async fn follow(
+pub(crate) async fn follow(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {

@@ -24,22 +24,22 @@
 //! A call that changes something brings no ticket, so the replay guard remembers its signature,
 //! here and at all other nodes.
 
-mod buckets;
+pub(crate) mod buckets;
 pub(crate) mod cluster;
-mod heal;
-mod identity;
-mod kms;
-mod logs;
-mod pools;
-mod quota;
-mod refusals;
-mod remote_targets;
+pub(crate) mod heal;
+pub(crate) mod identity;
+pub(crate) mod kms;
+pub(crate) mod logs;
+pub(crate) mod pools;
+pub(crate) mod quota;
+pub(crate) mod refusals;
+pub(crate) mod remote_targets;
 pub(crate) mod replication;
-mod service;
-mod settings;
+pub(crate) mod service;
+pub(crate) mod settings;
 mod targets;
-mod trace;
-mod usage;
+pub(crate) mod trace;
+pub(crate) mod usage;
 
 use bytes::Bytes;
 use holdfast_s3_gateway::{
@@ -51,93 +51,16 @@ use holdfast_s3_gateway::{
     identity::Caller,
 };
 use http::{Response, StatusCode};
-use serde_json::json;
 
-use self::heal::HealRuns;
 use crate::{operations::Admin, response};
 
 /// What the versions have in common with each other, and all that is answered here.
 const VERSIONS: [&str; 2] = ["v3", "v4"];
 
-/// MinIO's admin API.
-pub(crate) struct MinioApi {
-    heals: HealRuns,
-}
-
-impl MinioApi {
-    pub(crate) fn new(admin: &Admin) -> Self {
-        Self { heals: HealRuns::new(admin) }
-    }
-
-    /// Carries out an authorized call.
-    pub(crate) async fn answer(
-        &self,
-        admin: &Admin,
-        request: &AdminRequest<'_>,
-        call: &str,
-        body: &Bytes,
-    ) -> AdminResult<Response<AdminBody>> {
-        if let Some(answer) = identity::answer(admin, request, call, body).await? {
-            return Ok(answer);
-        }
-        let (name, rest) = call.split_once('/').unwrap_or((call, ""));
-        let answer = match (request.method.as_str(), name, rest) {
-            ("GET", "info", "") => cluster::info(admin).await?,
-            ("GET", "storageinfo", "") => cluster::storage(&admin.cluster().await?),
-            (_, "pools" | "rebalance", _) => pools::answer(admin, request, call).await?,
-            ("GET", "datausageinfo", "") => usage::answer(admin).await?,
-            ("POST", "background-heal", "status") => heal::status(admin).await?,
-            ("POST", "heal", target) => {
-                heal::call(admin, &self.heals, request, target, body).await?
-            }
-            (_, "kms", call) => kms::answer(admin, request, call).await?,
-            ("GET", "trace", "") => return trace::follow(admin, request).await,
-            ("GET", "log", "") => return logs::follow(admin, request).await,
-            ("POST", "service", "") => return service::order(admin, request).await,
-            ("GET", "get-bucket-quota", "") => {
-                quota::document(admin.store.settings(request.value("bucket")).await?.quota())
-            }
-            ("PUT", "set-bucket-quota", "") => {
-                admin.look_for(request.value("bucket")).await?;
-                let bytes = quota::parse(body)?;
-                admin.replay_guard.admit_request(request, None).await?;
-                crate::quota::set_quota(admin, request.value("bucket"), bytes).await?;
-                return Ok(Response::new(AdminBody::empty()));
-            }
-            ("GET", "list-remote-targets", "") => {
-                Box::pin(remote_targets::list(admin, request.value("bucket"))).await?
-            }
-            ("PUT", "set-remote-target", "") => {
-                Box::pin(remote_targets::set(admin, request, body.clone())).await?
-            }
-            ("DELETE", "remove-remote-target", "") => {
-                return Box::pin(remote_targets::remove(admin, request)).await;
-            }
-            ("GET", "replication", "mrf") | ("POST", "replication", "diff") => {
-                return Box::pin(replication::backlog(admin, request)).await;
-            }
-            ("GET", "tier" | "tier-stats", "") => json!([]),
-            ("GET", "site-replication", "info") => json!({ "enabled": false }),
-            ("GET", "export-bucket-metadata", "") => return buckets::export(admin, request).await,
-            ("PUT", "import-bucket-metadata", "") => buckets::import(admin, request, body).await?,
-            ("GET", "help-config-kv", "") => settings::help(request)?,
-            ("PUT", "set-config-kv", "") | ("DELETE", "del-config-kv", "") => {
-                return settings::change(admin, request, body.clone()).await;
-            }
-            ("GET", "get-config-kv" | "config" | "list-config-history-kv" | "idp-config", _) => {
-                let text = settings::secret_answer(admin, request, call).await?;
-                return admin.seal(request, text).await;
-            }
-            _ => return Err(refusals::of(request.method, call)),
-        };
-        Ok(response::json(&answer))
-    }
-}
-
 /// The forms in which MinIO's clients exchange secrets and times.
 impl Admin {
     /// An answer that the caller alone can read.
-    async fn seal(
+    pub(crate) async fn seal(
         &self,
         request: &AdminRequest<'_>,
         text: String,
@@ -171,21 +94,14 @@ impl Admin {
     }
 }
 
-/// The call that a path names, without its version.
-pub(crate) fn call_of(path: &str) -> AdminResult<&str> {
-    if path.starts_with("/minio/kms/") {
-        return Ok(&path["/minio/".len()..]);
-    }
+/// Rejects other versions of the admin API. Newer clients then retry with an older one.
+pub(crate) fn check_version(path: &str) -> AdminResult<()> {
     let call = path.strip_prefix("/minio/admin/").and_then(|rest| rest.split_once('/'));
-    match call {
-        Some((version, call)) if VERSIONS.contains(&version) => Ok(call),
-        // Newer clients ask again as older ones do.
-        _ => Err(coded(
-            "XMinioAdminVersionMismatch",
-            StatusCode::UPGRADE_REQUIRED,
-            "only admin API versions 3 and 4 are supported",
-        )),
+    if path.starts_with("/minio/kms/") || call.is_some_and(|(it, _)| VERSIONS.contains(&it)) {
+        return Ok(());
     }
+    let message = "only admin API versions 3 and 4 are supported";
+    Err(coded("XMinioAdminVersionMismatch", StatusCode::UPGRADE_REQUIRED, message))
 }
 
 /// A time as MinIO's clients read it.

@@ -15,40 +15,44 @@ use crate::{
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// Carries out a call that begins with `pools/` or `rebalance/`.
-pub(super) async fn answer(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    call: &str,
-) -> AdminResult<Value> {
-    match (request.method.as_str(), call) {
-        ("GET", "pools/list") => {
-            let view = named_pools(admin).await?;
-            Ok(view.pools.iter().map(|pool| pool_document(admin, &view, pool)).collect())
-        }
-        ("GET", "pools/status") => {
-            let view = named_pools(admin).await?;
-            Ok(pool_document(admin, &view, find(&view, request.required("pool")?)?))
-        }
-        ("GET", "rebalance/status") => rebalance_document(admin, &named_pools(admin).await?),
-        ("POST", "pools/decommission" | "pools/cancel" | "rebalance/start" | "rebalance/stop") => {
-            change(admin, request, call).await
-        }
-        _ => Err(refusals::of(request.method, call)),
-    }
+/// The commands of `mc` that change pools.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PoolCall {
+    Decommission,
+    Cancel,
+    StartRebalance,
+    StopRebalance,
 }
 
-async fn change(admin: &Admin, request: &AdminRequest<'_>, call: &str) -> AdminResult<Value> {
+pub(crate) async fn list(admin: &Admin) -> AdminResult<Value> {
+    let view = named_pools(admin).await?;
+    Ok(view.pools.iter().map(|pool| pool_document(admin, &view, pool)).collect())
+}
+
+pub(crate) async fn status(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
+    let view = named_pools(admin).await?;
+    Ok(pool_document(admin, &view, find(&view, request.required("pool")?)?))
+}
+
+pub(crate) async fn rebalance_status(admin: &Admin) -> AdminResult<Value> {
+    rebalance_document(admin, &named_pools(admin).await?)
+}
+
+pub(crate) async fn change(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    call: PoolCall,
+) -> AdminResult<Value> {
     let pools = admin.pools()?;
     let view = named_pools(admin).await?;
     let command = match call {
-        "pools/decommission" => {
+        PoolCall::Decommission => {
             let name = request.required("pool")?;
             // The daemon also knows a pool by other spellings of its argument.
             let index = find(&view, name).map(|found| found.pool.index.to_string());
             Some(PoolCommand::Decommission(index.unwrap_or_else(|_| name.to_owned())))
         }
-        "pools/cancel" => {
+        PoolCall::Cancel => {
             let found = find(&view, request.required("pool")?)?;
             if found.state != PoolPhase::Draining {
                 let message = format!("pool {} is not being decommissioned", found.pool.index);
@@ -57,12 +61,11 @@ async fn change(admin: &Admin, request: &AdminRequest<'_>, call: &str) -> AdminR
             Some(PoolCommand::Cancel(Some(found.pool.index.to_string())))
         }
         // A rebalance that was stopped goes on.
-        "rebalance/start" if is_rebalance(&view) && view.in_progress => None,
-        "rebalance/start" => Some(PoolCommand::Rebalance(Vec::new())),
+        PoolCall::StartRebalance if is_rebalance(&view) && view.in_progress => None,
+        PoolCall::StartRebalance => Some(PoolCommand::Rebalance(Vec::new())),
         _ if is_rebalance(&view) && view.in_progress => None,
         _ => return Err(refusals::no_rebalance()),
     };
-    admin.replay_guard.admit_request(request, None).await?;
     if let Some(command) = command {
         let plan = pools.command(command, CommandOptions::default()).await?;
         if !plan.has_effect && !view.in_progress {
@@ -72,8 +75,8 @@ async fn change(admin: &Admin, request: &AdminRequest<'_>, call: &str) -> AdminR
     // `mc` has no command that resumes, so everything but `stop` does. Cancelling the decommission
     // of one pool must not resume that of another, though.
     let draining = view.pools.iter().filter(|pool| pool.state == PoolPhase::Draining).count();
-    if call != "pools/cancel" || draining == 1 {
-        pools.control(MoveControl::Pause(call == "rebalance/stop")).await?;
+    if call != PoolCall::Cancel || draining == 1 {
+        pools.control(MoveControl::Pause(call == PoolCall::StopRebalance)).await?;
     }
     Ok(json!({ "id": pools.view().await.progress.goal.to_string() }))
 }

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::refusals::refused;
+use crate::{operations::Admin, quota::set_quota, response::ResponseForm};
 
 /// The file of a bucket's quota in an archive.
 pub(super) const FILE: &str = "quota.json";
@@ -20,8 +21,14 @@ struct QuotaDocument {
     quotatype: String,
 }
 
+pub(crate) async fn set(admin: &Admin, bucket: &str, body: &[u8]) -> AdminResult<ResponseForm> {
+    admin.look_for(bucket).await?;
+    set_quota(admin, bucket, parse(body)?).await?;
+    Ok(ResponseForm::Done)
+}
+
 /// The document of a quota, or of none.
-pub(super) fn document(quota: Option<u64>) -> Value {
+pub(crate) fn document(quota: Option<u64>) -> Value {
     let bytes = quota.unwrap_or(0);
     let mut document = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0 });
     if quota.is_some() {

@@ -3,12 +3,11 @@
 use bytes::Bytes;
 use holdfast_engine::replication::ReplicationConfig;
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     error::{AdminResult, invalid},
 };
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::view::DestinationView;
-use http::{Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,6 +18,7 @@ use crate::{
         add::{DestinationRequest, add},
         discard, select, status,
     },
+    response::ResponseForm,
 };
 
 #[derive(Default, Deserialize)]
@@ -44,7 +44,7 @@ struct TargetCredentials {
 }
 
 /// `set-remote-target`, which returns the ARN.
-pub(super) async fn set(
+pub(crate) async fn set(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: Bytes,
@@ -79,12 +79,11 @@ pub(super) async fn set(
             wanted.secret_key.clone_from(&old.secret_key);
         }
     }
-    admin.replay_guard.admit_request(request, None).await?;
     Ok(json!(add(admin, &wanted).await?.arn()))
 }
 
 /// `list-remote-targets`, without secret keys.
-pub(super) async fn list(admin: &Admin, bucket: &str) -> AdminResult<Value> {
+pub(crate) async fn list(admin: &Admin, bucket: &str) -> AdminResult<Value> {
     let document = |view: &DestinationView| {
         let destination = admin.destinations.get(&view.id)?;
         let (scheme, host) = view.endpoints.first()?.split_once("://")?;
@@ -120,20 +119,14 @@ pub(super) async fn of_rules(admin: &Admin, bucket: &str) -> AdminResult<Vec<Des
 
 /// `remove-remote-target`. `mc` sends it after it has removed any rule, so a destination stays as
 /// long as another rule names it.
-pub(super) async fn remove(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
+pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let bucket = request.required("bucket")?;
     let arn = Some(request.value("arn")).filter(|arn| !arn.is_empty());
     let arn = arn.ok_or_else(|| invalid("InvalidArgument", "the ARN is missing"))?;
     let destination = select(admin, bucket, Some(arn)).await?.remove(0);
-    admin.replay_guard.admit_request(request, None).await?;
     let config = ReplicationConfig::of(&admin.store.settings(bucket).await?.texts);
     if config.rules.iter().all(|rule| rule.destination != destination.id) {
         discard(admin, &destination).await?;
     }
-    let mut response = Response::new(AdminBody::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    Ok(response)
+    Ok(ResponseForm::Gone)
 }

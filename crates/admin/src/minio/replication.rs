@@ -6,7 +6,7 @@ use holdfast_types::view::{DestinationView, JobState};
 use http::Response;
 use serde_json::{Map, Value, json};
 
-use super::{refusals, remote_targets::of_rules, rfc_3339};
+use super::{remote_targets::of_rules, rfc_3339};
 use crate::{
     operations::Admin,
     replication::{changes, select},
@@ -16,37 +16,28 @@ use crate::{
 /// The changes of one destination that `mc replicate backlog` looks at.
 const BACKLOG_CHANGES_MAX: usize = 10_000;
 
-/// Authorizes and answers `/BUCKET?CALL`.
-pub(crate) async fn answer_bucket_call(
+/// The metrics in the format that the client requests.
+pub(crate) async fn versioned_metrics(
     admin: &Admin,
     request: &AdminRequest<'_>,
     bucket: &str,
-    call: &str,
-) -> AdminResult<Response<AdminBody>> {
-    let action = match call {
-        "replication-metrics" => "s3:GetReplicationConfiguration",
-        _ => "s3:ResetBucketReplicationState",
-    };
-    request.permissions.check_bucket(action, bucket).await?;
-    let arn = request.parameter("arn");
-    Ok(response::json(&match (request.method.as_str(), call) {
-        ("GET", "replication-metrics") if request.value(call) == "2" => {
-            let uptime = admin.clock.monotonic_micros() / 1_000_000;
-            json!({ "uptime": uptime, "currStats": metrics(admin, bucket).await? })
+) -> AdminResult<Value> {
+    let metrics = metrics(admin, bucket).await?;
+    Ok(match request.value("replication-metrics") {
+        "2" => {
+            json!({ "uptime": admin.clock.monotonic_micros() / 1_000_000, "currStats": metrics })
         }
-        ("GET", "replication-metrics") => metrics(admin, bucket).await?,
-        ("GET", "replication-reset-status") => resync_status(admin, bucket, arn).await?,
-        ("PUT", "replication-reset") => {
-            admin.replay_guard.admit_request(request, None).await?;
-            let mut targets = Vec::new();
-            for destination in select(admin, bucket, arn).await? {
-                let job = admin.verifier()?.resync(&destination.id).await?;
-                targets.push(json!({ "arn": destination.arn(), "resetid": job.id }));
-            }
-            json!({ "target": targets })
-        }
-        _ => return Err(refusals::of(request.method, call)),
-    }))
+        _ => metrics,
+    })
+}
+
+pub(crate) async fn resync(admin: &Admin, bucket: &str, arn: Option<&str>) -> AdminResult<Value> {
+    let mut targets = Vec::new();
+    for destination in select(admin, bucket, arn).await? {
+        let job = admin.verifier()?.resync(&destination.id).await?;
+        targets.push(json!({ "arn": destination.arn(), "resetid": job.id }));
+    }
+    Ok(json!({ "target": targets }))
 }
 
 async fn metrics(admin: &Admin, bucket: &str) -> AdminResult<Value> {
@@ -86,7 +77,11 @@ fn counters(views: &[DestinationView], now_micros: u64) -> Value {
     })
 }
 
-async fn resync_status(admin: &Admin, bucket: &str, arn: Option<&str>) -> AdminResult<Value> {
+pub(crate) async fn resync_status(
+    admin: &Admin,
+    bucket: &str,
+    arn: Option<&str>,
+) -> AdminResult<Value> {
     let verifier = admin.verifier()?;
     let mut targets = Vec::new();
     for destination in select(admin, bucket, arn).await? {
@@ -121,7 +116,7 @@ async fn resync_status(admin: &Admin, bucket: &str, arn: Option<&str>) -> AdminR
 }
 
 /// `replication/mrf` and `replication/diff`: a line for each waiting change.
-pub(super) async fn backlog(
+pub(crate) async fn backlog(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {

@@ -13,32 +13,28 @@ use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::refusals;
 use crate::{operations::Admin, response, restart::Nodes};
 
 /// A client that hears nothing may give up. The answer may begin with empty lines.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// Answers the call when all nodes have their orders.
-pub(super) async fn order(
+pub(crate) fn reject_action(request: &AdminRequest<'_>) -> AdminResult<String> {
+    Err(invalid("InvalidArgument", format!("unknown action {:?}", request.value("action"))))
+}
+
+/// Answers the call when all nodes have their orders. `action` is `restart` or `stop`.
+pub(crate) async fn order(
     admin: &Admin,
     request: &AdminRequest<'_>,
+    action: &'static str,
 ) -> AdminResult<Response<AdminBody>> {
-    let (action, is_dry) = (request.value("action").to_owned(), request.is_true("dry-run"));
-    let is_restart = match action.as_str() {
-        "restart" => true,
-        "stop" => false,
-        "freeze" | "unfreeze" => return Err(refusals::refused(refusals::FREEZE)),
-        _ => return Err(invalid("InvalidArgument", format!("unknown action {action:?}"))),
-    };
+    let is_restart = action == "restart";
+    let is_dry = request.is_true("dry-run");
     let nodes = Nodes { reports: admin.nodes()?.clone(), view: admin.view()?.clone() };
     let Ok(turn) = admin.restart_turn.clone().try_lock_owned() else {
         let message = "a restart is already in progress; wait until it finishes";
         return Err(coded("OperationAborted", StatusCode::CONFLICT, message));
     };
-    if !is_dry {
-        admin.replay_guard.admit_request(request, None).await?;
-    }
     let (send, reported) = oneshot::channel();
     tokio::spawn(async move {
         let outcomes = match (is_restart, is_dry) {

@@ -37,7 +37,7 @@ const OPENID: [(&str, &str); 7] = [
 const UNNAMED: &str = "_";
 
 /// `help-config-kv`: which settings there are.
-pub(super) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
+pub(crate) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
     let (system, key) = (request.value("subSys"), request.value("key"));
     let (name, description) = match system {
         "" => (REGION, "the location of the cluster"),
@@ -63,27 +63,32 @@ pub(super) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
     Ok(help)
 }
 
-/// The text of an answer that is sealed.
-pub(super) async fn secret_answer(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    call: &str,
-) -> AdminResult<String> {
-    let all = format!("{REGION} name={}\n", admin.region);
-    match call {
-        "config" => Ok([all, targets::get(admin, None).await?].concat()),
-        "get-config-kv" => {
-            // `region:target` names one of several of a kind.
-            let system = request.value("key").split([':', ' ']).next().unwrap_or_default();
-            match system {
-                REGION => Ok(all),
-                _ if system.starts_with(targets::PREFIX) => {
-                    targets::get(admin, request.parameter("key")).await
-                }
-                "subnet" | "callhome" => Err(refusals::refused(SUBSCRIPTION)),
-                _ => Err(unknown(system)),
-            }
+fn region_line(admin: &Admin) -> String {
+    format!("{REGION} name={}\n", admin.region)
+}
+
+/// All settings.
+pub(crate) async fn export(admin: &Admin) -> AdminResult<String> {
+    Ok([region_line(admin), targets::get(admin, None).await?].concat())
+}
+
+/// The settings that the parameter `key` names.
+pub(crate) async fn get(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    // `region:target` names one of several of a kind.
+    let system = request.value("key").split([':', ' ']).next().unwrap_or_default();
+    match system {
+        REGION => Ok(region_line(admin)),
+        _ if system.starts_with(targets::PREFIX) => {
+            targets::get(admin, request.parameter("key")).await
         }
+        "subnet" | "callhome" => Err(refusals::refused(SUBSCRIPTION)),
+        _ => Err(unknown(system)),
+    }
+}
+
+/// The identity providers of one kind, or the settings of one provider.
+pub(crate) async fn providers(admin: &Admin, call: &str) -> AdminResult<String> {
+    match call {
         "idp-config/openid" => {
             let names = openid_providers(admin).await?.into_keys();
             let all = names.map(|name| json!({ "type": "openid", "name": name, "enabled": true }));
@@ -107,9 +112,8 @@ pub(super) async fn secret_answer(
             });
             Ok(provider_info("ldap", UNNAMED, settings.collect()))
         }
-        // Nothing was ever changed.
-        "list-config-history-kv" => Ok("[]".to_owned()),
-        _ => Err(refusals::of(request.method, call)),
+        _ if call.starts_with("idp-config/ldap") => refusals::refuse(refusals::LDAP),
+        _ => refusals::refuse(SETTINGS),
     }
 }
 
@@ -154,7 +158,7 @@ async fn node_settings(admin: &Admin) -> AdminResult<BTreeMap<String, String>> {
 }
 
 /// `set-config-kv` and `del-config-kv`. Other settings than targets can only be confirmed.
-pub(super) async fn change(
+pub(crate) async fn change(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: Bytes,
@@ -169,9 +173,6 @@ pub(super) async fn change(
     let lines: Vec<&str> = lines.collect();
     if !lines.iter().all(|line| line.starts_with(targets::PREFIX)) {
         return Err(refusals::refused(SETTINGS));
-    }
-    if !lines.is_empty() {
-        admin.replay_guard.admit_request(request, None).await?;
     }
     for line in lines {
         match is_reset {

@@ -35,7 +35,7 @@ const S3_CALLS: u32 = 4;
 const ONLY_CLIENTS: &str = "only client requests can be traced; use OpenTelemetry to see the \
                             node and drive activity within a request";
 
-pub(super) async fn follow(
+pub(crate) async fn follow(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {

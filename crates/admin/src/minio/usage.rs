@@ -28,7 +28,7 @@ pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
 }
 
 /// `datausageinfo`: what is in each bucket, and the room on the drives.
-pub(super) async fn answer(admin: &Admin) -> AdminResult<Value> {
+pub(crate) async fn answer(admin: &Admin) -> AdminResult<Value> {
     let (view, usage) = tokio::join!(admin.cluster(), admin.usage.look());
     let sum = view?.capacity();
     let mut answer = json!({

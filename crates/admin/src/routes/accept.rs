@@ -16,41 +16,22 @@ use std::{collections::BTreeMap, str::FromStr};
 use futures::{StreamExt as _, future::join_all};
 use holdfast_engine::{AcceptStep, Acceptance};
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::{
     SetEpoch, SetIndex,
     view::{AcceptOrder, AcceptPlan, AcceptProgress, InspectedDrive, NodeQuestion},
 };
-use http::{Method, Response};
 
-use crate::{operations::Admin, reports::NodeReport, response::json};
+use crate::{operations::Admin, reports::NodeReport};
 
-pub(super) async fn answer(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
-    let acceptance = admin.view()?.acceptance();
-    let acceptance = acceptance.ok_or_else(|| not_implemented("this admin API path"))?;
-    match *request.method {
-        Method::GET => {
-            let is_restored = request.parameter("restored") == Some("true");
-            Ok(json(&plan(admin, &acceptance, is_restored).await?))
-        }
-        Method::POST => {
-            admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
-            Ok(json(&step(admin, &acceptance, request).await?))
-        }
-        _ => Err(not_implemented("this method on an admin API path")),
-    }
+fn acceptance(admin: &Admin) -> AdminResult<Acceptance> {
+    admin.view()?.acceptance().ok_or_else(|| not_implemented("this admin API path"))
 }
 
-async fn plan(
-    admin: &Admin,
-    acceptance: &Acceptance,
-    is_restored: bool,
-) -> AdminResult<AcceptPlan> {
+pub(crate) async fn plan(admin: &Admin, is_restored: bool) -> AdminResult<AcceptPlan> {
+    let acceptance = acceptance(admin)?;
     let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(AcceptOrder::Inspect)).await;
     let mut found = Vec::new();
     let mut silent = BTreeMap::new();
@@ -63,11 +44,8 @@ async fn plan(
     Ok(acceptance.plan(&found, &silent, is_restored).await)
 }
 
-async fn step(
-    admin: &Admin,
-    acceptance: &Acceptance,
-    request: &AdminRequest<'_>,
-) -> AdminResult<AcceptProgress> {
+pub(crate) async fn step(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<AcceptProgress> {
+    let acceptance = acceptance(admin)?;
     let name = request.required("step")?;
     if name == "buckets" {
         return Ok(acceptance.check_buckets().await);

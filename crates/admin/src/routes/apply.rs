@@ -5,9 +5,9 @@
 use holdfast_iam::directory::Parent;
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, denied, invalid, not_implemented},
+    error::{AdminResult, denied, invalid},
 };
-use http::{Method, Response};
+use http::Response;
 
 use crate::{
     operations::Admin,
@@ -23,9 +23,6 @@ pub(crate) async fn answer(
     request: &AdminRequest<'_>,
     body: &[u8],
 ) -> AdminResult<Response<AdminBody>> {
-    if *request.method != Method::POST {
-        return Err(not_implemented("this method on an admin API path"));
-    }
     let directory = admin.users.directory().await?;
     if rights::own(&request.permissions, &directory) != Some((Parent::Root, true)) {
         let why = "only root, or an unrestricted access key of root, can apply a file";
@@ -33,7 +30,6 @@ pub(crate) async fn answer(
         return Err(denied(why));
     }
     let manifest = parsed(body, "InvalidArgument")?;
-    admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
     match provision::apply(admin, &manifest, request.is_true("dry-run")).await {
         Ok(report) => Ok(response::json(&report)),
         Err(ProvisionError::Invalid(error)) => Err(invalid("InvalidManifest", error.to_string())),

@@ -1,12 +1,4 @@
-//! The paths of `adminctl import`.
-//!
-//! | request | response |
-//! |---|---|
-//! | `GET import` | a `FingerprintedMark` for each bucket that is or was imported |
-//! | `GET import/versions?bucket=&prefix=&key-marker=&version-marker=` | an `ImportedPage` |
-//! | `POST import/check?bucket=&file=&dialect=` | why a bucket or setting is refused, or `null` |
-//! | `POST import/start?bucket=&source=&identity=` | marks an empty bucket as importing |
-//! | `POST import/finish?bucket=&users=pending&fingerprint=` | opens it to clients |
+//! The requests of `adminctl import`.
 
 use bytes::Bytes;
 use holdfast_engine::api::{ListObjects, ListVersions};
@@ -17,45 +9,27 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
-use http::{Method, Response};
+use http::Response;
 
-use crate::{
-    import,
-    operations::Admin,
-    response::{self, json},
-};
+use crate::{import, operations::Admin, response::json};
 
-pub(super) async fn answer(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    path: &str,
-) -> AdminResult<Response<AdminBody>> {
-    let admit = || admin.replay_guard.admit_request(request, request.parameter("ticket"));
-    match (request.method, path) {
-        (&Method::GET, "import") => Ok(json(&import::list_marks(&*admin.store).await?)),
-        (&Method::GET, "import/versions") => {
-            Ok(json(&import::versions(admin, listing(request)?).await?))
-        }
-        (&Method::POST, "import/start") => {
-            let bucket = request.required("bucket")?;
-            let source = request.required("source")?;
-            let identity = request.parameter("identity").map(serde_json::from_str).transpose();
-            let identity = identity
-                .map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
-            admit().await?;
-            import::start(admin, bucket, source, identity).await?;
-            Ok(response::text(format!("{bucket} is being imported from {source}")))
-        }
-        (&Method::POST, "import/finish") => {
-            let bucket = request.required("bucket")?;
-            admit().await?;
-            let has_pending_users = request.value("users") == "pending";
-            import::finish(admin, bucket, has_pending_users, request.parameter("fingerprint"))
-                .await?;
-            Ok(response::text(format!("the import of {bucket} is finished")))
-        }
-        _ => Err(not_implemented("this method on an admin API path")),
-    }
+/// Marks an empty bucket as importing.
+pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let bucket = request.required("bucket")?;
+    let source = request.required("source")?;
+    let identity = request.parameter("identity").map(serde_json::from_str).transpose();
+    let identity =
+        identity.map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
+    import::start(admin, bucket, source, identity).await?;
+    Ok(format!("{bucket} is being imported from {source}"))
+}
+
+/// Opens an imported bucket to clients.
+pub(crate) async fn finish(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let bucket = request.required("bucket")?;
+    let has_pending_users = request.value("users") == "pending";
+    import::finish(admin, bucket, has_pending_users, request.parameter("fingerprint")).await?;
+    Ok(format!("the import of {bucket} is finished"))
 }
 
 /// Checks the setting that archives call `file` or, without one, that an import could start.
@@ -80,7 +54,7 @@ pub(crate) async fn check(
     }
 }
 
-fn listing(request: &AdminRequest<'_>) -> AdminResult<ListVersions> {
+pub(crate) fn listing(request: &AdminRequest<'_>) -> AdminResult<ListVersions> {
     let bytes = |name| Bytes::from(request.value(name).to_owned());
     let marker = request.parameter("version-marker").filter(|marker| !marker.is_empty());
     let marker = marker.map(str::parse::<VersionId>).transpose();

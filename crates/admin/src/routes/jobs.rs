@@ -1,61 +1,41 @@
-//! Bucket jobs for adminctl and the console.
-//!
-//! | request | response |
-//! |---|---|
-//! | `GET /_admin/v1/jobs` | [`JobsView`], with a `verdict` for each job |
-//! | `GET /_admin/v1/jobs/show?id=` | [`JobView`], with its `verdict` |
-//! | `POST /_admin/v1/jobs/cancel?id=`, `/jobs/pace?kind=&percent=` | one line of text |
+//! Bucket jobs.
 
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
-    error::{AdminResult, invalid, not_implemented},
+    AdminRequest,
+    error::{AdminResult, invalid},
 };
 use holdfast_types::view::{JobView, JobsView};
-use http::{Method, Response};
+use serde_json::{Value, json};
 
-use crate::{job_verdict::JobWithVerdict, operations::Admin, response};
+use crate::{job_verdict::JobWithVerdict, operations::Admin};
 
-/// Answers an authorized request.
-pub(super) async fn answer(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    path: &str,
-) -> AdminResult<Response<AdminBody>> {
-    if request.method == Method::POST {
-        admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
-    }
-    Ok(match (request.method.as_str(), path) {
-        ("GET", "jobs") => {
-            let JobsView { jobs, paces } = admin.jobs.list().await?;
-            let jobs: Vec<_> = jobs.into_iter().map(JobWithVerdict::from).collect();
-            response::json(&serde_json::json!({ "jobs": jobs, "paces": paces }))
-        }
-        ("GET", "jobs/show") => {
-            response::json(&JobWithVerdict::from(find(admin, request, &[]).await?))
-        }
-        ("POST", "jobs/cancel") => {
-            let job = find(admin, request, &[]).await?;
-            admin.jobs.cancel(&|stored| stored.id == job.id).await?;
-            let outcome = if job.has_ended() { "has already ended" } else { "is cancelled" };
-            response::text(format!("{} job {} {outcome}", job.kind, job.id))
-        }
-        ("POST", "jobs/pace") => {
-            let kind = request.required("kind")?;
-            let percent = request.required("percent")?.parse::<u8>().ok().filter(|it| *it <= 100);
-            let wrong = || invalid("InvalidArgument", "the pace must be a number from 0 to 100");
-            let percent = percent.ok_or_else(wrong)?;
-            admin.jobs.set_pace(kind, percent).await?;
-            response::text(match percent {
-                0 => format!("{kind} jobs are paused until you set another pace"),
-                _ => format!("{kind} jobs work {percent}% of the time"),
-            })
-        }
-        _ => return Err(not_implemented("this method on an admin API path")),
+pub(crate) async fn list(admin: &Admin) -> AdminResult<Value> {
+    let JobsView { jobs, paces } = admin.jobs.list().await?;
+    let jobs: Vec<_> = jobs.into_iter().map(JobWithVerdict::from).collect();
+    Ok(json!({ "jobs": jobs, "paces": paces }))
+}
+
+pub(crate) async fn cancel(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let job = find(admin, request, &[]).await?;
+    admin.jobs.cancel(&|stored| stored.id == job.id).await?;
+    let outcome = if job.has_ended() { "has already ended" } else { "is cancelled" };
+    Ok(format!("{} job {} {outcome}", job.kind, job.id))
+}
+
+pub(crate) async fn set_pace(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let kind = request.required("kind")?;
+    let percent = request.required("percent")?.parse::<u8>().ok().filter(|it| *it <= 100);
+    let wrong = || invalid("InvalidArgument", "the pace must be a number from 0 to 100");
+    let percent = percent.ok_or_else(wrong)?;
+    admin.jobs.set_pace(kind, percent).await?;
+    Ok(match percent {
+        0 => format!("{kind} jobs are paused until you set another pace"),
+        _ => format!("{kind} jobs work {percent}% of the time"),
     })
 }
 
 /// The job that the parameter `id` names. Unless `kinds` is empty, it must be of one of them.
-pub(super) async fn find(
+pub(crate) async fn find(
     admin: &Admin,
     request: &AdminRequest<'_>,
     kinds: &[&str],

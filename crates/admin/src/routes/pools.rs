@@ -1,25 +1,10 @@
-//! Pool management for adminctl and the console.
-//!
-//! | request | response |
-//! |---|---|
-//! | `GET /_admin/v1/pools` | [`PoolsView`](holdfast_types::view::PoolsView) |
-//! | `GET /_admin/v1/pool/lost-versions?marker=` | `LostVersionPage` |
-//! | `POST /_admin/v1/pool/add?volumes=`, with one argument per line | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/decommission?pool=` | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/rebalance?weights=POOL=N,POOL=N` | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/cancel`, `/cancel-pool?pool=` | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/abandon?pool=`, with `&set=` for one set | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/pause`, `/resume`, `/rate?bytes=` | one line of text |
-//! | `POST /_admin/v1/pool/accept-loss`, `/discard?pool=` | one line of text |
-//! | `POST /_admin/v1/backup/start?seconds=`, `/backup/finish` | one line of text |
-//!
-//! The requests that return a plan also take `dry-run=true` and `force=true`.
+//! Pool management.
 
 use std::time::Duration;
 
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, invalid, not_implemented},
+    error::{AdminResult, invalid},
 };
 use holdfast_types::SetIndex;
 use http::Response;
@@ -28,75 +13,62 @@ use crate::{
     operations::Admin,
     pools::{CommandOptions, MoveControl, PoolCommand},
     response,
+    route::AdminApi,
 };
 
-/// Whether a path is one of these.
-pub(super) fn serves(path: &str) -> bool {
-    path == "pools" || path.starts_with("pool/") || path.starts_with("backup/")
-}
-
-/// Answers an authorized request.
-pub(super) async fn answer(
+/// Returns the plan of a command, and starts it unless this is a dry run.
+pub(crate) async fn command(
     admin: &Admin,
     request: &AdminRequest<'_>,
-    path: &str,
+    command: PoolCommand,
 ) -> AdminResult<Response<AdminBody>> {
-    let pools = admin.pools()?;
-    match (request.method.as_str(), path) {
-        ("GET", "pools") => return Ok(response::json(&pools.view().await)),
-        ("GET", "pool/lost-versions") => {
-            return Ok(response::json(&pools.lost_versions(request.value("marker")).await?));
-        }
-        ("POST", _) => {}
-        _ => return Err(not_implemented("this method on an admin API path")),
-    }
-    let options =
-        CommandOptions { dry_run: flag(request, "dry-run")?, force: flag(request, "force")? };
-    let admit = || admin.replay_guard.admit_request(request, request.parameter("ticket"));
-    if let Some(command) = command(request, path)? {
-        admit().await?;
-        return Ok(response::json(&pools.command(command, options).await?));
-    }
-    let control = control(request, path)?;
-    if options.dry_run {
+    Ok(response::json(&admin.pools()?.command(command, options(request)?).await?))
+}
+
+pub(crate) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let volumes = request.required("volumes")?.lines().map(str::to_owned).collect();
+    command(admin, request, PoolCommand::Add(volumes)).await
+}
+
+pub(crate) async fn rebalance(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    command(admin, request, PoolCommand::Rebalance(weights(request.value("weights"))?)).await
+}
+
+pub(crate) async fn abandon(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let set = request.parameter("set").map(str::parse).transpose();
+    let set = set.map_err(|_| invalid("InvalidArgument", "set must be a set's number"))?;
+    let pool = request.required("pool")?.to_owned();
+    command(admin, request, PoolCommand::Abandon(pool, set.map(SetIndex))).await
+}
+
+pub(crate) async fn control(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    control: MoveControl,
+) -> AdminResult<String> {
+    if options(request)?.dry_run {
+        let (_, path) = AdminApi::of(request);
         return Err(invalid("InvalidArgument", format!("{path} has no dry run")));
     }
-    admit().await?;
-    Ok(response::text(pools.control(control).await?))
+    Ok(admin.pools()?.control(control).await?)
 }
 
-fn command(request: &AdminRequest<'_>, path: &str) -> AdminResult<Option<PoolCommand>> {
-    Ok(Some(match path {
-        "pool/add" => {
-            PoolCommand::Add(request.required("volumes")?.lines().map(str::to_owned).collect())
-        }
-        "pool/decommission" => PoolCommand::Decommission(request.required("pool")?.to_owned()),
-        "pool/rebalance" => PoolCommand::Rebalance(weights(request.value("weights"))?),
-        "pool/cancel" => PoolCommand::Cancel(request.parameter("pool").map(str::to_owned)),
-        // An older node refuses this path. At the other one, it would ignore the pool.
-        "pool/cancel-pool" => PoolCommand::Cancel(Some(request.required("pool")?.to_owned())),
-        "pool/abandon" => {
-            let set = request.parameter("set").map(str::parse).transpose();
-            let set = set.map_err(|_| invalid("InvalidArgument", "set must be a set's number"))?;
-            PoolCommand::Abandon(request.required("pool")?.to_owned(), set.map(SetIndex))
-        }
-        _ => return Ok(None),
-    }))
+pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let limit = Duration::from_secs(super::number(request, "seconds")?);
+    control(admin, request, MoveControl::StartBackup(limit)).await
 }
 
-fn control(request: &AdminRequest<'_>, path: &str) -> AdminResult<MoveControl> {
-    Ok(match path {
-        "pool/pause" => MoveControl::Pause(true),
-        "pool/resume" => MoveControl::Pause(false),
-        "pool/rate" => MoveControl::Rate(super::number(request, "bytes")?),
-        "backup/start" => {
-            MoveControl::StartBackup(Duration::from_secs(super::number(request, "seconds")?))
-        }
-        "backup/finish" => MoveControl::FinishBackup,
-        "pool/accept-loss" => MoveControl::AcceptLoss,
-        "pool/discard" => MoveControl::Discard(request.required("pool")?.to_owned()),
-        _ => return Err(not_implemented("this admin API path")),
-    })
+fn options(request: &AdminRequest<'_>) -> AdminResult<CommandOptions> {
+    Ok(CommandOptions { dry_run: flag(request, "dry-run")?, force: flag(request, "force")? })
 }
 
 /// A mistyped `dry-run` must not start a move, so only `true` and `false` are accepted.

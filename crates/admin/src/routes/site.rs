@@ -1,63 +1,43 @@
-//! The standby site. The requests of operators return the `SiteView`.
-//!
-//! | request | sender |
-//! |---|---|
-//! | `GET /_admin/v1/site` | adminctl, console |
-//! | `POST /_admin/v1/site/switch[?cancel=true]`, `/promote`, `/rejoin`, `/remove` | adminctl |
-//! | `POST /minio/admin/holdfast/v1/site/add` | adminctl |
-//! | `POST /minio/admin/holdfast/v1/site/pair` | the primary, with an administrator's keys |
-//! | `POST /minio/admin/holdfast/v1/site/link` | the other site, with the link key |
+//! The standby site.
 
-use futures::FutureExt as _;
-use holdfast_replication::site::{LocalSite, commands, pairing, receiving};
+use holdfast_engine::StoreError;
+use holdfast_replication::site::commands;
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, invalid, not_implemented},
+    error::{AdminResult, invalid},
 };
 use holdfast_types::view::ClusterRole;
-use http::{Method, Response};
+use http::Response;
+use serde::de::DeserializeOwned;
 
 use crate::{operations::Admin, response::json};
 
-/// Answers an authorized request.
-pub(crate) async fn answer(
+/// Runs a command, and returns the state of the site after it.
+pub(crate) async fn run(
     admin: &Admin,
-    request: &AdminRequest<'_>,
-    path: &str,
-    body: &[u8],
+    command: impl Future<Output = Result<(), StoreError>>,
 ) -> AdminResult<Response<AdminBody>> {
-    let site = admin.local_site()?;
-    let unknown = || not_implemented("this method on an admin API path");
-    match *request.method {
-        Method::GET if path == "site" => return status(site).await,
-        Method::POST if path == "site/link" => {
-            let reply = receiving::answer(site, body).await?;
-            return Ok(Response::new(AdminBody::whole(reply)));
-        }
-        Method::POST => {}
-        _ => return Err(unknown()),
-    }
-    admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
-    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
-    let command = match path {
-        "site/pair" => {
-            let asked = serde_json::from_slice(body).map_err(wrong)?;
-            return Ok(json(&pairing::accept(site, asked).await?));
-        }
-        "site/add" => pairing::add(site, serde_json::from_slice(body).map_err(wrong)?).boxed(),
-        "site/switch" if request.is_true("cancel") => commands::cancel_switch(site).boxed(),
-        "site/switch" => commands::switch(site).boxed(),
-        "site/promote" => commands::promote(site).boxed(),
-        "site/rejoin" => commands::rejoin(site).boxed(),
-        "site/remove" => commands::remove(site).boxed(),
-        _ => return Err(unknown()),
-    };
     command.await?;
-    status(site).await
+    status(admin).await
 }
 
-async fn status(site: &LocalSite) -> AdminResult<Response<AdminBody>> {
-    let mut view = site.status().await?;
+pub(crate) async fn switch(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    match request.is_true("cancel") {
+        true => run(admin, commands::cancel_switch(admin.local_site()?)).await,
+        false => run(admin, commands::switch(admin.local_site()?)).await,
+    }
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> AdminResult<T> {
+    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
+    serde_json::from_slice(body).map_err(wrong)
+}
+
+pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
+    let mut view = admin.local_site()?.status().await?;
     if view.is_comparing {
         // Clients wait for a switch as long as they see this role.
         view.role = ClusterRole::Draining;

@@ -1,48 +1,29 @@
-//! What adminctl asks for. Bodies and answers are JSON; changes are answered by one line of text, or by a new secret.
-//!
-//! | `GET` | answer |
-//! |---|---|
-//! | `users` | [`UserView`](holdfast_types::view::UserView)s |
-//! | `groups` | [`GroupView`](holdfast_types::view::GroupView)s |
-//! | `policies` | [`PolicyView`](holdfast_types::view::PolicyView)s |
-//! | `accesskeys?user=` | [`AccessKeyView`](holdfast_types::view::AccessKeyView)s: of one user, or all that may be seen |
-//! | `own-buckets`, `own-prefixes?bucket=` | the buckets and prefixes that the caller may use |
-//!
-//! | `POST` | |
-//! |---|---|
-//! | `users` | carries out a [`UserOrder`] |
-//! | `users?ldap=true` | the same, but the holder of policies is never a local user or group |
-//! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
-//! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
-//! | `users/import?ldap=BOOL&normalises-dns=BOOL` | adds a [`SourceReport`] |
-//! | `users/reset?confirm=` | replaces secret keys that cannot be decrypted |
-//! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
-//! | `decision?any=true` | the same, but a final `*` in the resource means "at least one name" |
-//!
-//! Orders take `ticket=`, as others do.
+//! Users, groups, policies and access keys. A change is a [`UserOrder`] as JSON, and returns one
+//! line of text or a new secret.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
+    directory::{Change, Directory, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, invalid, not_implemented},
+    error::{AdminResult, invalid},
 };
 use holdfast_types::view::{MadeKeyView, NewAccessKey, PolicyHolder, SecretText, UserOrder};
-use http::{Method, Response};
+use http::Response;
 
 use crate::{
     operations::Admin,
     response::{self, json},
     users::{
         KeyRequest, UserAdmin,
-        decision::decide,
         external::{NameScope, end_sessions_of, resolve_holder, resolve_user},
         import::ImportOptions,
         order::{DirectoryOrder, OrderPrecondition},
-        parsed, reach,
+        reach,
         rights::{self, Touch},
         source_ldap::SourceReport,
         views,
@@ -52,35 +33,20 @@ use crate::{
 /// An order, and the secret that it makes.
 type WithSecret = (DirectoryOrder, Option<MadeKeyView>);
 
-/// Answers a call of adminctl: `path` is what follows the prefix.
-pub(crate) async fn answer(
-    admin: &Admin,
+pub(crate) async fn own_prefixes(
+    users: &UserAdmin,
     request: &AdminRequest<'_>,
-    path: &str,
-    body: Bytes,
 ) -> AdminResult<Response<AdminBody>> {
-    let users = &admin.users;
-    match (request.method, path) {
-        (&Method::GET, "accesskeys") => access_keys(users, request).await,
-        (&Method::GET, "own-buckets") => {
-            Ok(json(&reach::buckets(users, &request.permissions).await?))
-        }
-        (&Method::GET, "own-prefixes") => {
-            let bucket = request.required("bucket")?;
-            Ok(json(&reach::prefixes(users, &request.permissions, bucket).await?))
-        }
-        (&Method::GET, _) => list(users, request, path).await,
-        (&Method::POST, "users") => order(users, request, parsed(&body, "InvalidArgument")?).await,
-        (&Method::POST, "users/import") => {
-            let imported = users.import(request, body, import_options(request)?).await?;
-            Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
-        }
-        (&Method::POST, "users/reset") => Ok(json(&users.reset(request).await?)),
-        (&Method::POST, "decision") => {
-            Ok(json(&decide(users, request, &parsed(&body, "InvalidArgument")?).await?))
-        }
-        _ => Err(not_implemented("this admin API path")),
-    }
+    Ok(json(&reach::prefixes(users, &request.permissions, request.required("bucket")?).await?))
+}
+
+pub(crate) async fn import(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    archive: &Bytes,
+) -> AdminResult<Response<AdminBody>> {
+    let imported = users.import(request, archive.clone(), import_options(request)?).await?;
+    Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
 }
 
 fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
@@ -97,28 +63,18 @@ fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
     })
 }
 
-async fn list(
-    users: &UserAdmin,
+/// The directory, if the caller may perform `action`.
+pub(crate) async fn read_directory(
+    admin: &Admin,
     request: &AdminRequest<'_>,
-    path: &str,
-) -> AdminResult<Response<AdminBody>> {
-    let action = match path {
-        "users" => "admin:ListUsers",
-        "groups" => "admin:ListGroups",
-        "policies" => "admin:ListUserPolicies",
-        _ => return Err(not_implemented("this admin API path")),
-    };
+    action: &'static str,
+) -> AdminResult<Arc<Directory>> {
     rights::check(&request.permissions, action).await?;
-    let directory = users.directory().await?;
-    Ok(match path {
-        "users" => json(&views::users(&directory)),
-        "groups" => json(&views::groups(&directory)),
-        _ => json(&views::policies(&directory)),
-    })
+    admin.users.directory().await
 }
 
 /// A caller who may not see all access keys sees their own.
-async fn access_keys(
+pub(crate) async fn access_keys(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
@@ -143,7 +99,7 @@ async fn access_keys(
     Ok(json(&views::access_keys(&directory, &keys)))
 }
 
-async fn order(
+pub(crate) async fn order(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
     asked: UserOrder,

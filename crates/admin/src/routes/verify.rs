@@ -6,32 +6,21 @@
 
 use holdfast_replication::{
     site::recreate_lost_buckets,
-    verify::{REPAIR, Unmatched, VERIFY},
+    verify::{REPAIR, Unmatched},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, invalid, not_implemented},
+    error::{AdminResult, invalid},
 };
 use holdfast_services::destinations::DestinationKind;
-use http::{Method, Response};
+use http::Response;
 
 use crate::{operations::Admin, response};
 
-/// Answers an authorized request.
-pub(super) async fn answer(
+pub(crate) async fn start(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
-    match *request.method {
-        Method::GET => {
-            Ok(response::json(&super::jobs::find(admin, request, &[VERIFY, REPAIR]).await?))
-        }
-        Method::POST => start(admin, request).await,
-        _ => Err(not_implemented("this method on an admin API path")),
-    }
-}
-
-async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Response<AdminBody>> {
     let verifier = admin.verifier()?;
     let content = request.is_true("content");
     let chosen = Unmatched::named(request.value("repair"));
@@ -39,7 +28,6 @@ async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
     if repairs {
         request.permissions.check("admin:SetBucketTarget").await?;
     }
-    admin.replay_guard.admit_request(request, request.parameter("ticket")).await?;
     let bucket = request.value("bucket");
     let name = request.value("destination");
     admin.destinations.refresh().await?;

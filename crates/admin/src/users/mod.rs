@@ -56,7 +56,6 @@ use self::{
     external::{NameScope, UserLookup},
     order::DirectoryOrder,
 };
-use crate::replay_guard::ReplayGuard;
 
 /// The code for policies that are attached, or not attached, as they should be.
 pub(crate) const ALREADY_APPLIED: &str = "XMinioAdminPolicyChangeAlreadyApplied";
@@ -69,7 +68,6 @@ pub(crate) struct UserAdmin {
     pub(crate) users: Arc<Users>,
     pub(crate) ldap: Option<Arc<dyn LdapDirectory>>,
     pub(crate) store: Arc<dyn ObjectStore>,
-    pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
 }
@@ -94,8 +92,8 @@ impl UserAdmin {
         self.users.newest().await.map_err(AdminError::from)
     }
 
-    /// Carries out an order that a request is, once, when whoever sent it may. What takes rights away is answered when it
-    /// holds at every node.
+    /// Carries out an order if its sender may. A change that removes permissions returns only when
+    /// it has taken effect on every node.
     pub(crate) async fn carry_out(
         &self,
         request: &AdminRequest<'_>,
@@ -104,7 +102,6 @@ impl UserAdmin {
         let directory = self.directory().await?;
         let permissions = &request.permissions.about(&order);
         let order = rights::check_order(permissions, &directory, order).await?;
-        self.admit(request).await?;
         let users = &self.users;
         let changed = users.change(|directory, now| {
             let changed = order.apply(directory, now)?;
@@ -115,11 +112,6 @@ impl UserAdmin {
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users changed: {order}");
         Ok(changed)
-    }
-
-    /// Admits the order that a request is, once.
-    async fn admit(&self, request: &AdminRequest<'_>) -> AdminResult<()> {
-        self.replay_guard.admit_request(request, request.parameter("ticket")).await
     }
 
     /// The change that ends all temporary keys of `parent`.

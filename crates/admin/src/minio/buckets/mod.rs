@@ -50,7 +50,7 @@ struct DialectFile {
 }
 
 /// Answers with the settings of one bucket, or of all.
-pub(super) async fn export(
+pub(crate) async fn export(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
@@ -79,14 +79,15 @@ pub(super) async fn export(
 }
 
 /// Sets what an archive says of one bucket, or of all that it names.
-pub(super) async fn import(
+pub(crate) async fn import(
     admin: &Admin,
     request: &AdminRequest<'_>,
     archive: &Bytes,
 ) -> AdminResult<Value> {
-    let dialect = if archive::is_own(archive) { Dialect::Aws } else { Dialect::Minio };
     let (archive, only) = (archive.clone(), request.value("bucket"));
-    let read = archive::in_background(move || folders::read(&archive)).await?;
+    let unpack = move || (folders::read(&archive), archive::is_own(&archive));
+    let (read, is_own) = archive::in_background(unpack).await?;
+    let dialect = if is_own { Dialect::Aws } else { Dialect::Minio };
     let mut folders =
         read.map_err(|why| invalid("InvalidRequest", format!("cannot read the archive: {why}")))?;
     if !only.is_empty() {
@@ -98,7 +99,6 @@ pub(super) async fn import(
             ));
         }
     }
-    admin.replay_guard.admit_request(request, None).await?;
     let way = Way { admin, request };
     let (folders, mut buckets) = (Vec::from_iter(folders), Map::new());
     for some in folders.chunks(AT_ONCE) {

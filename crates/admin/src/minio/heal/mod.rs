@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::AbortHandle};
 
-pub(super) use self::status::status;
+pub(crate) use self::status::status;
 
 use self::work::HealWork;
 use super::refusals;
@@ -70,7 +70,7 @@ struct HealRun {
 
 /// The runs that were begun at this node.
 #[derive(Clone)]
-pub(super) struct HealRuns(Arc<Mutex<BTreeMap<String, HealRun>>>);
+pub(crate) struct HealRuns(Arc<Mutex<BTreeMap<String, HealRun>>>);
 
 /// What a client asks for.
 #[derive(Clone, Copy, Default)]
@@ -107,12 +107,19 @@ impl Settings {
     }
 }
 
+/// Whether a call does more than poll or start a dry run. A dry run may end a run that heals.
+pub(crate) fn has_effect(request: &AdminRequest<'_>, body: &[u8]) -> bool {
+    let is_forced = request.is_true("forceStop") || request.is_true("forceStart");
+    request.value("clientToken").is_empty()
+        && Settings::of(body).is_ok_and(|settings| is_forced || !settings.is_dry)
+}
+
 /// `heal/...`: begins a run, tells what it found, or ends it.
-pub(super) async fn call(
+pub(crate) async fn call(
     admin: &Admin,
     runs: &HealRuns,
     request: &AdminRequest<'_>,
-    target: &str,
+    path: &str,
     body: &Bytes,
 ) -> AdminResult<Value> {
     let token = request.value("clientToken");
@@ -121,10 +128,7 @@ pub(super) async fn call(
     }
     let (ends, restarts) = (request.is_true("forceStop"), request.is_true("forceStart"));
     let settings = Settings::of(body)?;
-    // A run that only looks may end one that heals.
-    if ends || restarts || !settings.is_dry {
-        admin.replay_guard.admit_request(request, None).await?;
-    }
+    let target = path.strip_prefix("heal/").unwrap_or_default();
     let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
     if ends || restarts {
         runs.end(target);
@@ -150,7 +154,7 @@ pub(super) async fn call(
 
 impl HealRuns {
     /// Also lets this node run heal jobs.
-    pub(super) fn new(admin: &Admin) -> Self {
+    pub(crate) fn new(admin: &Admin) -> Self {
         let runs = Self(Arc::default());
         if let Ok(view) = admin.view() {
             let work =

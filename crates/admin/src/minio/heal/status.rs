@@ -11,7 +11,7 @@ use crate::operations::Admin;
 const DONE: &str = "done";
 
 /// `background-heal/status`: every set with its drives, and how far each drive's rebuild is.
-pub(in crate::minio) async fn status(admin: &Admin) -> AdminResult<Value> {
+pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
     let (view, said) = tokio::join!(admin.cluster(), admin.said_by_all(&NodeQuestion::Healing));
     let view = view?;
     let nodes = said.iter().filter_map(|said| serde_json::from_slice::<HealView>(said).ok());

@@ -21,7 +21,7 @@ use crate::{
 /// Buckets of one answer.
 const BUCKETS_MAX: usize = 10_000;
 
-pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let list = admin.store.list_buckets("", "", BUCKETS_MAX);
     let (page, usage) = tokio::join!(list, admin.usage.look());
     let permissions = &request.permissions;

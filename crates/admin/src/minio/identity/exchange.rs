@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use super::ResponseForm;
 use crate::{operations::Admin, users::import::ImportOptions};
 
-pub(super) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     Ok(ResponseForm::Zip(admin.users.export(request).await?))
 }
 
 /// Older clients read no report, so they get an error if an entry failed.
-pub(super) async fn import(
+pub(crate) async fn import(
     admin: &Admin,
     request: &AdminRequest<'_>,
     call: &str,

@@ -23,7 +23,7 @@ struct GroupUpdate {
 }
 
 /// Brings users in and takes them out. A group is made by its first member, and removed by an order without any.
-pub(super) async fn update(
+pub(crate) async fn update(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -45,12 +45,12 @@ pub(super) async fn update(
     Ok(ResponseForm::Done)
 }
 
-pub(super) async fn list(admin: &Admin) -> AdminResult<ResponseForm> {
+pub(crate) async fn list(admin: &Admin) -> AdminResult<ResponseForm> {
     let directory = admin.users.directory().await?;
     Ok(ResponseForm::Plain(directory.groups().map(|(name, _)| json!(name)).collect()))
 }
 
-pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let (directory, name) = (admin.users.directory().await?, request.value("group"));
     let missing = || ChangeError::NoSuchGroup { group: name.to_owned() };
     let group = directory.group(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
@@ -63,7 +63,7 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     })))
 }
 
-pub(super) async fn set_status(
+pub(crate) async fn set_status(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {

@@ -48,7 +48,7 @@ struct New {
 }
 
 /// Makes a key, and what of it the caller has not chosen.
-pub(super) async fn add(
+pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -87,7 +87,7 @@ struct Update {
 }
 
 /// Changes a key. What is empty stays.
-pub(super) async fn update(
+pub(crate) async fn update(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -113,14 +113,14 @@ fn text_of(policy: &Value) -> Option<String> {
     (!policy.is_null()).then(|| policy.to_string())
 }
 
-pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let change = Change::RemoveKey { access_key: request.value("accessKey").to_owned() };
     admin.users.carry_out(request, change.into()).await?;
     Ok(ResponseForm::Gone)
 }
 
 /// One key. Of users' own and of the caller's temporary one `info-access-key` tells, too.
-pub(super) async fn info(
+pub(crate) async fn info(
     admin: &Admin,
     request: &AdminRequest<'_>,
     call: &str,
@@ -169,7 +169,7 @@ pub(super) async fn info(
 }
 
 /// `temporary-account-info`. Temporary keys are stored nowhere: whoever has one can ask about it.
-pub(super) async fn session(
+pub(crate) async fn session(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
@@ -184,7 +184,7 @@ pub(super) async fn session(
 }
 
 /// The keys of one user.
-pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let permissions = &request.permissions;
     let directory = admin.users.directory().await?;
     let parent = admin
@@ -197,7 +197,7 @@ pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
 }
 
 /// The keys of several users, of all, or of the caller.
-pub(super) async fn list_many(
+pub(crate) async fn list_many(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {

@@ -19,7 +19,7 @@ use crate::{
 
 /// The policies of the named users and groups, and the holders of the named policies. Without any
 /// name, the holders of all policies.
-pub(super) async fn entities(
+pub(crate) async fn entities(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
@@ -75,7 +75,7 @@ fn group_mappings(external: &ExternalUsers, groups: &[DistinguishedName]) -> Val
 }
 
 /// The access keys of one user, for older clients.
-pub(super) async fn keys_of_one(
+pub(crate) async fn keys_of_one(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
@@ -87,7 +87,7 @@ pub(super) async fn keys_of_one(
 }
 
 /// The access keys of the named users, of all LDAP users, or of the caller.
-pub(super) async fn keys_of_many(
+pub(crate) async fn keys_of_many(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {

@@ -11,7 +11,7 @@ use crate::{operations::Admin, users::UserAdmin};
 
 /// The keys of the named users, of all, or of the caller. A user belongs to an issuer and not to
 /// one of its clients, so issuers take the place of MinIO's configurations.
-pub(super) async fn list_keys(
+pub(crate) async fn list_keys(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-pub(super) async fn add(
+pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -40,14 +40,14 @@ pub(super) async fn add(
     Ok(ResponseForm::Done)
 }
 
-pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let change = Change::RemovePolicy { policy: request.value("name").to_owned() };
     admin.users.carry_out(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
 /// All policies, or those that let somebody use a bucket.
-pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
     let is_of_bucket = |policy| request.permissions.policy_opens(policy, bucket);
     let wanted =
@@ -56,7 +56,7 @@ pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(ResponseForm::Plain(Value::Object(documents.collect::<Map<_, _>>())))
 }
 
-pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let (directory, name) = (admin.users.directory().await?, request.value("name"));
     let missing = || ChangeError::NoSuchPolicy { policy: name.to_owned() };
     let known = directory.policy(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
@@ -86,7 +86,7 @@ struct Association {
 }
 
 /// Attaches policies, or detaches them. To attach what is attached is an error here, which newer clients take for success.
-pub(super) async fn attach(
+pub(crate) async fn attach(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -114,7 +114,7 @@ pub(super) async fn attach(
 }
 
 /// Gives a user or a group these policies alone.
-pub(super) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let name = request.value("userOrGroup").to_owned();
     let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
     let action = "admin:AttachUserOrGroupPolicy";
@@ -125,7 +125,7 @@ pub(super) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResul
 }
 
 /// Who has which policies: by user, by group and by policy. Without a name all are told.
-pub(super) async fn entities(
+pub(crate) async fn entities(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {

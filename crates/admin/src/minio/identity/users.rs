@@ -29,7 +29,7 @@ struct NewUser {
     status: String,
 }
 
-pub(super) async fn add(
+pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: &Bytes,
@@ -46,7 +46,7 @@ pub(super) async fn add(
 }
 
 /// All users, or those who may use a bucket.
-pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
     let settings = match bucket {
         "" => None,
@@ -66,7 +66,7 @@ pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(ResponseForm::Sealed(Value::Object(users.collect::<Map<_, _>>())))
 }
 
-pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let permissions = &request.permissions;
     let directory = admin.users.directory().await?;
     let (name, action) = (request.value("accessKey"), "admin:GetUser");
@@ -80,7 +80,7 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(ResponseForm::Plain(shown(find(&directory, name)?)))
 }
 
-pub(super) async fn set_status(
+pub(crate) async fn set_status(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
@@ -92,7 +92,7 @@ pub(super) async fn set_status(
     Ok(ResponseForm::Done)
 }
 
-pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let name = request.value("accessKey");
     let user = resolve_user(&admin.users, request, name, "admin:DeleteUser").await?;
     let change = Change::RemoveUser { user };
@@ -101,7 +101,7 @@ pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 }
 
 /// Ends the temporary keys of a user, or those of whoever asks.
-pub(super) async fn end_sessions(
+pub(crate) async fn end_sessions(
     admin: &Admin,
     request: &AdminRequest<'_>,
     scope: NameScope,

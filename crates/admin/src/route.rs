@@ -1,0 +1,106 @@
+//! The parts of an admin route, and finding the route of a request.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+
+use crate::{minio::heal::HealRuns, operations::Admin, response::ResponseForm};
+
+/// A row of the route table.
+pub(crate) struct AdminRoute {
+    pub(crate) api: AdminApi,
+    /// `ANY` stands for all methods.
+    pub(crate) methods: &'static [&'static str],
+    pub(crate) paths: &'static [&'static str],
+    pub(crate) access: RouteAccess,
+    pub(crate) replay: ReplayRule,
+    pub(crate) handler: fn(HandlerInput<'_>) -> BoxFuture<'_, AdminResult<ResponseForm>>,
+}
+
+/// What precedes the path of a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AdminApi {
+    /// `/_admin/v1/`, for adminctl and the console. These requests have no body.
+    Query,
+    /// `/minio/admin/holdfast/v1/`, for their requests that may have one.
+    Body,
+    /// `/minio/admin/VERSION/`, or `/minio/` before `kms/`, for MinIO's clients.
+    Minio,
+    /// `/BUCKET?`, for `mc replicate`.
+    Bucket,
+}
+
+/// The callers that may use a route. This is checked before the body is read.
+#[derive(Clone, Copy)]
+pub(crate) enum RouteAccess {
+    /// Those whose policies allow this action. The handler may require more.
+    Action(&'static str),
+    /// Those that may perform this action on the bucket.
+    OnBucket(&'static str),
+    /// All that sign. The action depends on the user or key concerned, so the handler checks it.
+    Signed,
+    /// Only the other site, with its link key.
+    SiteLink,
+}
+
+/// Whether a request must pass the replay guard before its handler runs.
+#[derive(Clone, Copy)]
+pub(crate) enum ReplayRule {
+    Repeatable,
+    Once,
+    /// Only if the request, with this body, would change something.
+    OnceIf(fn(&AdminRequest<'_>, &[u8]) -> bool),
+}
+
+/// What a handler can use.
+pub(crate) struct HandlerInput<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) heals: &'a HealRuns,
+    pub(crate) request: &'a AdminRequest<'a>,
+    /// The path within the API.
+    pub(crate) path: &'a str,
+    /// Empty except in [`AdminApi::Bucket`].
+    pub(crate) bucket: &'a str,
+    pub(crate) body: &'a Bytes,
+}
+
+impl AdminApi {
+    /// The API of a request, and the path within it.
+    pub(crate) fn of<'a>(request: &AdminRequest<'a>) -> (Self, &'a str) {
+        if let Some(path) = request.path.strip_prefix("/_admin/") {
+            (Self::Query, path.strip_prefix("v1/").unwrap_or_default())
+        } else if let Some((_, call)) = request.bucket_call() {
+            (Self::Bucket, call)
+        } else if let Some(path) = request.path.strip_prefix("/minio/admin/holdfast/v1/") {
+            (Self::Body, path)
+        } else if request.path.starts_with("/minio/kms/") {
+            (Self::Minio, &request.path["/minio/".len()..])
+        } else {
+            (Self::Minio, request.path.splitn(5, '/').nth(4).unwrap_or_default())
+        }
+    }
+}
+
+impl AdminRoute {
+    /// The route of a request or, if its path has none for its method, another one of that path.
+    pub(crate) fn find<'t>(table: &'t [Self], request: &AdminRequest<'_>) -> Option<&'t Self> {
+        let (api, path) = AdminApi::of(request);
+        let name: &str = match (api, path.trim_end_matches('/')) {
+            (AdminApi::Minio, "service") => &format!("service?action={}", request.value("action")),
+            (AdminApi::Minio, trimmed) => trimmed,
+            _ => path,
+        };
+        let best = |matches: &dyn Fn(&str) -> bool| {
+            let routes =
+                table.iter().filter(|it| it.api == api && it.paths.iter().copied().any(matches));
+            routes.min_by_key(|route| !route.has_method_of(request))
+        };
+        best(&|known| known == name).or_else(|| {
+            best(&|known| known.strip_suffix('*').is_some_and(|it| name.starts_with(it)))
+        })
+    }
+
+    pub(crate) fn has_method_of(&self, request: &AdminRequest<'_>) -> bool {
+        self.methods == ["ANY"] || self.methods.contains(&request.method.as_str())
+    }
+}

@@ -1,0 +1,49 @@
+//! Drives, sets, quotas and the cluster level.
+
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, invalid},
+};
+use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes, view::ObjectView};
+
+use super::number;
+use crate::{cluster::AdminAction, operations::Admin, quota};
+
+pub(crate) async fn act(admin: &Admin, action: AdminAction) -> AdminResult<String> {
+    Ok(admin.view()?.act(action).await?)
+}
+
+pub(crate) async fn locate(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ObjectView> {
+    let bucket = request.required("bucket")?;
+    Ok(admin.view()?.locate(bucket, request.required("key")?.as_bytes(), None).await?)
+}
+
+pub(crate) async fn raise_level(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let text = request.required("to")?;
+    let wrong = |_| invalid("InvalidArgument", format!("{text} is not a cluster level"));
+    let level = ClusterLevel(text.parse().map_err(wrong)?);
+    admin.level()?.raise(level).await?;
+    Ok(format!("the cluster is at level {}", admin.store.level()))
+}
+
+pub(crate) async fn set_quota(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let bucket = request.required("bucket")?;
+    let bytes = number(request, "bytes")?;
+    quota::set_quota(admin, bucket, bytes).await?;
+    Ok(match bytes {
+        0 => format!("{bucket} has no quota"),
+        _ => format!("the quota of {bucket} is {}", show_bytes(bytes)),
+    })
+}
+
+pub(crate) async fn recover_set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let set = u16::try_from(number(request, "set")?);
+    let set = SetIndex(set.map_err(|_| invalid("InvalidArgument", "there is no such set"))?);
+    let dead = request.required("dead")?.split(',').map(drive_id).collect::<AdminResult<_>>()?;
+    act(admin, AdminAction::SetRecover { set, dead }).await
+}
+
+pub(crate) fn drive_id(text: &str) -> AdminResult<DriveId> {
+    let wrong = |_| invalid("InvalidArgument", format!("{text} is not a drive ID"));
+    text.parse().map_err(wrong)
+}
