@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 from http.client import HTTPConnection
 from threading import Timer
@@ -97,36 +98,99 @@ def test_power_cuts_of_a_cluster():
 
 
 def section(folder, *args):
-    """A section of the record, bounded; its report, and the document."""
+    """Runs one test of the page, which must pass, and returns its report."""
     document = folder / "reliability.md"
     places = ["--evidence", folder / "evidence", "--document", document, "--dir", folder / "clusters"]
-    code, found = report("reliability", *places, "--commit", "ci", *args)
+    code, found = report("reliability", *places, *args)
     for log in folder.glob("clusters/*/node*/log"):
         daemon_logs.watch(log)
     assert (code, found["violations"]) == (0, []), json.dumps(found)
-    assert "at commit ci" in document.read_text()
+    page = document.read_text()
+    assert "1 of 10 tests passed" in page and "NaN" not in page, page
     return found
 
 
+class Page:
+    """`testbed reliability` with a script in place of the simulator, which logs its calls."""
+
+    def __init__(self, folder):
+        self.dir = folder
+        shutil.copy(BIN / "testbed", folder)
+        (folder / "holdfastd").symlink_to((BIN / "holdfastd").resolve())
+        self.build()
+        self.set_violations()
+
+    def build(self, script=""):
+        program = self.dir / "holdfast-sim"
+        program.write_text(f"#!/bin/sh\necho >> calls; cat report; {script}\n")
+        program.chmod(0o755)
+
+    def set_violations(self, *violations):
+        fields = dict.fromkeys(("seed", "clients", "virtual_seconds", "requests"), 7)
+        fields |= dict.fromkeys(("shape", "history", "trace"), "")
+        fields |= {"faults": {"kill": 2, "hang": 1}, "explained": {}, "rare_paths": {}}
+        fields |= {"workloads": [], "timeline": [], "violations": violations}
+        (self.dir / "report").write_text(json.dumps(fields))
+
+    def run(self, tests, percent=0.1, **options):
+        """Returns the exit status and the number of seeds that ran."""
+        (self.dir / "calls").write_text("")
+        command = ["./testbed", "reliability", "--percent", percent, "--only", *tests.split()]
+        done = run(*command, cwd=self.dir, check=False, **options)
+        self.text = done.stdout + done.stderr
+        return done.returncode, len((self.dir / "calls").read_text())
+
+
+def test_a_run_continues_only_from_results_of_the_same_programs(folder):
+    page = Page(folder)
+    assert page.run("simulate") == (0, 2)
+    assert "| Passed | 2 seeds, 6 faults, 14 requests |" in page.text
+    assert run(BIN / "holdfastd", "--version").stdout.strip() in page.text
+    assert page.run("simulate,replication") == (0, 1)
+    assert page.run("simulate", percent=0.2) == (0, 4)
+    assert "2 of 10 tests passed" in page.text and "shortened" in page.text
+    page.build("true")
+    assert page.run("replication") == (0, 1)
+    assert page.text.count("**Not run**") == 9
+    page.build("echo >> holdfast-sim")
+    assert page.run("replication") == (1, 1) and "the programs were replaced" in page.text
+
+
+def test_the_page_shows_every_test_that_did_not_pass(folder):
+    page = Page(folder)
+    page.set_violations("lost")
+    assert page.run("replication,controls --bugs ack-early")[0] == 1
+    assert "also fails without ack-early" in page.text and "`ack-early` failed" in page.text
+    page.set_violations()
+    assert page.run("replication", percent=1) == (1, 0)
+    assert "| **Failed** | 1 seed, 3 faults, 7 requests, **1 violation** |" in page.text
+    assert page.run("controls --bugs repairs-dropped")[0] == 1
+    assert "`repairs-dropped` failed" in page.text
+    assert page.run("rot --dir report")[0] == 1
+    assert "| **Failed** | It ended with an error |" in page.text
+    assert page.run("powercut", env={"PATH": ""})[0] == 1
+    assert "| **Not run** | Skipped because" in page.text and "0 of 10 tests passed" in page.text
+
+
 def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
-    """Goal: item 4 of docs/reliability.md in small. Method: 120 blocks, on a drive of each node."""
-    found = section(folder, "--only", "rot", "--blocks", 120, "--rounds", 1)
+    """Corrupts 120 blocks, on a drive of each node."""
+    found = section(folder, "--only", "rot", "--percent", 1.2)
     assert found["blocks"] == 120 and found["found"] == found["shards"] > 20, json.dumps(found)
     assert found["reads"] > 100 and found["failed"] == 0 and found["last_pass"]["drives"] == 16, json.dumps(found)
 
 
 def test_a_wiped_drive_under_load_is_rebuilt_with_proof(folder):
-    """Goal: item 1 in small. Method: one wipe beside a light load."""
-    found = section(folder, "--only", "rebuild", "--megabytes", 60, "--wipes", 1, "--rate", 15, "--seconds", 4)
+    """One wipe beside a light load."""
+    found = section(folder, "--only", "rebuild", "--percent", 3)
     assert [one["versions"] >= found["objects"] for one in found["rebuilds"]] == [True], json.dumps(found)
     assert found["during"]["requests"] > 0 and found["scrub"]["found"] == 0, json.dumps(found)
 
 
 @pytest.mark.long("CI moves objects between pools under a light load, and through crashes")
 def test_histories_stay_linearizable_while_pools_change(folder):
-    found = section(folder, "--only", "moves", "--minutes", 1, "--move-seeds", 1)
+    found = section(folder, "--only", "moves", "--percent", 3)
     assert found["checked"] > 100 and {"cancel", "decommission"} <= set(found["pool_commands"]), json.dumps(found)
-    assert "1 `add`" in (folder / "reliability.md").read_text()
+    assert found["pool_commands"].count("add") == 1
 
 
 def test_faults_of_drives_and_links(cluster):
@@ -179,13 +243,12 @@ def test_a_moment_of_all_nodes_ends_no_upload(folder):
 
 @pytest.mark.long("its steady load needs a quiet machine; CI hangs drives and cuts links without a bound on time")
 @pytest.mark.alone
-def test_a_hung_drive_and_a_paused_node_are_hardly_felt(tmp_path):
+def test_a_hung_drive_and_a_paused_node_are_hardly_felt(folder):
     """Goal: while the cluster finds out that a drive hangs, or a node is paused, no request fails, and none waits for
     it. Method: a steady load on the other nodes; the longest read beside a hung drive was 8.5 s when its
     node answered for all its drives at once. The bounds leave room for a busy machine; docs/reliability.md has the
     figures."""
-    code, found = report("reliability", "--only", "hang", "--rate", 15, "--seconds", 6, "--evidence", tmp_path)
-    assert (code, found["violations"]) == (0, []), json.dumps(found)
+    found = section(folder, "--only", "hang", "--percent", 30)
     drive, node = found["faults"]
     for fault in (drive, node):
         felt = [fault[window] for window in ("before", "at_detection", "after", "mended")]

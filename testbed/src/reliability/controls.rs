@@ -1,9 +1,9 @@
 //! The planted bugs, each in the test that must catch it, in a bounded time.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value as Json;
 
-use super::{Args, command, keep};
+use super::{Args, command};
 
 /// Violations of a caught bug that its report keeps.
 const VIOLATIONS_KEPT: usize = 3;
@@ -99,53 +99,43 @@ const CONTROLS: [(&str, &str); 30] = [
     ),
 ];
 
-/// Returns one report for each bug: of the seed that caught it, or of the last.
-pub fn run(args: &Args) -> Result<Vec<Json>> {
-    let is_known = |bug: &str| CONTROLS.iter().any(|control| control.0 == bug);
-    if let Some(wrong) = args.bugs.iter().flatten().find(|bug| !is_known(bug)) {
-        bail!("no bug is called {wrong}");
+pub(super) fn bugs() -> impl Iterator<Item = &'static str> {
+    CONTROLS.iter().map(|control| control.0)
+}
+
+/// Returns the report of the seed that caught the bug, or of the last seed.
+pub(super) fn run(args: &Args, bug: &str) -> Result<Json> {
+    let (_, line) = *CONTROLS.iter().find(|control| control.0 == bug).context("unknown bug")?;
+    let search = if line.starts_with("simulate") { search_simulated } else { search_real };
+    let mut report = search(args, line, bug)?;
+    report["command"] = line.into();
+    // One bug breaks thousands of things; a few show that it is caught.
+    if let Some(all) = report["violations"].as_array_mut() {
+        all.truncate(VIOLATIONS_KEPT);
     }
-    let mut reports = Vec::new();
-    for (bug, test) in CONTROLS {
-        if args.bugs.as_ref().is_some_and(|bugs| bugs.iter().all(|wanted| wanted != bug)) {
-            continue;
-        }
-        eprintln!("testbed: {test} --sabotage {bug}");
-        let line: Vec<&str> = test.split(' ').collect();
-        let search = if line[0] == "simulate" { search_simulated } else { search_real };
-        let mut report = search(args, &line, bug)?;
-        report["command"] = test.into();
-        // One bug breaks thousands of things; a few show that it is caught.
-        if let Some(all) = report["violations"].as_array_mut() {
-            all.truncate(VIOLATIONS_KEPT);
-        }
-        reports.push(keep(args, &format!("control-{bug}"), report)?);
-    }
-    Ok(reports)
+    Ok(report)
 }
 
 /// The seed that catches the bug must pass without it.
-fn search_simulated(args: &Args, line: &[&str], bug: &str) -> Result<Json> {
-    let search = ["--seeds", SIMULATED_SEEDS, "--jobs", "1", "--until-failure", "--sabotage", bug];
-    let summary = command(args, &[line, &search].concat())?;
-    let seed = summary["seeds"].to_string();
-    let plain = command(args, &[line, &["--seeds", &seed]].concat())?;
+fn search_simulated(args: &Args, line: &str, bug: &str) -> Result<Json> {
+    let search = format!("--seeds {SIMULATED_SEEDS} --jobs 1 --until-failure --sabotage {bug}");
+    let summary = command(args, &format!("{line} {search}"))?;
+    let seed = &summary["seeds"];
+    let plain = command(args, &format!("{line} --seeds {seed}"))?;
     ensure!(!has_violations(&plain), "seed {seed} also fails without {bug}");
     Ok(serde_json::json!({
         "kind": "simulate",
         "sabotage": bug,
-        "seed": summary["seeds"],
-        "tries": summary["seeds"],
+        "seed": seed,
         "cpu_seconds": summary["cpu_seconds"],
         "violations": summary["violations"],
     }))
 }
 
-fn search_real(args: &Args, line: &[&str], bug: &str) -> Result<Json> {
+fn search_real(args: &Args, line: &str, bug: &str) -> Result<Json> {
     let mut report = Json::Null;
-    for (tries, seed) in (1..).zip(REAL_SEEDS) {
-        report = command(args, &[line, &["--seed", seed, "--sabotage", bug]].concat())?;
-        report["tries"] = Json::from(tries);
+    for seed in REAL_SEEDS {
+        report = command(args, &format!("{line} --seed {seed} --sabotage {bug}"))?;
         if has_violations(&report) || report["skipped"].is_string() {
             break;
         }
@@ -166,7 +156,7 @@ mod tests {
     /// Goal: every bug that can be planted has a control. Method: the product's own table.
     #[test]
     fn every_bug_has_a_control() {
-        let controlled: BTreeSet<&str> = CONTROLS.iter().map(|control| control.0).collect();
+        let controlled: BTreeSet<&str> = bugs().collect();
         assert_eq!(controlled.len(), CONTROLS.len());
         for (_, bug, _) in holdfast_types::sabotage::BUGS {
             assert!(controlled.contains(bug), "{bug} has none");

@@ -10,7 +10,7 @@ use anyhow::Result;
 use serde::Serialize;
 
 use super::{
-    Args,
+    Args, SEED,
     home::{Home, Objects},
     load::{Felt, Load},
 };
@@ -24,9 +24,6 @@ const DETECTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Requests that were due this long before the fault may be under way when it comes: what they feel is its doing.
 const UNDER_WAY: Duration = Duration::from_millis(500);
-
-/// After the fault p99 may be this many times what it was before.
-const BOUND: f64 = 2.0;
 
 /// Sizes of objects, in turn: tiny, in the logs, in volumes.
 const SIZES: [u64; 3] = [10_000, 300_000, 2_000_000];
@@ -48,18 +45,17 @@ struct Fared {
     after: Felt,
     /// When it is mended.
     mended: Felt,
-    /// Whether p99 of reads and writes after detection is within twice what it was.
-    within_bound: bool,
 }
 
 /// What came of it.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     kind: &'static str,
-    seed: u64,
     /// Requests a second of the load.
     rate: u32,
     faults: Vec<Fared>,
+    requests: usize,
+    slowest_ms: f64,
     /// Reads at the end: every object from every node, compared byte by byte.
     reads_after: u64,
     /// What must not be.
@@ -68,16 +64,16 @@ pub struct Report {
 
 /// Runs it.
 pub async fn run(args: &Args) -> Result<Report> {
-    let mut home = Home::up(args.dir.as_deref(), args.holdfastd.clone(), "hang")?;
+    let mut home = Home::up(args.dir.as_deref(), "hang")?;
     let report = all(args, &mut home).await;
     home.down(report.as_ref().is_ok_and(|report| report.violations.is_empty()))?;
     report
 }
 
 async fn all(args: &Args, home: &mut Home) -> Result<Report> {
-    let mut report = Report { kind: "hang", seed: args.seed, rate: args.rate, ..Report::default() };
+    let mut report = Report { kind: "hang", rate: args.rate(), ..Report::default() };
     let sizes = SIZES.iter().copied().cycle().take(90).collect();
-    let objects = home.fill(args.seed, sizes).await?;
+    let objects = home.fill(SEED, sizes).await?;
     let drive = [Fault::HangDrive { node: 2, drive: 1 }, Fault::ResumeDrive { node: 2, drive: 1 }];
     let everyone = home.targets.clone();
     let drives = vec![home.cluster.nodes[1].drives[0].clone()];
@@ -90,6 +86,13 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
         everyone.iter().enumerate().filter(|(at, _)| *at != 2).map(|(_, to)| to.clone()).collect();
     let drives = home.cluster.nodes[2].drives.clone();
     report.faults.push(fare(args, home, &objects, &others, node, "one node paused", drives).await?);
+    for fault in &report.faults {
+        for phase in [&fault.before, &fault.at_detection, &fault.after, &fault.mended] {
+            report.requests += phase.requests;
+            report.slowest_ms = report.slowest_ms.max(phase.read.max).max(phase.write.max);
+            report.violations.extend_from_slice(&phase.errors);
+        }
+    }
     if let Err(why) = home.full_width(&objects, FULL_WIDTH_WITHIN).await {
         report.violations.push(why);
     }
@@ -108,8 +111,8 @@ async fn fare(
     what: &str,
     drives: Vec<PathBuf>,
 ) -> Result<Fared> {
-    let window = Duration::from_secs(args.seconds);
-    let load = Load::start(targets, objects, args.rate, args.seed);
+    let window = Duration::from_secs(args.seconds());
+    let load = Load::start(targets, objects, args.rate(), SEED);
     tokio::time::sleep(window / 4).await;
     let begun = Instant::now();
     tokio::time::sleep(window).await;
@@ -125,18 +128,13 @@ async fn fare(
     let (felt, wrong) = load.stop().await?;
     anyhow::ensure!(wrong.is_empty(), "{what}: wrong bytes: {wrong:?}");
     let first = at - UNDER_WAY;
-    let (before, after) = (felt.between(begun, first), felt.between(at + DETECTED_WITHIN, end));
-    let held = |before: f64, after: f64| after <= BOUND * before;
-    let within_bound =
-        held(before.read.p99, after.read.p99) && held(before.write.p99, after.write.p99);
     Ok(Fared {
         fault: what.to_owned(),
         noticed_seconds: noticed.map(|noticed| noticed.duration_since(at).as_secs_f64()),
-        before,
+        before: felt.between(begun, first),
         at_detection: felt.between(first, at + DETECTED_WITHIN),
-        after,
+        after: felt.between(at + DETECTED_WITHIN, end),
         mended: felt.between(mended, over),
-        within_bound,
     })
 }
 

@@ -1,300 +1,209 @@
-//! `testbed reliability`: what issue after issue promised to survive, brought about and looked at, section by section;
-//! and docs/reliability.md, made of what came of it.
+//! `testbed reliability`: runs the failure tests, and generates docs/reliability.md.
 //!
-//! | module | holds |
+//! | Module | Job |
 //! |---|---|
-//! | [`document`] | the document, made of reports |
-//! | [`controls`] | the planted bugs, each in the test that must catch it |
-//! | [`rebuild`] | drives wiped under load |
-//! | [`rot`], [`victims`] | rotten blocks of live shards |
-//! | [`hang`] | a drive that hangs, a node that is paused |
-//! | [`load`] | a steady load and what its clients felt |
-//! | [`home`] | a cluster for one section, and its objects |
+//! | [`evidence`] | The stored results of one build |
+//! | [`document`] | The page |
+//! | [`controls`] | The planted bugs, each in the test that must catch it |
+//! | [`rebuild`] | Drives wiped under load |
+//! | [`rot`], [`victims`] | Corrupt blocks of live shards |
+//! | [`hang`] | A hung drive and a paused node |
+//! | [`load`] | A steady load and its latencies |
+//! | [`home`] | A cluster for one test, and its objects |
 //!
-//! Torture and power cuts are commands of their own; here they are run as such. Each section leaves its reports in the
-//! folder of the evidence and replaces those of its last run; the document is made of all that is there.
+//! The simulator, torture and power cuts are commands of their own, and run as child processes.
 
 mod controls;
 mod document;
+mod evidence;
 mod hang;
 mod home;
 mod load;
 mod rebuild;
 mod rot;
-mod simulation;
 mod victims;
 
 use std::{
-    fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, ExitCode, Stdio},
 };
 
-use anyhow::{Context as _, Result, bail};
-use serde_json::Value as Json;
+use anyhow::{Context as _, Result, ensure};
+use clap::{ValueEnum, builder::PossibleValuesParser};
+use serde_json::{Value as Json, json};
 
-/// Bring about what must be survived, and make docs/reliability.md of what came of it; exit status 1 on a violation,
-/// or when a planted bug is not caught.
-#[derive(Clone, clap::Args)]
+use self::evidence::{Evidence, Outcome, Verdict};
+
+/// The seed of objects, blocks and loads.
+const SEED: u64 = 1;
+
+/// Longer torture is split among several seeds, each with a new cluster.
+const TORTURE_MINUTES_MAX: f64 = 10.0;
+
+/// Run the failure tests; exit status 1 if one fails or cannot run.
+#[derive(clap::Args)]
 pub struct Args {
-    /// Sections to run, separated by commas; all by default.
+    /// Length of the tests, in percent of a full run of several hours.
+    #[arg(long, default_value_t = 100.0)]
+    percent: f64,
+    /// Tests to run, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
-    only: Option<Vec<Section>>,
-    /// Generate the document from these existing --json reports instead of running anything.
-    #[arg(long, num_args = 1.., conflicts_with_all = ["only", "evidence", "document"])]
-    from: Vec<PathBuf>,
-    /// Directory for the reports.
-    #[arg(long, default_value = "docs/evidence")]
+    only: Option<Vec<Test>>,
+    /// Bugs that `controls` plants, separated by commas; all by default.
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(controls::bugs()))]
+    bugs: Option<Vec<String>>,
+    /// Directory for the results, from which a later run of the same programs continues.
+    #[arg(long, default_value = "target/reliability")]
     evidence: PathBuf,
-    /// Output file for the document. Defaults to standard output.
+    /// Write the page to this file after each test, instead of printing it at the end.
     #[arg(long)]
     document: Option<PathBuf>,
-    /// Commit being measured. Defaults to the current git commit.
-    #[arg(long)]
-    commit: Option<String>,
-    /// Random seed for objects, blocks and loads.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// powercut: number of power cuts of one drive; 0 skips them.
-    #[arg(long, default_value_t = 200)]
-    runs: u32,
-    /// powercut: number of power cuts of a whole cluster; 0 skips them.
-    #[arg(long, default_value_t = 100)]
-    cluster_runs: u32,
-    /// torture, moves: minutes per seed.
-    #[arg(long, default_value_t = 10.0)]
-    minutes: f64,
-    /// torture: the seeds, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "1,2,3,4,5,6")]
-    seeds: Vec<u64>,
-    /// moves: the seeds, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
-    move_seeds: Vec<u64>,
-    /// simulate: the range of seeds.
-    #[arg(long, default_value = "1..2000")]
-    simulated_seeds: String,
-    /// replication: the range of seeds.
-    #[arg(long, default_value = "1..300")]
-    replication_seeds: String,
-    /// rot: number of 4 KiB blocks to corrupt.
-    #[arg(long, default_value_t = 10_000)]
-    blocks: usize,
-    /// rot: number of rounds, each on a different drive of each node.
-    #[arg(long, default_value_t = 4, value_parser = positive)]
-    rounds: usize,
-    /// rebuild: megabytes of objects.
-    #[arg(long, default_value_t = 2_000)]
-    megabytes: u64,
-    /// rebuild: number of wipes to run, in this order: one drive, a second drive, two at once.
-    #[arg(long, default_value_t = 3)]
-    wipes: usize,
-    /// rebuild, hang: load in requests per second.
-    #[arg(long, default_value_t = 60)]
-    rate: u32,
-    /// rebuild, hang: seconds to measure before and after the fault.
-    #[arg(long, default_value_t = 20)]
-    seconds: u64,
-    /// controls: which bugs, separated by commas; all by default.
-    #[arg(long, value_delimiter = ',')]
-    bugs: Option<Vec<String>>,
     /// Directory for the clusters. Defaults to temporary directories.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Daemon binary. Defaults to the one next to this program.
-    #[arg(long)]
-    holdfastd: Option<PathBuf>,
-    /// Print the reports as JSON instead of the document.
+    /// Print the tests' reports as JSON instead of the page.
     #[arg(long)]
     json: bool,
 }
 
-fn positive(text: &str) -> Result<usize, String> {
-    let number: usize = text.parse().map_err(|error| format!("{error}"))?;
-    if number == 0 { Err("at least 1".to_owned()) } else { Ok(number) }
-}
-
-/// What can be run by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Section {
-    /// Simulated clusters.
-    Simulate,
-    /// Pairs of simulated clusters that replicate.
-    Replication,
-    /// Drives wiped under load.
-    Rebuild,
-    /// Power cuts of one drive and of a whole cluster. Needs root.
+/// A row of the page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Test {
+    /// Power cuts of one drive. Needs root.
     Powercut,
+    /// Power cuts of a whole cluster. Needs root.
+    PowercutCluster,
     /// Clients and faults, with every response verified.
     Torture,
     /// Torture while a pool is added, pools are rebalanced, and the first one is retired.
     Moves,
+    /// Drives wiped under load.
+    Rebuild,
     /// Corrupt blocks.
     Rot,
-    /// A hanging drive and a paused node.
+    /// A hung drive and a paused node.
     Hang,
-    /// Planted bugs, each of which must be caught. Needs a build of the whole workspace.
+    /// Simulated clusters.
+    Simulate,
+    /// Pairs of simulated clusters that replicate.
+    Replication,
+    /// Planted bugs, each of which must be caught.
     Controls,
 }
 
-impl Section {
-    const ALL: [Self; 9] = [
-        Self::Simulate,
-        Self::Replication,
-        Self::Rebuild,
-        Self::Powercut,
-        Self::Torture,
-        Self::Moves,
-        Self::Rot,
-        Self::Hang,
-        Self::Controls,
-    ];
-}
-
-/// Runs the sections and makes the document.
+/// Runs the tests that have no result yet, and generates the page.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    if !args.from.is_empty() {
-        print!("{}", document::document(&read(&args.from)?, args.commit.as_deref())?);
-        return Ok(ExitCode::SUCCESS);
-    }
-    fs::create_dir_all(&args.evidence)
-        .with_context(|| format!("create {}", args.evidence.display()))?;
-    let mut reports = Vec::new();
-    for section in args.only.as_deref().unwrap_or(&Section::ALL) {
-        reports.extend(section.run(args)?);
-    }
-    let fine = reports.iter().all(document::is_fine);
-    let mut files = Vec::new();
-    for entry in fs::read_dir(&args.evidence)? {
-        files.push(entry?.path());
-    }
-    files.retain(|path| path.extension().is_some_and(|end| end == "json"));
-    files.sort();
-    let text = document::document(&read(&files)?, None)?;
-    match &args.document {
-        Some(path) => {
-            fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
+    ensure!(args.percent > 0.0 && args.percent <= 100.0, "--percent must be above 0, up to 100");
+    let evidence = Evidence::open(&args.evidence)?;
+    let page = || document::render(&evidence.origin, |step| evidence.load(step));
+    let mut outcomes = Vec::new();
+    for &test in args.only.as_deref().unwrap_or(Test::value_variants()) {
+        let bugs = args.bugs.clone().filter(|_| test == Test::Controls);
+        for step in bugs.unwrap_or_else(|| test.steps()) {
+            let outcome = load_or_run(args, &evidence, test, &step)?;
+            eprintln!("testbed: {:?}: {}", outcome.verdict(), evidence.file(&step).display());
+            outcomes.push(outcome);
+            if let Some(path) = &args.document {
+                evidence::replace_file(path, &page()?)?;
+            }
         }
-        None if !args.json => print!("{text}"),
-        None => {}
     }
     if args.json {
+        let reports: Vec<_> = outcomes.iter().flat_map(|outcome| &outcome.reports).collect();
         say!("{}", serde_json::to_string_pretty(&reports)?);
+    } else if args.document.is_none() {
+        say!("{}", page()?.trim_end());
     }
-    Ok(if fine { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let has_passed = outcomes.iter().all(|outcome| outcome.verdict() == Verdict::Passed);
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn read(files: &[PathBuf]) -> Result<Vec<Json>> {
-    let report = |file: &PathBuf| {
-        let text = fs::read(file).with_context(|| format!("read {}", file.display()))?;
-        serde_json::from_slice(&text)
-            .with_context(|| format!("read {}: not one JSON report", file.display()))
-    };
-    files.iter().map(report).collect()
+fn load_or_run(args: &Args, evidence: &Evidence, test: Test, step: &str) -> Result<Outcome> {
+    // The search for a planted bug has only one length.
+    let percent = if test == Test::Controls { 100.0 } else { args.percent };
+    let stored = evidence.load(step)?;
+    if stored.is_final(percent) {
+        return Ok(stored);
+    }
+    eprintln!("testbed: running {step}");
+    let reports = test.run(args, step).unwrap_or_else(|error| {
+        eprintln!("testbed: {step}: {error:#}");
+        vec![json!({"error": format!("{error:#}")})]
+    });
+    let outcome = Outcome { percent, reports };
+    evidence.store(step, &outcome)?;
+    Ok(outcome)
 }
 
-impl Section {
-    /// Runs it; its reports, which are kept.
-    fn run(self, args: &Args) -> Result<Vec<Json>> {
-        eprintln!("testbed: {self:?}");
-        let mut reports = Vec::new();
-        match self {
-            Self::Rebuild => reports.push(keep(args, "rebuild", inside(rebuild::run(args))?)?),
-            Self::Simulate => {
-                let line = ["simulate", "--seeds", &args.simulated_seeds];
-                reports.push(keep(args, "simulate", command(args, &line)?)?);
-            }
-            Self::Replication => {
-                let line = ["simulate", "--replication", "--seeds", &args.replication_seeds];
-                reports.push(keep(args, "simulate-replication", command(args, &line)?)?);
-            }
-            Self::Rot => reports.push(keep(args, "rot", inside(rot::run(args))?)?),
-            Self::Hang => reports.push(keep(args, "hang", inside(hang::run(args))?)?),
-            Self::Powercut => {
-                let seed = args.seed.to_string();
-                for (runs, more) in [(args.runs, None), (args.cluster_runs, Some("--cluster"))] {
-                    if runs == 0 {
-                        continue;
-                    }
-                    let runs = runs.to_string();
-                    let mut line = vec!["powercut", "--runs", &runs, "--seed", &seed];
-                    line.extend(more);
-                    let name = if more.is_some() { "powercut-cluster" } else { "powercut" };
-                    reports.push(keep(args, name, command(args, &line)?)?);
-                }
-            }
-            Self::Torture => reports = torture(args, "torture", &args.seeds, &[])?,
-            Self::Moves => reports = torture(args, "moves", &args.move_seeds, &["--moves"])?,
-            Self::Controls => reports.extend(controls::run(args)?),
+impl Args {
+    /// This run's share of an amount of the full run.
+    fn scaled(&self, full: u32) -> u32 {
+        (f64::from(full) * self.percent / 100.0).round().max(1.0) as u32
+    }
+
+    /// Requests per second of the steady load.
+    fn rate(&self) -> u32 {
+        self.scaled(60).max(15)
+    }
+
+    /// Seconds of that load before and after a fault.
+    fn seconds(&self) -> u64 {
+        self.scaled(20).max(4).into()
+    }
+}
+
+impl Test {
+    /// The names of the parts whose results are stored separately.
+    fn steps(self) -> Vec<String> {
+        if self == Self::Controls {
+            return controls::bugs().map(str::to_owned).collect();
         }
-        Ok(reports)
+        vec![self.to_possible_value().expect("no variant is skipped").get_name().to_owned()]
+    }
+
+    fn run(self, args: &Args, step: &str) -> Result<Vec<Json>> {
+        let with_count = |line, full| command(args, &format!("{line}{}", args.scaled(full)));
+        let report = match self {
+            Self::Powercut => with_count("powercut --runs ", 200),
+            Self::PowercutCluster => with_count("powercut --cluster --runs ", 100),
+            Self::Torture => return torture(args, "torture", args.scaled(60)),
+            Self::Moves => return torture(args, "torture --moves", args.scaled(30)),
+            Self::Rebuild => inside(rebuild::run(args)),
+            Self::Rot => inside(rot::run(args)),
+            Self::Hang => inside(hang::run(args)),
+            Self::Simulate => with_count("simulate --seeds 1..", 2_000),
+            Self::Replication => with_count("simulate --replication --seeds 1..", 1_000),
+            Self::Controls => controls::run(args, step),
+        };
+        Ok(vec![report?])
     }
 }
 
-/// Runs the torture test once for each seed, and keeps the reports under `name`.
-fn torture(args: &Args, name: &str, seeds: &[u64], flags: &[&str]) -> Result<Vec<Json>> {
-    let minutes = args.minutes.to_string();
-    let run = |seed: &u64| {
+fn torture(args: &Args, line: &str, total_minutes: u32) -> Result<Vec<Json>> {
+    let seeds = (f64::from(total_minutes) / TORTURE_MINUTES_MAX).ceil();
+    let minutes = f64::from(total_minutes) / seeds;
+    let run = |seed| {
         // Writes without events are settled in another way, so even seeds have none.
-        let events = (seed % 2 == 1).then_some("--events");
-        let seed = seed.to_string();
-        let mut line = [&["torture", "--minutes", &minutes, "--seed", &seed], flags].concat();
-        line.extend(events);
-        keep(args, &format!("{name}-{seed}"), command(args, &line)?)
+        let events = if seed % 2 == 1 { "--events" } else { "" };
+        command(args, &format!("{line} --minutes {minutes} --seed {seed} {events}"))
     };
-    seeds.iter().map(run).collect()
+    (1..=seeds as u32).map(run).collect()
 }
 
-/// Runs a section of this process to its end.
-fn inside<T: serde::Serialize>(section: impl Future<Output = Result<T>>) -> Result<Json> {
-    let report = tokio::runtime::Runtime::new()?.block_on(section)?;
+/// Runs a test in this process, and returns its report.
+fn inside<T: serde::Serialize>(test: impl Future<Output = Result<T>>) -> Result<Json> {
+    let report = tokio::runtime::Runtime::new()?.block_on(test)?;
     Ok(serde_json::to_value(report)?)
 }
 
-/// Runs another command of this program; its report.
-fn command(args: &Args, line: &[&str]) -> Result<Json> {
+/// Runs another command of this program, and returns its report.
+fn command(args: &Args, line: &str) -> Result<Json> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(line).arg("--json").stdin(Stdio::null());
-    let cluster = line.contains(&"torture") || line.contains(&"--cluster");
-    if let Some(holdfastd) = args.holdfastd.as_ref().filter(|_| cluster) {
-        command.arg("--holdfastd").arg(holdfastd);
-    }
-    if let Some(dir) = args.dir.as_ref().filter(|_| line[0] != "simulate") {
-        command.arg("--dir").arg(dir.join(line.join("").replace(['-', '.'], "")));
+    command.args(line.split_whitespace()).arg("--json").stdin(Stdio::null());
+    if let Some(dir) = args.dir.as_ref().filter(|_| !line.starts_with("simulate")) {
+        command.arg("--dir").arg(dir.join(line.replace([' ', '-', '.'], "")));
     }
     let done = command.stderr(Stdio::inherit()).output()?;
     let report = serde_json::from_slice(&done.stdout);
-    report.with_context(|| format!("testbed {}: no report, {}", line.join(" "), done.status))
-}
-
-/// Keeps a report, with the commit, the build and the machine.
-fn keep(args: &Args, name: &str, mut report: Json) -> Result<Json> {
-    let Some(fields) = report.as_object_mut() else { bail!("{name}: no report") };
-    fields.insert("commit".to_owned(), args.commit.clone().or_else(commit).into());
-    fields.insert("machine".to_owned(), machine().into());
-    let build = if cfg!(debug_assertions) { "debug" } else { "release" };
-    fields.insert("build".to_owned(), build.into());
-    let file = args.evidence.join(format!("{name}.json"));
-    write(&file, &report)?;
-    Ok(report)
-}
-
-fn write(file: &Path, report: &Json) -> Result<()> {
-    fs::write(file, serde_json::to_vec_pretty(report)?)
-        .with_context(|| format!("write {}", file.display()))
-}
-
-/// Cores and processor of this machine, as Linux names them.
-fn machine() -> String {
-    let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
-    let printed = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = printed.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    format!("{cores} cores, {}", model.map_or("unknown processor", |(_, model)| model))
-}
-
-/// The commit of the checkout that this is run in, as git tells; marked when it has changes.
-fn commit() -> Option<String> {
-    let line = ["describe", "--always", "--dirty", "--exclude=*"];
-    let printed = Command::new("git").args(line).stderr(Stdio::null()).output().ok()?;
-    let text = String::from_utf8(printed.stdout).ok()?.trim().to_owned();
-    (printed.status.success() && !text.is_empty()).then_some(text)
+    report.with_context(|| format!("testbed {line}: no report, {}", done.status))
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::{
-    Args,
+    Args, SEED,
     home::{Home, Objects},
     load::{Felt, Load},
 };
@@ -22,6 +22,9 @@ use crate::{
 
 /// Which drives (node, drive) are wiped together, one group after the other.
 const GROUPS: [&[(usize, usize)]; 3] = [&[(1, 1)], &[(2, 1)], &[(3, 2), (4, 3)]];
+
+/// The size of all objects in a full run.
+const MEGABYTES: u32 = 2_000;
 
 /// A wiped drive counts again within this time.
 const REBUILT_WITHIN: Duration = Duration::from_secs(900);
@@ -62,7 +65,6 @@ struct Rebuilt {
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     kind: &'static str,
-    seed: u64,
     /// Objects, and their bytes.
     objects: usize,
     object_bytes: u64,
@@ -83,7 +85,7 @@ pub struct Report {
 
 /// Runs it.
 pub async fn run(args: &Args) -> Result<Report> {
-    let mut home = Home::up(args.dir.as_deref(), args.holdfastd.clone(), "rebuild")?;
+    let mut home = Home::up(args.dir.as_deref(), "rebuild")?;
     let report = all(args, &mut home).await;
     home.down(report.as_ref().is_ok_and(|report| report.violations.is_empty()))?;
     report
@@ -91,25 +93,25 @@ pub async fn run(args: &Args) -> Result<Report> {
 
 async fn all(args: &Args, home: &mut Home) -> Result<Report> {
     let round: u64 = SIZES.iter().sum();
-    let count = (args.megabytes * 1_000_000).div_ceil(round) as usize * SIZES.len();
+    let count =
+        (u64::from(args.scaled(MEGABYTES)) * 1_000_000).div_ceil(round) as usize * SIZES.len();
     let sizes: Vec<u64> = SIZES.iter().copied().cycle().take(count).collect();
     let mut report = Report {
         kind: "rebuild",
-        seed: args.seed,
         objects: sizes.len(),
         object_bytes: sizes.iter().sum(),
-        rate: args.rate,
+        rate: args.rate(),
         ..Report::default()
     };
-    let objects = home.fill(args.seed, sizes).await?;
-    let load = Load::start(&home.targets, &objects, args.rate, args.seed);
-    let window = Duration::from_secs(args.seconds);
+    let objects = home.fill(SEED, sizes).await?;
+    let load = Load::start(&home.targets, &objects, args.rate(), SEED);
+    let window = Duration::from_secs(args.seconds());
     // Connections are opened and caches filled before anything is measured.
     tokio::time::sleep(window / 4).await;
     let begun = Instant::now();
     tokio::time::sleep(window).await;
     let wiped = Instant::now();
-    for group in GROUPS.iter().take(args.wipes) {
+    for group in GROUPS.iter().take(args.scaled(GROUPS.len() as u32) as usize) {
         match wipe(home, group).await? {
             Ok(rebuilt) => report.rebuilds.extend(rebuilt),
             Err(why) => {

@@ -27,7 +27,6 @@ mod scenario;
 mod selection;
 mod workloads;
 
-pub(crate) use self::report::RECOVERY_CHECKS;
 pub use self::{
     cluster::{CLIENT_HOST, Simulator},
     report::Report,
