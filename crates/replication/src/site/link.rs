@@ -12,7 +12,7 @@ use holdfast_services::{destinations::RemoteDestination, site::SiteState, users:
 use holdfast_types::{OperationId, view::ClusterRole};
 use http::Method;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::{
@@ -118,6 +118,7 @@ pub(super) struct FingerprintPage {
 #[derive(Serialize, Deserialize)]
 pub(super) struct LinkMessage {
     pub(super) role: ClusterRole,
+    #[serde(deserialize_with = "read_term")]
     pub(super) term: u64,
     pub(super) content: Value,
     /// A reply has one if its request had.
@@ -373,6 +374,11 @@ pub(super) fn to_json(content: &impl Serialize) -> Value {
 
 pub(super) fn parse<T: DeserializeOwned>(content: Value) -> Result<T, StoreError> {
     serde_json::from_value(content).map_err(|error| unreadable(&error))
+}
+
+/// Refuses a term so high that later promotions could overflow it.
+pub(super) fn read_term<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    u64::try_from(i64::deserialize(input)?).map_err(serde::de::Error::custom)
 }
 
 fn unreadable(error: &serde_json::Error) -> StoreError {

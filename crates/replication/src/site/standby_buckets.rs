@@ -10,6 +10,7 @@ use holdfast_engine::{
     settings::{BucketSettings, SITE},
     shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared, local_bucket_settings},
 };
+use holdfast_s3_gateway::is_bucket_name;
 use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
 
@@ -32,6 +33,9 @@ pub(super) async fn put(
     update: BucketUpdate,
 ) -> Result<(), StoreError> {
     let BucketUpdate { name, expected, revision, location, mut settings } = update;
+    if !is_bucket_name(&name) {
+        return Err(refused(format!("{name:?} is not a valid bucket name")));
+    }
     settings.insert(SITE_SOURCE.to_owned(), revision.to_string());
     let Some(old) = find(site, state, &name, expected).await? else {
         state.bucket_role().expect("a standby's buckets have a role").store(&mut settings);

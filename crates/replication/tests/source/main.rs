@@ -4,6 +4,7 @@ mod delivery;
 mod notes;
 mod order;
 mod pools;
+mod site_messages;
 
 use std::{
     collections::BTreeMap,
