@@ -2,11 +2,13 @@
 
 import gzip
 import http.client
+import io
 import json
 import os
 import re
 import threading
 import time
+import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import urlencode, urlsplit
 from urllib.request import Request, urlopen
@@ -148,6 +150,22 @@ def test_sessions_hold_on_every_node_until_sign_out(cluster, urls):
     assert send(f"{urls[0]}api/sign-out", "POST", headers=session).status == 200
     assert [send(bridge(url, "/"), headers=session).status for url in urls] == [401, 401]
     assert send(bridge(urls[1], "/"), headers=other).status == 200
+
+
+def test_a_zip_keeps_objects_whose_names_collide(cluster, urls):
+    s3 = cluster.s3(1)
+    objects = {"MISSING-FILES.txt": b"mine", "a%5Cb": b"1", "a\\b": b"2", "empty/": b"", "größe/日本": b"3"}
+    for key, body in objects.items():
+        s3.put_object(Bucket="docs", Key=f"zip/{key}", Body=body)
+    session = sign_in(urls[0], *root_keys(cluster))
+    form = {"csrf": session["x-csrf-token"], "bucket": "docs", "prefix": "zip/", "name": ["", "gone"]}
+    archive = zipfile.ZipFile(io.BytesIO(send(f"{urls[0]}api/zip", "POST", urlencode(form, True), session).data))
+    files = {name: archive.read(name) for name in archive.namelist()}
+    assert b"zip/gone" in files.pop("MISSING-FILES.txt~2")
+    objects["a%5Cb~1"] = objects.pop("a\\b")
+    assert files == objects
+    modified = s3.head_object(Bucket="docs", Key="zip/a%5Cb")["LastModified"]
+    assert archive.getinfo("a%5Cb").date_time[:5] == modified.timetuple()[:5]
 
 
 def test_sign_out_interrupts_downloads_and_traces_on_another_node(cluster, urls):

@@ -24,10 +24,6 @@ const SITE_MESSAGE_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX + BODY_BYTES_MAX;
 /// A body is held this many times: as it came, as it was sealed in, and as what it says.
 const COPIES: usize = 3;
 
-/// An entry of the list at the end of a zip archive begins so, and says how long its file is (APPNOTE.TXT, 4.3.12).
-const ENTRY: &[u8; 4] = b"PK\x01\x02";
-const LENGTH_AT: usize = 24;
-
 /// Reads the body of a call, whose signature, length and hash are compared on the way.
 pub(crate) async fn read(incoming: &mut AdminRequestBody, call: &str) -> AdminResult<Bytes> {
     let (bytes_max, copies) = match takes_archive(call) {
@@ -43,37 +39,11 @@ pub(crate) async fn read(incoming: &mut AdminRequestBody, call: &str) -> AdminRe
         invalid("EntityTooLarge", message)
     })?;
     if takes_archive(call) {
-        incoming.hold_unpacked(unpacked_bytes(&body))?;
+        incoming.hold_unpacked(holdfast_archive::unpacked_bytes_max(&body))?;
     }
     Ok(body)
 }
 
 fn takes_archive(call: &str) -> bool {
     matches!(call, "import-iam" | "import-iam-v2" | "users/import" | "import-bucket-metadata")
-}
-
-/// The bytes of all files in an archive, as its list says. Whoever unpacks it believes no file that has more.
-fn unpacked_bytes(archive: &[u8]) -> usize {
-    let length = |entry: usize| {
-        let length = archive.get(entry + LENGTH_AT..)?.first_chunk()?;
-        Some(u32::from_le_bytes(*length) as usize)
-    };
-    memchr::memmem::find_iter(archive, ENTRY).filter_map(length).fold(0, usize::saturating_add)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::archive;
-
-    /// Goal: an archive counts with what it unpacks to. Method: one that is far shorter than its files, and a cut one.
-    #[test]
-    fn archives_count_with_their_files() {
-        let files = [("a", 1 << 20), ("b", 5)].map(|(name, size)| (name.into(), "0".repeat(size)));
-        let archive = archive::write(&files);
-        assert!(archive.len() < 10_000);
-        assert_eq!(unpacked_bytes(&archive), (1 << 20) + 5);
-        assert_eq!(unpacked_bytes(&archive[..archive.len() - 60]), 1 << 20);
-        assert_eq!(unpacked_bytes(b"no archive"), 0);
-    }
 }

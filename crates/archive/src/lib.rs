@@ -1,11 +1,16 @@
 //! Zip archives of small files in memory. MinIO's tools export users in them, and settings of buckets.
 //!
-//! An archive is the data of strangers: its files are counted and measured while they are read. Of the format there is
-//! what such tools write: files that are stored or deflated, on one disk, of less than 4 GiB (APPNOTE.TXT, 4.3).
+//! An archive is untrusted input, so its files are counted and measured before they are unpacked.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Cursor, Read as _, Write as _};
 
-use flate2::{Compression, Crc, read::DeflateDecoder, write::DeflateEncoder};
+use memchr::memmem::find_iter;
+use zip::{
+    CompressionMethod, DateTime, ZipArchive, ZipWriter,
+    read::{ArchiveOffset, Config},
+    result::{ZipError, ZipResult},
+    write::SimpleFileOptions,
+};
 
 /// Files of an archive. MinIO's have seven for all users, and up to ten for each bucket.
 pub const FILES_MAX: usize = 16_384;
@@ -13,175 +18,119 @@ pub const FILES_MAX: usize = 16_384;
 /// Bytes of all files of an archive: a full directory, as JSON.
 const BYTES_MAX: usize = 128 << 20;
 
-const FILE_HEAD: u32 = u32::from_le_bytes(*b"PK\x03\x04");
-const ENTRY: u32 = u32::from_le_bytes(*b"PK\x01\x02");
-const END: &[u8; 4] = b"PK\x05\x06";
+/// The signature of a file's entry in the central directory, and the offset of its 32-bit size
+/// (APPNOTE.TXT, 4.3.12).
+const ENTRY: &[u8] = b"PK\x01\x02";
+const SIZE_AT: usize = 24;
 
-const FILE_HEAD_BYTES: usize = 30;
-const ENTRY_BYTES: usize = 46;
-const END_BYTES: usize = 22;
-
-const STORED: u16 = 0;
-const DEFLATED: u16 = 8;
-
-/// The first day that the format knows.
-const DAY: u16 = 0x21;
-
-/// Version 2.0, by which files are deflated, on Unix.
-const MADE_BY: u16 = 3 << 8 | 20;
+/// The signature of the record that ends an archive. File contents can have it by chance.
+const END: &[u8] = b"PK\x05\x06";
+const ENDS_MAX: usize = 8;
 
 /// A plain file that its owner alone can read: there are secrets in it.
-const MODE: u32 = 0o100_600 << 16;
+const MODE: u32 = 0o100_600;
+
+const NOT_ZIP: &str = "it is not a zip archive, or it is truncated";
+const TOO_MANY: &str = "it has too many files";
+const DAMAGED: &str = "a file in it is damaged";
 
 /// The files of an archive, by their paths.
 ///
 /// # Errors
 /// Why it cannot be read.
 pub fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
-    const CUT: &str = "it is not a zip archive, or it is truncated";
-    let end = memchr::memmem::rfind(archive, END).ok_or(CUT)?;
-    let end = archive.get(end..).filter(|end| end.len() >= END_BYTES).ok_or(CUT)?;
-    let count = usize::from(u16_at(end, 10).ok_or(CUT)?);
-    if count > FILES_MAX {
-        return Err("it has too many files");
-    }
-    let mut at = u32_at(end, 16).ok_or(CUT)? as usize;
-    let (mut files, mut room) = (Vec::with_capacity(count), BYTES_MAX);
-    for _ in 0..count {
-        let entry = archive.get(at..).and_then(ArchiveEntry::read).ok_or(CUT)?;
-        at += entry.bytes;
-        let body = entry.body(archive, room)?;
-        room -= body.len();
-        files.push((entry.path, body));
+    let mut zip = open(archive)?;
+    let mut bytes_left = unpacked_bytes_max(archive) as u64;
+    let mut files = Vec::new();
+    for index in 0..zip.len() {
+        let file = zip.by_index(index).map_err(|error| match error {
+            ZipError::Io(_) | ZipError::InvalidArchive(_) => DAMAGED,
+            _ => "a file in it is encrypted or uses an unsupported compression method",
+        })?;
+        // Not every tool flags its names as UTF-8.
+        let path = String::from_utf8(file.name_raw().to_vec());
+        let path = path.map_err(|_| "a file name in it is not UTF-8")?;
+        let size = file.size();
+        bytes_left = bytes_left.checked_sub(size).ok_or("its files are too large")?;
+        let mut body = Vec::new();
+        // The checksum is verified by the read that finds the end.
+        file.take(size + 1).read_to_end(&mut body).map_err(|_| DAMAGED)?;
+        if body.len() as u64 != size {
+            return Err(DAMAGED);
+        }
+        files.push((path, body));
     }
     Ok(files)
+}
+
+/// The most bytes that [`read`] unpacks from this archive. Finding that out takes no memory.
+pub fn unpacked_bytes_max(archive: &[u8]) -> usize {
+    let size = |entry: usize| {
+        let size = archive.get(entry + SIZE_AT..)?.first_chunk()?;
+        Some(u32::from_le_bytes(*size) as usize)
+    };
+    find_iter(archive, ENTRY).filter_map(size).fold(0, usize::saturating_add).min(BYTES_MAX)
 }
 
 /// Whether [`write()`] made an archive. MinIO and zip tools record when each file was written, and
 /// Holdfast writes midnight of the first day with a fixed mode. Exports of releases that did not
 /// record the dialect of policies can only be told from MinIO's in this way.
 pub fn is_own(archive: &[u8]) -> bool {
-    let first = || {
-        let end = archive.get(memchr::memmem::rfind(archive, END)?..)?;
-        let entry = archive.get(u32_at(end, 16)? as usize..)?;
-        Some((u16_at(entry, 4)?, u16_at(entry, 12)?, u16_at(entry, 14)?, u32_at(entry, 38)?))
-    };
-    first() == Some((MADE_BY, 0, DAY, MODE))
+    let Ok(mut zip) = open(archive) else { return false };
+    zip.by_index_raw(0).is_ok_and(|first| {
+        first.version_made_by() == (2, 0)
+            && first.last_modified() == Some(DateTime::default())
+            && first.unix_mode() == Some(MODE)
+    })
 }
 
 /// An archive of these files.
+///
+/// # Panics
+/// If two of them have the same path.
 pub fn write(files: &[(String, String)]) -> Vec<u8> {
-    write_dated(files, DAY)
+    write_dated(files, DateTime::default()).expect("the paths are unique")
 }
 
-/// An archive of files from MinIO, for which [`is_own`] is false.
+/// Like [`write()`] for files from MinIO, so that [`is_own`] is false.
 pub fn write_foreign(files: &[(String, String)]) -> Vec<u8> {
-    write_dated(files, DAY + 1)
+    let second_day = DateTime::from_date_and_time(1980, 1, 2, 0, 0, 0).expect("it is a date");
+    write_dated(files, second_day).expect("the paths are unique")
 }
 
-fn write_dated(files: &[(String, String)], day: u16) -> Vec<u8> {
-    let (mut archive, mut entries) = (Vec::new(), Vec::new());
+fn write_dated(files: &[(String, String)], time: DateTime) -> ZipResult<Vec<u8>> {
+    let options = SimpleFileOptions::default()
+        .compression_method(CompressionMethod::Deflated)
+        .compression_level(Some(1))
+        .last_modified_time(time)
+        .unix_permissions(MODE);
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for (path, body) in files {
-        let (mut crc, mut encoder) =
-            (Crc::new(), DeflateEncoder::new(Vec::new(), Compression::fast()));
-        crc.update(body.as_bytes());
-        let deflated = encoder.write_all(body.as_bytes()).and_then(|()| encoder.finish());
-        let deflated = deflated.expect("writing to memory does not fail");
-        // What the file's head and its entry have in common.
-        let mut facts = Vec::new();
-        for short in [20, 0, DEFLATED, 0, day] {
-            facts.extend_from_slice(&u16::to_le_bytes(short));
-        }
-        for long in [crc.sum(), length(deflated.len()), length(body.len())] {
-            facts.extend_from_slice(&long.to_le_bytes());
-        }
-        // The path's length in two bytes, and two for what could follow it.
-        facts.extend_from_slice(&length(path.len()).to_le_bytes());
-        let offset = length(archive.len());
-        archive.extend([&FILE_HEAD.to_le_bytes()[..], &facts, path.as_bytes(), &deflated].concat());
-        entries
-            .extend([&ENTRY.to_le_bytes()[..], &MADE_BY.to_le_bytes(), &facts, &[0; 6]].concat());
-        entries.extend([MODE.to_le_bytes(), offset.to_le_bytes()].concat());
-        entries.extend_from_slice(path.as_bytes());
+        zip.start_file(path, options)?;
+        zip.write_all(body.as_bytes())?;
     }
-    let count = [length(files.len()) as u16; 2].map(u16::to_le_bytes).concat();
-    let (bytes, offset) = (length(entries.len()), length(archive.len()));
-    archive.extend(entries);
-    archive.extend([&END[..], &[0; 4], &count].concat());
-    archive.extend([&bytes.to_le_bytes()[..], &offset.to_le_bytes(), &[0; 2]].concat());
-    archive
+    Ok(zip.finish()?.into_inner())
 }
 
-/// What the list at the end of an archive says of a file.
-struct ArchiveEntry {
-    path: String,
-    method: u16,
-    crc: u32,
-    stored: usize,
-    whole: usize,
-    offset: usize,
-    /// Of the entry.
-    bytes: usize,
-}
-
-impl ArchiveEntry {
-    fn read(from: &[u8]) -> Option<Self> {
-        if u32_at(from, 0)? != ENTRY {
-            return None;
-        }
-        let long = |at| u32_at(from, at).map(|long| long as usize);
-        let lengths = [28, 30, 32].map(|at| u16_at(from, at).map(usize::from));
-        let [Some(path), Some(extra), Some(comment)] = lengths else { return None };
-        let name = from.get(ENTRY_BYTES..ENTRY_BYTES + path)?;
-        Some(Self {
-            path: String::from_utf8(name.to_vec()).ok()?,
-            method: u16_at(from, 10)?,
-            crc: u32_at(from, 16)?,
-            stored: long(20)?,
-            whole: long(24)?,
-            offset: long(42)?,
-            bytes: ENTRY_BYTES + path + extra + comment,
-        })
+fn open(archive: &[u8]) -> Result<ZipArchive<Cursor<&[u8]>>, &'static str> {
+    // The library has no limits: it loads every entry, and starts again for every end record.
+    if find_iter(archive, ENTRY).count() > 2 * FILES_MAX {
+        return Err(TOO_MANY);
     }
-
-    /// The file's bytes, `room` at most.
-    fn body(&self, archive: &[u8], room: usize) -> Result<Vec<u8>, &'static str> {
-        if self.whole > room {
-            return Err("its files are too large");
-        }
-        let stored = self.stored_body(archive).ok_or("it is truncated")?;
-        let mut body = Vec::new();
-        match self.method {
-            STORED => body.extend_from_slice(stored),
-            DEFLATED => {
-                let mut inflating = DeflateDecoder::new(stored).take(self.whole as u64 + 1);
-                inflating.read_to_end(&mut body).map_err(|_| "a file in it is damaged")?;
-            }
-            _ => return Err("a file in it uses an unsupported compression method"),
-        }
-        let mut crc = Crc::new();
-        crc.update(&body);
-        let is_whole = body.len() == self.whole && crc.sum() == self.crc;
-        if is_whole { Ok(body) } else { Err("a file in it is damaged") }
+    if find_iter(archive, END).count() > ENDS_MAX {
+        return Err("it contains other archives");
     }
-
-    fn stored_body<'a>(&self, archive: &'a [u8]) -> Option<&'a [u8]> {
-        let file = archive.get(self.offset..).filter(|file| u32_at(file, 0) == Some(FILE_HEAD))?;
-        let names = usize::from(u16_at(file, 26)?) + usize::from(u16_at(file, 28)?);
-        file.get(FILE_HEAD_BYTES + names..)?.get(..self.stored)
+    let config = Config { archive_offset: ArchiveOffset::Known(0) };
+    let zip = ZipArchive::with_config(config, Cursor::new(archive)).map_err(|_| NOT_ZIP)?;
+    if zip.len() > FILES_MAX {
+        return Err(TOO_MANY);
     }
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
-}
-
-fn length(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("a directory of users is far shorter than 4 GiB")
+    // It also keeps only the last of several files with one path.
+    let directory = archive.get(zip.central_directory_start() as usize..).ok_or(NOT_ZIP)?;
+    if find_iter(directory, ENTRY).count() != zip.len() {
+        return Err("a path appears twice in it, or its list of files is damaged");
+    }
+    Ok(zip)
 }
 
 #[cfg(test)]
@@ -234,7 +183,7 @@ mod tests {
             };
             if let Ok(read) = read(&changed) {
                 let (read, whole) = (bodies(&read), bodies(whole.as_ref().expect("read")));
-                assert!(whole.starts_with(&read), "changed at {at}");
+                assert_eq!(read, whole, "changed at {at}");
             }
         }
         let many: Vec<_> = (0..=FILES_MAX).map(|n| (n.to_string(), String::new())).collect();
@@ -245,5 +194,27 @@ mod tests {
         assert_eq!(read(&bomb), Err("a file in it is damaged"));
         bomb[entry + 24..entry + 28].copy_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(read(&bomb), Err("its files are too large"));
+        assert_eq!(read(&ENTRY.repeat(3 * FILES_MAX)), Err(TOO_MANY));
+        assert_eq!(read(&archive.repeat(ENDS_MAX + 1)), Err("it contains other archives"));
+    }
+
+    /// Goal: an archive counts with what it unpacks to. Method: one that is far shorter than its
+    /// files, and a cut one.
+    #[test]
+    fn archives_count_with_their_files() {
+        let archive = write(&files(&[("a", &"0".repeat(1 << 20)), ("b", "00000")]));
+        assert!(archive.len() < 10_000);
+        assert_eq!(unpacked_bytes_max(&archive), (1 << 20) + 5);
+        assert_eq!(unpacked_bytes_max(&archive[..archive.len() - 60]), 1 << 20);
+        assert_eq!(unpacked_bytes_max(b"no archive"), 0);
+    }
+
+    /// Earlier releases write and compare exactly these bytes.
+    #[test]
+    fn own_archives_keep_their_version_time_and_mode() {
+        let archive = write(&files(&[("a", "")]));
+        let entry = &archive[find_iter(&archive, ENTRY).next().expect("its entry")..];
+        let fields = [&entry[4..6], &entry[12..16], &entry[38..42]];
+        assert_eq!(fields.map(hex::encode), ["1403", "00002100", "00008081"]);
     }
 }

@@ -4,7 +4,7 @@
 //! therefore named in a file at the end of the archive. If one fails halfway, the connection is
 //! cut, and the browser reports a failed download.
 
-use std::{sync::Arc, time::UNIX_EPOCH};
+use std::{io, sync::Arc, time::UNIX_EPOCH};
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallError, ListedPage, ListingCursor, PageMarker, PagedLister};
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The central directory stays in memory until the end. This is about 300,000 names.
-const DIRECTORY_BYTES_MAX: usize = 32 << 20;
+const DIRECTORY_BYTES_MAX: usize = 160 << 20;
 
 /// After this many bytes of error messages, the archive ends.
 const ERROR_BYTES_MAX: usize = 1 << 20;
@@ -33,6 +33,12 @@ const ERRORS_FILE: &str = "MISSING-FILES.txt";
 
 /// The download cannot continue: the browser left, or an object failed halfway.
 struct DownloadAborted(String);
+
+impl From<io::Error> for DownloadAborted {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
 
 /// Responds to a form with `bucket`, the `prefix` to remove from names, and a `name` below it for
 /// each object or directory.
@@ -47,7 +53,7 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     let disposition = attachment(&format!("{title}.zip"));
 
     let (sender, mut receiver) = mpsc::channel(2);
-    let zip = ZipEncoder::default();
+    let zip = ZipEncoder::new();
     let failures = sender.clone();
     let client = Arc::new(client);
     let writer = ArchiveWriter { client, bucket, prefix, zip, errors: String::new(), sender };
@@ -119,14 +125,13 @@ impl ArchiveWriter {
             self.errors.push_str("Download fewer directories at a time, or use an S3 client.\n");
         }
         if !self.errors.is_empty() {
-            let text = Bytes::from(std::mem::take(&mut self.errors));
             let now = self.client.config.now_seconds();
-            let (entry, header) = self.zip.begin(ERRORS_FILE, text.len() as u64, now);
-            let descriptor = self.zip.end(entry, crc32fast::hash(&text));
-            self.send([&header[..], &text[..], &descriptor[..]].concat().into()).await?;
+            let header = self.zip.begin(ERRORS_FILE, self.errors.len() as u64, now)?;
+            let text = self.zip.append(self.errors.as_bytes())?;
+            self.send([header, text].concat().into()).await?;
         }
-        let end = std::mem::take(&mut self.zip).finish();
-        self.send(end.into()).await
+        let end = self.zip.finish()?;
+        self.sender.send(Ok(end)).await.map_err(|_| browser_left())
     }
 
     async fn add_directory(&mut self, prefix: &str) -> Result<(), DownloadAborted> {
@@ -159,20 +164,16 @@ impl ArchiveWriter {
         };
         let (size, modified) = size_and_time(&stored.headers)
             .ok_or_else(|| DownloadAborted("an object has no size or date".to_owned()))?;
-        let (entry, header) = self.zip.begin(name, size, modified);
-        self.send(header.into()).await?;
-        let mut crc32 = crc32fast::Hasher::new();
+        let header = self.zip.begin(name, size, modified)?;
+        self.send(header).await?;
         loop {
             let piece = match body.frame().await {
-                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+                Some(Ok(frame)) => self.zip.append(&frame.into_data().unwrap_or_default())?,
                 Some(Err(error)) => return Err(DownloadAborted(error.to_string())),
-                None => break,
+                None => return Ok(()),
             };
-            crc32.update(&piece);
             self.send(piece).await?;
         }
-        let descriptor = self.zip.end(entry, crc32.finalize());
-        self.send(descriptor.into()).await
     }
 
     /// Records a key that is left out.

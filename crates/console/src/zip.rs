@@ -1,115 +1,106 @@
-//! The zip format, written front to back without compression (PKWARE APPNOTE 6.3, section 4.3).
-//!
-//! ```text
-//! (local header | bytes | data descriptor)... | central directory | zip64 end | locator | end
-//! ```
-//!
-//! An entry uses ZIP64 fields only where 32 bits do not suffice.
+//! A zip file without compression, produced piece by piece.
 
+use std::io::{self, Write};
+
+use bytes::Bytes;
 use holdfast_sigv4::date;
+use parking_lot::Mutex;
+use zip::{
+    CompressionMethod, DateTime, ZIP64_BYTES_THR, ZipWriter,
+    result::ZipError,
+    write::{SimpleFileOptions, StreamWriter},
+};
 
-/// In a 32-bit field: the value is in a ZIP64 field.
-const IN_ZIP64: u64 = 0xffff_ffff;
+/// The memory that a file takes until the end, and how many copies of its name come on top.
+const ENTRY_BYTES: usize = 320;
+const NAME_COPIES: usize = 4;
 
-/// The checksum follows the bytes (bit 3), and names are UTF-8 (bit 11).
-const FLAGS: u64 = 0x0808;
-
-/// Version 4.5 introduced ZIP64.
-const VERSION: u64 = 45;
-
-/// Made on Unix, so that the external attributes are a file mode.
-const MADE_BY: u64 = 0x0300 | VERSION;
-
-/// A file or, if its name ends with `/`, a directory.
-pub(crate) struct ZipEntry {
-    name: String,
-    size: u64,
-    dos_time: u64,
-    offset: u64,
-}
-
-/// Produces the bytes around the files' contents.
-#[derive(Default)]
+/// Each method returns the next bytes of the archive. Only [`Self::finish`] returns the central
+/// directory: the one that a dropped `ZipWriter` writes is dropped with it.
 pub(crate) struct ZipEncoder {
-    offset: u64,
-    entries: u64,
-    directory: Vec<u8>,
+    writer: ZipWriter<StreamWriter<PendingOutput>>,
+    /// What is missing of the current file.
+    bytes_left: u64,
+    files: usize,
+    renames: usize,
+    directory_bytes: usize,
 }
 
 impl ZipEncoder {
-    /// Returns the header that precedes `size` bytes. `modified` is in seconds since 1970.
-    pub(crate) fn begin(&mut self, name: &str, size: u64, modified: u64) -> (ZipEntry, Vec<u8>) {
-        let name = safe_name(name);
-        let entry = ZipEntry { name, size, dos_time: dos_time(modified), offset: self.offset };
-        let is_large = size >= IN_ZIP64;
-        let extra = if is_large { zip64_field(&[0, 0]) } else { Vec::new() };
-        let unknown_size = if is_large { IN_ZIP64 } else { 0 };
-        let mut header = Vec::new();
-        put(&mut header, &[(0x0403_4b50, 4), (VERSION, 2), (FLAGS, 2), (0, 2)]);
-        put(&mut header, &[(entry.dos_time, 4), (0, 4), (unknown_size, 4), (unknown_size, 4)]);
-        put(&mut header, &[(entry.name.len() as u64, 2), (extra.len() as u64, 2)]);
-        header.extend(entry.name.as_bytes());
-        header.extend(extra);
-        self.offset += header.len() as u64 + size;
-        (entry, header)
+    pub(crate) fn new() -> Self {
+        let writer = ZipWriter::new_stream(PendingOutput::default());
+        Self { writer, bytes_left: 0, files: 0, renames: 0, directory_bytes: 0 }
     }
 
-    /// Returns the data descriptor that follows the entry's bytes.
-    pub(crate) fn end(&mut self, entry: ZipEntry, crc32: u32) -> Vec<u8> {
-        let ZipEntry { name, size, dos_time, offset } = entry;
-        let width = if size >= IN_ZIP64 { 8 } else { 4 };
-        let mut descriptor = Vec::new();
-        put(&mut descriptor, &[(0x0807_4b50, 4), (crc32.into(), 4), (size, width), (size, width)]);
-        self.offset += descriptor.len() as u64;
-        self.entries += 1;
+    /// Begins a file or, if the key ends with `/`, a directory. A name that is taken gets a suffix
+    /// such as `~1`. `modified` is in seconds since 1970.
+    pub(crate) fn begin(&mut self, key: &str, size: u64, modified: u64) -> io::Result<Bytes> {
+        self.check_complete()?;
+        let name = safe_name(key);
+        let (stem, slash) = name.split_at(name.trim_end_matches('/').len());
+        let options = SimpleFileOptions::default()
+            .compression_method(CompressionMethod::Stored)
+            .last_modified_time(zip_time(modified).unwrap_or_default())
+            .unix_permissions(if slash.is_empty() { 0o644 } else { 0o755 })
+            .large_file(size >= ZIP64_BYTES_THR);
+        // In a stream, `add_directory` announces a data descriptor and does not write it.
+        let mut started = self.writer.start_file(&name, options);
+        for _ in 0..self.files {
+            let Err(ZipError::InvalidArchive(_)) = started else { break };
+            self.renames += 1;
+            started = self.writer.start_file(format!("{stem}~{}{slash}", self.renames), options);
+        }
+        started?;
+        self.bytes_left = size;
+        self.files += 1;
+        self.directory_bytes += ENTRY_BYTES + NAME_COPIES * name.len();
+        self.take_output()
+    }
 
-        let large: Vec<u64> = [size, size, offset].into_iter().filter(|n| *n >= IN_ZIP64).collect();
-        let extra = if large.is_empty() { Vec::new() } else { zip64_field(&large) };
-        let mode: u64 = if name.ends_with('/') { 0o040_755 } else { 0o100_644 };
-        let short_size = size.min(IN_ZIP64);
-        let out = &mut self.directory;
-        put(out, &[(0x0201_4b50, 4), (MADE_BY, 2), (VERSION, 2), (FLAGS, 2), (0, 2)]);
-        put(out, &[(dos_time, 4), (crc32.into(), 4), (short_size, 4), (short_size, 4)]);
-        put(out, &[(name.len() as u64, 2), (extra.len() as u64, 2), (0, 2), (0, 2), (0, 2)]);
-        put(out, &[(mode << 16, 4), (offset.min(IN_ZIP64), 4)]);
-        out.extend(name.as_bytes());
-        out.extend(extra);
-        descriptor
+    /// Continues the current file.
+    pub(crate) fn append(&mut self, piece: &[u8]) -> io::Result<Bytes> {
+        let left = self.bytes_left.checked_sub(piece.len() as u64);
+        self.bytes_left = left.ok_or_else(|| io::Error::other("an object exceeds its size"))?;
+        self.writer.write_all(piece)?;
+        self.take_output()
     }
 
     /// The memory that the central directory takes so far.
     pub(crate) fn directory_bytes(&self) -> usize {
-        self.directory.len()
+        self.directory_bytes
     }
 
-    /// Returns the end of the file.
-    pub(crate) fn finish(self) -> Vec<u8> {
-        let Self { offset, entries, directory: mut out } = self;
-        let size = out.len() as u64;
-        if offset >= IN_ZIP64 || entries >= 0xffff {
-            put(&mut out, &[(0x0606_4b50, 4), (44, 8), (MADE_BY, 2), (VERSION, 2), (0, 8)]);
-            put(&mut out, &[(entries, 8), (entries, 8), (size, 8), (offset, 8)]);
-            put(&mut out, &[(0x0706_4b50, 4), (0, 4), (offset + size, 8), (1, 4)]);
+    pub(crate) fn finish(self) -> io::Result<Bytes> {
+        self.check_complete()?;
+        Ok(self.writer.finish()?.into_inner().0.into_inner().into())
+    }
+
+    /// The writer would give a truncated file a matching size and checksum.
+    fn check_complete(&self) -> io::Result<()> {
+        match self.bytes_left {
+            0 => Ok(()),
+            left => Err(io::Error::other(format!("an object ended {left} bytes early"))),
         }
-        let entries = entries.min(0xffff);
-        put(&mut out, &[(0x0605_4b50, 4), (0, 4), (entries, 2), (entries, 2)]);
-        put(&mut out, &[(size, 4), (offset.min(IN_ZIP64), 4), (0, 2)]);
-        out
+    }
+
+    fn take_output(&self) -> io::Result<Bytes> {
+        let output = self.writer.get_ref().ok_or(io::ErrorKind::BrokenPipe)?.get_ref();
+        Ok(std::mem::take(&mut *output.0.lock()).into())
     }
 }
 
-/// Appends numbers in little-endian order, each with its width in bytes.
-fn put(out: &mut Vec<u8>, fields: &[(u64, usize)]) {
-    for (value, width) in fields {
-        out.extend(&value.to_le_bytes()[..*width]);
-    }
-}
+/// It has a lock because `ZipWriter` lends its output only by shared reference.
+#[derive(Default)]
+struct PendingOutput(Mutex<Vec<u8>>);
 
-fn zip64_field(values: &[u64]) -> Vec<u8> {
-    let mut field = Vec::new();
-    put(&mut field, &[(1, 2), (8 * values.len() as u64, 2)]);
-    field.extend(values.iter().flat_map(|value| value.to_le_bytes()));
-    field
+impl Write for PendingOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.get_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A key as a path that stays inside the directory it is extracted to, on Windows too.
@@ -127,14 +118,13 @@ fn safe_name(key: &str) -> String {
     name
 }
 
-/// A time in the MS-DOS format, which begins in 1980 and counts two seconds as one.
-fn dos_time(seconds: u64) -> u64 {
-    let text = date::text(seconds.max(315_532_800).cast_signed());
-    let number = |from: usize, to: usize| -> u64 {
-        text.get(from..to).and_then(|digits| digits.parse().ok()).unwrap_or_default()
-    };
-    let day = (number(0, 4).saturating_sub(1980) << 9) | (number(4, 6) << 5) | number(6, 8);
-    (day << 16) | (number(9, 11) << 11) | (number(11, 13) << 5) | (number(13, 15) / 2)
+/// `None` outside the years 1980 to 2107.
+fn zip_time(seconds: u64) -> Option<DateTime> {
+    let text = date::text(seconds.cast_signed());
+    let year = text.get(..4)?.parse().ok()?;
+    let [month, day, hour, minute, second] =
+        [4, 6, 9, 11, 13].map(|at| text.get(at..at + 2)?.parse::<u8>().ok());
+    DateTime::from_date_and_time(year, month?, day?, hour?, minute?, second?).ok()
 }
 
 #[cfg(test)]
@@ -155,16 +145,31 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_object_of_the_wrong_length_fails_the_archive() {
+        let mut zip = ZipEncoder::new();
+        zip.begin("a", 3, 0).unwrap();
+        zip.append(b"12").unwrap();
+        assert!(zip.append(b"34").is_err());
+        assert!(zip.begin("b", 0, 0).is_err());
+        assert!(zip.finish().is_err());
+    }
+
     /// The browser tests read small archives with Python; this checks the numbers beyond 4 GiB.
     #[test]
     fn large_sizes_and_offsets_use_zip64() {
-        let size: u64 = 5 << 30;
-        let mut zip = ZipEncoder::default();
-        let (entry, header) = zip.begin("a", size, 0);
-        let second = header.len() as u64 + size + zip.end(entry, 0).len() as u64;
-        let (entry, header) = zip.begin("b", 0, 0);
-        let directory = second + header.len() as u64 + zip.end(entry, 0).len() as u64;
-        let end = zip.finish();
+        let size: u64 = 4 << 30;
+        let piece = vec![0; 1 << 16];
+        let mut zip = ZipEncoder::new();
+        let header = zip.begin("a", size, 0).unwrap();
+        for _ in 0..size >> 16 {
+            assert_eq!(zip.append(&piece).unwrap().len(), piece.len());
+        }
+        // The data descriptors have 24 and 16 bytes.
+        let written = header.len() as u64 + size;
+        let second = written + 24;
+        let directory = written + zip.begin("b", 0, 0).unwrap().len() as u64 + 16;
+        let end = zip.finish().unwrap();
         let has = |part: &[u8]| end.windows(part.len()).any(|window| window == part);
         assert!(has(&[&[1, 0, 16, 0][..], &size.to_le_bytes(), &size.to_le_bytes()].concat()));
         assert!(has(&[&[1, 0, 8, 0][..], &second.to_le_bytes()].concat()));

@@ -2,7 +2,6 @@
 //! store and of MinIO.
 
 use crate::support::{Answer, Call, Harness, get};
-use flate2::Crc;
 use serde_json::{Value, json};
 
 /// As MinIO's clients sign: for no region.
@@ -17,24 +16,10 @@ fn report(answer: &Answer) -> Value {
     report["buckets"].take()
 }
 
-/// An archive of files as they are (APPNOTE.TXT, 4.3).
+/// An archive as from MinIO.
 fn packed(files: &[(&str, &str)]) -> Vec<u8> {
-    let (mut archive, mut entries) = (Vec::new(), Vec::new());
-    for (path, text) in files {
-        let mut crc = Crc::new();
-        crc.update(text.as_bytes());
-        let mut facts = [20_u16, 0, 0, 0, 0x21].map(u16::to_le_bytes).concat();
-        let lengths = [crc.sum(), text.len() as u32, text.len() as u32, path.len() as u32];
-        facts.extend(lengths.map(u32::to_le_bytes).concat());
-        let offset = archive.len() as u32;
-        archive.extend([&b"PK\x03\x04"[..], &facts, path.as_bytes(), text.as_bytes()].concat());
-        entries
-            .extend([&b"PK\x01\x02\x14\0"[..], &facts, &[0; 10], &offset.to_le_bytes()].concat());
-        entries.extend(path.as_bytes());
-    }
-    let count = [files.len() as u16; 2].map(u16::to_le_bytes).concat();
-    let place = [entries.len() as u32, archive.len() as u32].map(u32::to_le_bytes).concat();
-    [archive, entries, b"PK\x05\x06\0\0\0\0".to_vec(), count, place, vec![0; 2]].concat()
+    let files = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
+    holdfast_archive::write_foreign(&files.collect::<Vec<_>>())
 }
 
 const POLICY: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*",

@@ -37,9 +37,7 @@ pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, Stri
         if text.len() > SETTINGS_BYTES_MAX {
             return Err(format!("{shown:?} has more than {SETTINGS_BYTES_MAX} bytes"));
         }
-        if files.insert(file.to_owned(), text).is_some() {
-            return Err(format!("{shown:?} appears twice"));
-        }
+        files.insert(file.to_owned(), text);
     }
     Ok(folders)
 }
@@ -83,7 +81,10 @@ mod tests {
         for path in elsewhere {
             assert!(read(&packed(&[good[1], (path, "{}")])).is_err(), "{path:?}");
         }
-        let twice = read(&packed(&[good[1], good[1]])).expect_err("twice");
+        let mut twice = packed(&[good[1], ("photos/policy.jsoN", "{}")]);
+        let renamed = twice.windows(4).rposition(|it| it == b"jsoN").expect("its entry");
+        twice[renamed + 3] = b'n';
+        let twice = read(&twice).expect_err("twice");
         assert!(twice.contains("appears twice"), "{twice}");
         let long = |bytes| read(&packed(&[("photos/policy.json", &" ".repeat(bytes))]));
         assert!(long(SETTINGS_BYTES_MAX).is_ok() && long(SETTINGS_BYTES_MAX + 1).is_err());
