@@ -61,10 +61,12 @@ pub(crate) fn described(
     headers: &HeaderMap,
 ) -> S3Result<Replica> {
     let order = order(headers)?;
+    // The next receiver of this version would refuse a later Last-Modified.
+    let order_micros = order.micros().min(NANOS_MAX / 1000 - 1);
     Ok(Replica {
         version,
         order,
-        modified_micros: nanos(headers, MODIFIED)?.map_or(order.micros(), |nanos| nanos / 1000),
+        modified_micros: nanos(headers, MODIFIED)?.map_or(order_micros, |nanos| nanos / 1000),
         etag: etag(headers)?,
         sender,
         state: None,

@@ -26,6 +26,8 @@ mod read;
 mod replica;
 pub mod replica_headers;
 pub mod replica_record;
+#[cfg(test)]
+mod replica_tests;
 mod replication;
 mod setting_version;
 mod settings;

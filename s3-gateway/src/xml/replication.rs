@@ -3,7 +3,7 @@
 
 use holdfast_engine::replication::{ReplicationConfig, ReplicationRule};
 use holdfast_remote::s3::XmlElement;
-use quick_xml::escape::escape;
+use quick_xml::{Reader, escape::escape, events::Event};
 use s3s::{S3Error, S3Result};
 
 use crate::error::{invalid, not_implemented};
@@ -59,6 +59,9 @@ pub(crate) fn read(xml: &[u8]) -> S3Result<ReplicationConfig> {
     }
     let root = XmlElement::parse(xml).ok().filter(|root| root.name == ROOT);
     let root = root.ok_or_else(|| malformed(format!("the body is not a {ROOT}")))?;
+    if !str::from_utf8(xml).is_ok_and(has_one_root) {
+        return Err(malformed(format!("the body must be a single {ROOT} in UTF-8")));
+    }
     check_elements(&root)?;
     let rules = root.children.iter().filter(|child| child.name == "Rule").zip(1..);
     let rules: Vec<_> = rules.map(read_rule).collect::<S3Result<_>>()?;
@@ -66,6 +69,20 @@ pub(crate) fn read(xml: &[u8]) -> S3Result<ReplicationConfig> {
         return Err(malformed(format!("specify 1 to {RULES_MAX} rules")));
     }
     Ok(ReplicationConfig { rules, role: root.text_of("Role").to_owned(), destinations: Vec::new() })
+}
+
+/// [`XmlElement::parse`] ignores all that follows the first root element.
+fn has_one_root(xml: &str) -> bool {
+    let mut reader = Reader::from_str(xml);
+    let mut roots = 0;
+    loop {
+        match reader.read_event() {
+            Ok(Event::Start(root)) if reader.read_to_end(root.name()).is_ok() => roots += 1,
+            Ok(Event::Start(_) | Event::Empty(_)) | Err(_) => return false,
+            Ok(Event::Eof) => return roots == 1,
+            Ok(_) => {}
+        }
+    }
 }
 
 /// Refuses whatever would be ignored (INV-GATE-3).
