@@ -7,7 +7,7 @@ use holdfast_drive::{
     device::{Disk, DiskError, real::RealDisk},
     host::{
         conformance::{Hanging, Rig},
-        supervisor::{NodeConfig, NodeLimits, Seat, start_supervisor},
+        supervisor::{NodeConfig, NodeHandle, NodeLimits, Seat, start_supervisor},
     },
     volume::VolumeSizes,
 };
@@ -19,6 +19,13 @@ use holdfast_types::{
 use crate::rig::{CLUSTER, NOW_MICROS, Server};
 
 const DRIVES: u128 = 4;
+
+pub const SCOPE: Scope = Scope {
+    bucket: BucketStamp { id: BucketId(5), epoch: BucketEpoch(1), phase: BucketPhase::Live },
+    set: SetIndex(0),
+    set_epoch: SetEpoch(0),
+    ahead_of_clock: false,
+};
 
 fn options() -> DriveOptions {
     DriveOptions {
@@ -45,12 +52,10 @@ fn seat(root: &std::path::Path, n: u128) -> Seat {
     Seat { path: named, disk: Arc::new(device), expected: Some(DriveId(n)), options: None }
 }
 
-/// Goal: a remote node is a node. Method: the carriers' suite through client and server over loopback.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_remote_node_is_a_node() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let (hanging, in_memory) = Hanging::format(&identity(DRIVES + 1), &options());
-    let folders = (1..=DRIVES).map(|n| seat(dir.path(), n));
+/// A node with `drives` drives below `root`, and one more in memory.
+pub async fn start_node(root: &std::path::Path, drives: u128) -> (NodeHandle, Hanging) {
+    let (hanging, in_memory) = Hanging::format(&identity(drives + 1), &options());
+    let folders = (1..=drives).map(|n| seat(root, n));
     let handle = start_supervisor(NodeConfig {
         remembered: std::sync::Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "http://node1:9000".to_owned(),
@@ -63,12 +68,19 @@ async fn a_remote_node_is_a_node() {
     })
     .expect("started");
     assert!(handle.opened(Duration::from_secs(20)).await);
+    (handle, hanging)
+}
+
+/// Goal: a remote node is a node. Method: the carriers' suite through client and server over loopback.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_remote_node_is_a_node() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (handle, hanging) = start_node(dir.path(), DRIVES).await;
     let server = Server::start_over(handle.node()).await;
-    let bucket = BucketStamp { id: BucketId(5), epoch: BucketEpoch(1), phase: BucketPhase::Live };
     let rig = Rig {
         node: Arc::new(server.client()),
         drives: (1..=DRIVES).map(DriveId).collect(),
-        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false },
+        scope: SCOPE,
         now_micros: NOW_MICROS,
         hanging,
     };

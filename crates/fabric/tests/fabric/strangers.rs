@@ -87,9 +87,9 @@ async fn raw(server: &Server, path: &str, stamp: Stamp, key: &CallKey, frame: &B
     Status::from_header_map(answer.headers()).unwrap_or_else(|| Status::ok(""))
 }
 
-const HANDSHAKE: &str = "/holdfast.fabric.v1.Control/Handshake";
+pub const HANDSHAKE: &str = "/holdfast.fabric.v1.Control/Handshake";
 
-fn handshake(protocol: u32) -> Bytes {
+pub fn handshake(protocol: u32) -> Bytes {
     message_frame(&v1::HandshakeRequest {
         protocol_min: protocol,
         protocol_max: protocol,
