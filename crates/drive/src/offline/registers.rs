@@ -5,6 +5,7 @@ use std::{cell::RefCell, iter::Peekable, sync::Arc};
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
 use holdfast_types::{Lsn, OperationId};
+use itertools::Itertools;
 
 use super::{
     changes::{LoggedChanges, RegisterChange},
@@ -94,11 +95,11 @@ impl<'a> OfflineRegisters<'a> {
             return Default::default();
         };
         let position = item.lsn;
-        let record = item.into_value().map(|value| RegisterRecord::decode(&value));
-        if let Some(Err(_)) = record {
+        let record = item.into_value().map(|value| decode_record(&value));
+        if let Some(None) = record {
             self.lose(unknown_range(key.clone(), behind(key)));
         }
-        (record.and_then(Result::ok).unwrap_or_default(), position)
+        (record.flatten().unwrap_or_default(), position)
     }
 }
 
@@ -137,6 +138,15 @@ impl Iterator for OfflineRegisters<'_> {
         }
         Some(OfflineRegister { key, record, position, last_settled })
     }
+}
+
+/// `None` unless the entries have distinct operations and falling ballots, as changes assume.
+fn decode_record(value: &[u8]) -> Option<RegisterRecord> {
+    let record = RegisterRecord::decode(value).ok()?;
+    let mut pairs = record.state.entries.iter().map(|held| &held.entry).tuple_combinations();
+    let is_valid =
+        pairs.all(|(new, old)| new.ballot > old.ballot && new.operation != old.operation);
+    is_valid.then_some(record)
 }
 
 fn unknown_range(start: Bytes, end: Bytes) -> RotRange {

@@ -39,7 +39,8 @@ impl OfflineShard {
         let extents = match &self.place {
             Place::None => return None,
             Place::Inline { segment, offset: start, .. } => {
-                return open(segment_path(*segment))?.read_new(start + offset, length).ok();
+                let start = start.checked_add(offset)?;
+                return open(segment_path(*segment))?.read_new(start, length).ok();
             }
             Place::Extents { extents, .. } => extents,
         };

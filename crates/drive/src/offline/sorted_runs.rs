@@ -51,9 +51,17 @@ impl CheckedRuns {
             let spilled = Box::new(SpilledFences { table: SortedTable::new(scratch), end: 0 });
             let run = Arc::new(Run::open_paged(env.clone(), meta, spilled)?);
             let mut cursor = RunCursor::new(run.clone(), &[], None, false, ReadMode::Waits);
+            let mut previous = Bytes::new();
             while let Some(next) = cursor.next_item().transpose() {
                 match next {
-                    Ok(item) => checked.newest = checked.newest.max(item.lsn),
+                    Ok(item) => {
+                        checked.newest = checked.newest.max(item.lsn);
+                        // A search can miss any key of a run that is out of order.
+                        if item.key < previous {
+                            push_bounded(&mut checked.corrupt, (&run.whole_range()).into());
+                        }
+                        previous = item.key;
+                    }
                     Err(RunError::Rotten(range)) => {
                         push_bounded(&mut checked.corrupt, (&range).into());
                     }

@@ -1,11 +1,13 @@
 //! Salvages damaged drives under an allocator that counts (INV-SALVAGE-3).
 //!
-//! `HOLDFAST_FUZZ_ROUNDS` and `HOLDFAST_FUZZ_SEED` extend the random test.
+//! `HOLDFAST_FUZZ_ROUNDS` and `HOLDFAST_FUZZ_SEED` extend the random tests.
 
+mod checksummed;
 mod stored;
 
 use std::{fs, path::Path, rc::Rc};
 
+use checksummed::ChecksummedRange;
 use holdfast_salvage::{
     SalvageError, SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage,
 };
@@ -45,14 +47,21 @@ fn measure(files: &DriveFiles, prefix: &str) -> (u64, usize) {
     let mut totals = SalvageTotals::default();
     let peak = most_taken(|| totals = salvage_prefix(root.path(), prefix).unwrap());
     let out = root.path().join("out");
-    for line in fs::read_to_string(out.join("_salvage/run-1/objects.jsonl")).unwrap().lines() {
-        let line: Value = serde_json::from_str(line).unwrap();
-        if let Some(path) = line["path"].as_str() {
-            assert_eq!(fs::read_to_string(out.join(path)).unwrap(), line["key"]);
-        }
+    for (key, content) in salvaged(&out) {
+        assert_eq!(content, key);
     }
     assert!(out.read_dir().unwrap().count() <= 2, "a temporary file is left");
     (totals.files, peak)
+}
+
+/// The key and the content of each file that the report names.
+fn salvaged(out: &Path) -> Vec<(Value, String)> {
+    let report = fs::read_to_string(out.join("_salvage/run-1/objects.jsonl")).unwrap();
+    let read = |line| {
+        let line: Value = serde_json::from_str(line).unwrap();
+        Some((line["key"].clone(), fs::read_to_string(out.join(line["path"].as_str()?)).unwrap()))
+    };
+    report.lines().filter_map(read).collect()
 }
 
 fn without(files: &DriveFiles, directories: &[&str]) -> DriveFiles {
@@ -105,16 +114,20 @@ fn a_failed_temporary_file_is_an_error_and_not_a_loss() {
     assert_eq!(salvage_prefix(root.path(), "").unwrap().files, 500);
 }
 
-/// Changes one to four files in their used parts, with inserted, moved and foreign bytes too.
-#[test]
-fn mutated_files_cause_no_panic_no_wrong_bytes_and_no_large_allocation() {
-    let intact = drive_with(100);
+/// Without the unused ends of its files.
+fn trimmed_drive(objects: u64) -> DriveFiles {
     let trimmed = |bytes: &Vec<u8>| {
         let used =
             bytes.chunks(4_096).rposition(|block| block != [0; 4_096]).map_or(0, |at| at + 2);
         bytes[..bytes.len().min(used * 4_096)].to_vec()
     };
-    let intact: DriveFiles = intact.iter().map(|(path, it)| (path.clone(), trimmed(it))).collect();
+    drive_with(objects).iter().map(|(path, it)| (path.clone(), trimmed(it))).collect()
+}
+
+/// Changes one to four files in their used parts, with inserted, moved and foreign bytes too.
+#[test]
+fn mutated_files_cause_no_panic_no_wrong_bytes_and_no_large_allocation() {
+    let intact = trimmed_drive(100);
     let paths: Vec<_> = intact.keys().collect();
     assert_eq!(measure(&intact, "").0, 100);
     assert_eq!(measure(&intact, &key(7)).0, 1);
@@ -131,5 +144,36 @@ fn mutated_files_cause_no_panic_no_wrong_bytes_and_no_large_allocation() {
         }
         let (_, peak) = measure(&files, "");
         assert!(peak < 8 << 20, "round {round} took {peak} bytes");
+    }
+}
+
+/// A changed record can rename or hide an object, but every file must still be a stored body.
+#[test]
+fn mutations_with_valid_checksums_cause_no_panic_no_wrong_bytes_and_no_large_allocation() {
+    let intact = trimmed_drive(20);
+    let bodies: Vec<_> = (0..20).map(key).collect();
+    let kinds = ["log/", "runs/", "manifest/", "volumes/"];
+    let ranges = kinds.map(|kind| {
+        let files = intact.iter().filter(|it| it.0.starts_with(kind));
+        files.flat_map(|(path, bytes)| ChecksummedRange::find(path, bytes)).collect::<Vec<_>>()
+    });
+    let mutants = Mutants::new(1 << 32 | 2);
+    for round in 0..rounds("checksummed", 200) {
+        println!("round {round}");
+        let mut files = intact.clone();
+        for _ in 0..=mutants.below(8) {
+            let ranges = &ranges[mutants.below(ranges.len())];
+            ranges[mutants.below(ranges.len())].mutate(&mut files, &mutants);
+        }
+        // The older log and the extent headers are read only if other files are lost.
+        let lost: Vec<_> = kinds[..3].iter().copied().filter(|_| mutants.below(5) == 0).collect();
+        // Each salvage syncs its whole file system, which is slow on a busy disk.
+        let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        write_files(&without(&files, &lost), &root.path().join("drive"));
+        let peak = most_taken(|| _ = salvage_prefix(root.path(), "").unwrap());
+        assert!(peak < 8 << 20, "it took {peak} bytes");
+        for (_, content) in salvaged(&root.path().join("out")) {
+            assert!(bodies.contains(&content), "{content:?}");
+        }
     }
 }

@@ -38,7 +38,8 @@ pub fn key(number: u64) -> String {
     format!("{number:06}-{}", "k".repeat(60))
 }
 
-/// Every second body is in a volume. The last tenth of the objects is only in the log.
+/// Every second body is in a volume. The last tenth of the objects is only in the log,
+/// rounded up to ten.
 pub fn drive_with(objects: u64) -> DriveFiles {
     let disk = SimDisk::new(1 << 32);
     let device: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -56,7 +57,7 @@ pub fn drive_with(objects: u64) -> DriveFiles {
     let clock = Arc::new(ManualClock::at(START_MICROS));
     let mut drive = Drive::open(device, options, clock).unwrap();
     for first in (0..objects).step_by(10) {
-        if first == objects / 10 * 9 {
+        if first == objects * 9 / 100 * 10 {
             drive.begin_checkpoint();
             run_jobs(&mut drive);
         }

@@ -133,7 +133,7 @@ impl DiskFile for ReadOnlyFile {
             if self.file.read_exact_at(block, offset).is_err() {
                 block.fill(LOST);
             }
-            offset += length as u64;
+            offset = offset.saturating_add(length as u64);
             buf = rest;
         }
         Ok(())

@@ -33,6 +33,9 @@ pub(super) struct PagedFences {
     /// The bytes after the last complete page, and their offset in the file.
     rest: Vec<u8>,
     rest_offset: u64,
+    /// The key of the last fence in `pages`, and where its block ends.
+    last_key: Vec<u8>,
+    last_end: u64,
 }
 
 struct FencePage {
@@ -57,6 +60,8 @@ impl PagedFences {
             end: footer.fences.0,
             rest: Vec::new(),
             rest_offset: offset,
+            last_key: Vec::new(),
+            last_end: 0,
         }
     }
 
@@ -68,14 +73,21 @@ impl PagedFences {
             let count = self.page_fences.min(self.blocks - self.pages.len() * self.page_fences);
             let mut input = Reader::new(rest);
             let fences: Result<Vec<_>, _> = (0..count).map(|_| read_fence(&mut input)).collect();
-            let first = match fences {
-                Ok(fences) => Bytes::copy_from_slice(fences[0].1),
+            let fences = match fences {
+                Ok(fences) => fences,
                 Err(CodecError::Truncated) => break,
                 Err(_) => return false,
             };
+            for &(at, key) in &fences {
+                if at.offset != self.last_end || *key < *self.last_key {
+                    return false;
+                }
+                key.clone_into(&mut self.last_key);
+                self.last_end += u64::from(at.len);
+            }
             let len = rest.len() - input.remaining();
             self.pages.push(FencePage {
-                first,
+                first: Bytes::copy_from_slice(fences[0].1),
                 offset: self.rest_offset,
                 len,
                 checksum: xxh3_64(&rest[..len]),
@@ -86,6 +98,7 @@ impl PagedFences {
         }
         self.rest = rest.to_vec();
         self.rest.len() / FENCE_BYTES_MAX <= self.page_fences
+            && (!self.is_complete() || self.last_end == self.end)
     }
 
     pub(super) fn is_complete(&self) -> bool {

@@ -258,7 +258,7 @@ impl Run {
         fence.unwrap_or_else(|| self.meta.first.clone())
     }
 
-    fn whole_range(&self) -> RottenRange {
+    pub(crate) fn whole_range(&self) -> RottenRange {
         RottenRange {
             run: self.meta.id,
             start: self.meta.first.clone(),
@@ -415,23 +415,18 @@ impl RunCursor {
             let Some(items) = &mut self.items else { return Ok(None) };
             let read = items.next_from(&self.start);
             match read {
-                Err(_) => {
-                    let range = self.run.range_of(self.block);
-                    self.leave_block();
-                    return Err(RunError::Rotten(range));
-                }
                 Ok(None) => self.leave_block(),
                 Ok(Some(item)) if self.is_past(&item.key) => {
                     self.block = usize::MAX;
                     self.items = None;
                     return Ok(None);
                 }
-                Ok(Some(item)) => {
-                    debug_assert!(
-                        item.key >= self.start,
-                        "a cursor shows nothing before its start"
-                    );
-                    return Ok(Some(item));
+                Ok(Some(item)) if item.key >= self.start => return Ok(Some(item)),
+                // The block is malformed, or its keys are out of order.
+                Ok(Some(_)) | Err(_) => {
+                    let range = self.run.range_of(self.block);
+                    self.leave_block();
+                    return Err(RunError::Rotten(range));
                 }
             }
         }
