@@ -58,7 +58,7 @@ pub enum StoreError {
     IsDeleteMarker(DeleteMarker),
 
     /// A drive knows a newer stamp of the bucket, or its phase does not take the request. Never
-    /// leaves the engine: the request starts again under the current stamp.
+    /// leaves the engine: the request starts again under the current stamp, as a new operation.
     #[error("the bucket changed during the request")]
     BucketChanged {
         /// What the drive knows.
@@ -220,6 +220,13 @@ pub enum StoreError {
         /// Which bound was hit.
         message: String,
     },
+    /// S3: 503 SlowDown. Nothing was stored, because the body was prepared for another bucket of
+    /// the same name.
+    #[error("the bucket was deleted and recreated during the request; retry")]
+    BucketRecreated,
+    /// S3: 503 SlowDown. Nothing was stored, because the body was prepared for an earlier default.
+    #[error("the bucket's default encryption changed during the request; retry")]
+    DefaultEncryptionChanged,
     /// S3: 503; the effect of the operation is unknown.
     #[error("outcome unknown: {message}")]
     Unknown {
@@ -265,14 +272,6 @@ pub(crate) fn damaged(register: &RegisterKey, error: &CodecError) -> StoreError 
 }
 
 impl StoreError {
-    /// The error of a write that has stored nothing, because it was prepared for an earlier bucket
-    /// of the same name.
-    #[must_use]
-    pub fn bucket_recreated() -> Self {
-        let message = "the bucket was deleted and recreated during the request".to_owned();
-        Self::Overloaded { message }
-    }
-
     /// What a client can do.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {
@@ -307,7 +306,9 @@ impl StoreError {
                 ErrorClass::Outdated
             }
             Self::BelowQuorum { .. } | Self::KeyUnavailable { .. } => ErrorClass::Unavailable,
-            Self::Overloaded { .. } => ErrorClass::Overloaded,
+            Self::Overloaded { .. } | Self::BucketRecreated | Self::DefaultEncryptionChanged => {
+                ErrorClass::Overloaded
+            }
             Self::Unknown { .. } => ErrorClass::TimedOut,
             Self::Full { .. } => ErrorClass::Full,
             Self::Unsupported { .. } | Self::LevelTooLow { .. } => ErrorClass::Unsupported,

@@ -129,6 +129,13 @@ impl Adopting {
         Fallback::Send(full.iter().map(|drive| (drive, accept.clone())).collect())
     }
 
+    /// Whether a firm entry was chosen again. That seals its register, even if too few drives are
+    /// online for the `A_v` holders that the entry once had.
+    pub(crate) fn has_sealed(&self, quorum: Quorum) -> bool {
+        self.candidate.is_firm(quorum)
+            && self.round.accepted.count() >= quorum.chosen(self.candidate.entry.data_shards())
+    }
+
     /// What is adopted, under the new ballot.
     pub fn candidate(&self) -> &Candidate {
         &self.candidate

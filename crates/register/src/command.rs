@@ -127,6 +127,15 @@ pub enum Command {
     Read,
 }
 
+impl Command {
+    /// For an Accept that is not sent, the reply that makes its machine draw another ballot.
+    #[must_use]
+    pub const fn refusal_of_accept(&self) -> Option<Reply> {
+        let Self::Accept { entry, .. } = self else { return None };
+        Some(Reply::Refused(Refusal::Promised { promise: entry.ballot }))
+    }
+}
+
 /// What came of a command. Every command sent gets exactly one reply.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Reply {
@@ -218,6 +227,9 @@ pub enum Failure {
     /// nothing was written. It can be retried, but only under a new operation ID.
     #[error("a concurrent write to the key took precedence")]
     Overtaken,
+    /// See [`Machine::withdraw`]. Nothing was written, and a retry needs a new operation ID.
+    #[error("the write was withdrawn")]
+    Withdrawn,
     /// An open version must be resolved first, and too few of its shards can be reached.
     #[error("operation {operation} needs {need} shards, {have} can be reached")]
     Short {
@@ -228,6 +240,13 @@ pub enum Failure {
         /// Shards there are.
         have: u8,
     },
+}
+
+impl Failure {
+    /// What a withdrawn write reports instead, so that its caller does not retry it as it is.
+    pub(crate) const fn of_withdrawn(self) -> Self {
+        if matches!(self, Self::Unknown { .. }) { self } else { Self::Withdrawn }
+    }
 }
 
 /// A coordinator as a state machine. It does no I/O: the caller carries out its steps.
@@ -246,6 +265,13 @@ pub trait Machine {
 
     /// The grace time has passed.
     fn on_grace(&mut self) -> Step<Self::Outcome>;
+
+    /// Makes a write succeed only if one of its rounds so far has chosen it (INV-BUCKET-6). If it
+    /// was never chosen, it seals its register and ends as [`Failure::Withdrawn`].
+    ///
+    /// The caller must not send an Accept that the machine has asked for before this call. It
+    /// replies with [`Command::refusal_of_accept`] instead.
+    fn withdraw(&mut self) {}
 
     /// The registers that its present Read or Prepare asks for.
     fn extent(&self) -> KeyExtent;

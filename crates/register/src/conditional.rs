@@ -16,6 +16,7 @@
 //! key and can be adopted: then it is Written. If none did and it was to take a rank among
 //! versions, its register is sealed and it ends as Overtaken.
 //! again: as with traces left; an earlier shape that heads its register is replaced in its place
+//! withdrawn: Written only if its own round chose it; if it was never chosen, sealed and Withdrawn
 //! ```
 //!
 //! An open head is always adopted before the caller sees it, so no decision rests on what may not have
@@ -108,7 +109,6 @@ pub struct Conditional {
     through: VersionId,
     successors: Option<behind::Successors>,
     seal: OperationId,
-    /// Kept only for a new version.
     failed: FailedRounds,
     /// Operations that may have left traces, oldest first; the last one may be on its way.
     attempts: Vec<Attempt>,
@@ -117,6 +117,7 @@ pub struct Conditional {
     /// The last operation that it adopted before a decision. Another adoption would add no shard.
     resolved: Option<OperationId>,
     dirty: bool,
+    is_withdrawn: bool,
     first: Option<Ballot>,
     attempt: u32,
     round: Round,
@@ -150,6 +151,7 @@ impl Conditional {
             shape: None,
             resolved: None,
             dirty: false,
+            is_withdrawn: false,
             first: None,
             attempt: 0,
             round: Round(0),
@@ -212,6 +214,11 @@ impl Conditional {
         self.destination == Destination::NewVersion
     }
 
+    /// Whether an attempt that was not chosen is sealed, instead of being decided again.
+    const fn ends_with_seal(&self) -> bool {
+        self.destination.is_ranked() || self.is_withdrawn
+    }
+
     fn judge(&self, round: &ViewRound, ignored: &[OperationId]) -> Judgement {
         let quorum = self.drives.quorum;
         let answers = &round.answers;
@@ -240,7 +247,7 @@ impl Conditional {
 
     fn end(&mut self, tail: Tail, outcome: DecideOutcome) -> Step<DecideOutcome> {
         self.phase = ConditionalPhase::Over(tail);
-        Step::Done(outcome)
+        Step::Done(if self.is_withdrawn { outcome.map_err(Failure::of_withdrawn) } else { outcome })
     }
 
     fn fail(&mut self, need: u8, have: u8) -> Step<DecideOutcome> {
@@ -281,6 +288,9 @@ impl Conditional {
         ballot: Ballot,
         grace_over: bool,
     ) -> Step<DecideOutcome> {
+        if self.is_withdrawn && !self.dirty {
+            return self.end(Tail::default(), Err(Failure::Withdrawn));
+        }
         if round.winner > Ballot::ZERO {
             return self.ask_ballot(round.winner);
         }
@@ -390,16 +400,18 @@ impl Conditional {
         }
         let ballots: Vec<_> = self.attempts.iter().flat_map(|it| &it.ballots).copied().collect();
         let is_unchanged = is_unchanged_since(quorum, &round.answers, self.version, &ballots);
+        let has_failed = self.is_withdrawn
+            && self.failed.explain_all(quorum, &round.answers, self.version, &ballots);
         let mut unknown = false;
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
-            let effect = match is_unchosen || self.is_lost_deletion(&head, index) {
+            let effect = match is_unchosen || has_failed || self.is_lost_deletion(&head, index) {
                 true => OperationEffect::None,
                 false => effect(quorum, &round.answers, operation, &self.failed),
             };
             let by_us =
                 matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));
-            let holds = by_us || self.still_holds(&round, index);
+            let holds = by_us || (!self.is_withdrawn && self.still_holds(&round, index));
             match (&head, effect) {
                 (Judgement::Found(head), _) if head.entry.operation == operation && holds => {
                     return self.confirm(round, ballot, head.clone(), index, by_us);
@@ -415,7 +427,9 @@ impl Conditional {
         match (unknown, idle) {
             (true, true) => self.fail(self.drives.quorum.read(), round.counting()),
             (true, false) => self.wait(round, ballot, Step::Wait),
-            (false, _) if self.destination.is_ranked() => self.send_seal(round, ballot, None),
+            // A seal would restore the previous value's shards for drives that have not replied.
+            (false, false) if self.is_withdrawn => self.wait(round, ballot, Step::Wait),
+            (false, _) if self.ends_with_seal() => self.send_seal(round, ballot, None),
             (false, _) => self.after_judging(round, ballot, &mine, grace_over),
         }
     }

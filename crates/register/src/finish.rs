@@ -7,7 +7,7 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::judge::{Answer, Basis, Judgement, judge};
+use crate::judge::{Answer, Basis, Judgement, covering, judge};
 
 /// What the drives' memory says about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
@@ -48,6 +48,27 @@ impl FailedRounds {
             self.unchosen.push(ballot);
         }
         self.ballots.push(ballot);
+    }
+
+    /// Whether the replies to a Prepare show nothing but failed writes since the first of a
+    /// writer's `own` ballots. This needs no memory: one of the drives would show a chosen entry,
+    /// or whatever replaced it, and a purge would have left no entry at all (INV-PURGE-1).
+    pub(crate) fn explain_all(
+        &self,
+        quorum: Quorum,
+        answers: &[Answer],
+        version: VersionId,
+        own: &[Ballot],
+    ) -> bool {
+        let Some(first) = own.iter().min() else { return false };
+        let registers = answers.iter().filter_map(|answer| match answer {
+            Answer::View(view) => view.registers.get(&version),
+            Answer::None => None,
+        });
+        let mut held = registers.flat_map(|it| &it.entries).map(|it| it.entry.ballot).peekable();
+        covering(answers, version) >= quorum.read()
+            && held.peek().is_some()
+            && held.all(|ballot| ballot < *first || self.unchosen.contains(&ballot))
     }
 }
 

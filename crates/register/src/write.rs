@@ -14,6 +14,7 @@
 //!                           in a bucket with versions: seal ---------> Overtaken
 //! again: as finish, in another shape if need be
 //!                      `- an earlier shape heads its register ------> Accept in its place
+//! withdrawn: as finish, but unless its own round chose it: seal ---> Withdrawn
 //! with `last_writer_wins`, after a refusal: Read
 //!                      |- an unconditional write overwrote it -------> Written
 //!                      `- otherwise ---------------------------------> Ballot, as above
@@ -63,12 +64,12 @@ pub struct Blind {
     earlier: Vec<OperationId>,
     /// Ballots under which this machine itself asked for acceptance.
     own_ballots: Vec<Ballot>,
-    /// Kept only for a new version.
     failed: FailedRounds,
     /// The operation of the tombstone that seals an overtaken write.
     seal: OperationId,
     /// Present when the last writer wins.
     overwrite: Option<OverwriteCheck>,
+    is_withdrawn: bool,
     attempt: u32,
     round: Round,
     phase: BlindPhase,
@@ -118,6 +119,7 @@ impl Blind {
             earlier: Vec::new(),
             own_ballots: Vec::new(),
             overwrite: None,
+            is_withdrawn: false,
             attempt: 0,
             round: Round(0),
             phase: BlindPhase::Ballot { finish: false },
@@ -157,6 +159,7 @@ impl Blind {
             earlier,
             own_ballots: self.own_ballots,
             overwrite: self.overwrite,
+            is_withdrawn: self.is_withdrawn,
             // The caller limits the retries. Each one may draw all its ballots.
             attempt: self.attempt.min(1),
             round: self.round,
@@ -237,7 +240,7 @@ impl Blind {
 
     fn end(&mut self, tail: Tail, outcome: WriteOutcome) -> Step<WriteOutcome> {
         self.phase = BlindPhase::Over(tail);
-        Step::Done(outcome)
+        Step::Done(if self.is_withdrawn { outcome.map_err(Failure::of_withdrawn) } else { outcome })
     }
 
     /// Ends without anything to settle or to hear.
@@ -291,7 +294,7 @@ impl Blind {
                 self.phase = BlindPhase::Writing(round);
                 return Step::Grace;
             }
-            if self.is_new_version() && round.has_failed(self.drives.quorum) {
+            if round.has_failed(self.drives.quorum) {
                 self.failed.note_write(self.entry.ballot);
             }
             return self.after_refusal(round.winner, true);
@@ -332,12 +335,19 @@ impl Blind {
         if have < need && idle {
             return self.fail(Failure::Unknown { need, have });
         }
-        if have < need {
+        // A seal would restore the previous value's shards for the drives that have not replied.
+        if have < need || (self.is_withdrawn && !idle) {
             self.phase = BlindPhase::Asking { round, ballot };
             return Step::Wait;
         }
         let effect = self.effect(&round, ballot);
         let by_us = matches!(&effect, OperationEffect::Took(ballots) if self.is_own(ballots));
+        if self.is_withdrawn && !by_us {
+            return match effect {
+                OperationEffect::None => self.seal(round, ballot),
+                _ => self.fail_undetermined(&round),
+            };
+        }
         if let Judgement::Found(head) = judge_latest(Basis::Prepare, quorum, &round.answers)
             && self.is_mine(head.entry.operation)
         {
@@ -376,6 +386,11 @@ impl Blind {
             && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed)
         {
             self.failed.note_unchosen_below(ballot);
+            return OperationEffect::None;
+        }
+        if self.is_withdrawn
+            && self.failed.explain_all(quorum, &round.answers, self.version, &self.own_ballots)
+        {
             return OperationEffect::None;
         }
         let shapes = self.earlier.iter().chain([&self.entry.operation]);
@@ -526,6 +541,11 @@ impl Blind {
             AdoptionProgress::Chosen => {
                 return self.end(adopting.chosen(), Err(Failure::Overtaken));
             }
+            AdoptionProgress::Short(_)
+                if self.is_withdrawn && adopting.has_sealed(self.drives.quorum) =>
+            {
+                return self.fail(Failure::Withdrawn);
+            }
             AdoptionProgress::Wait => Step::Wait,
             AdoptionProgress::Grace => Step::Grace,
             AdoptionProgress::Refused(_) | AdoptionProgress::Short(_) => {
@@ -545,9 +565,7 @@ impl Blind {
                 self.end(adopting.chosen(), Ok(Written { entry }))
             }
             AdoptionProgress::Refused(winner) => {
-                if self.is_new_version()
-                    && let Some(ballot) = adopting.failed_ballot(self.drives.quorum)
-                {
+                if let Some(ballot) = adopting.failed_ballot(self.drives.quorum) {
                     self.failed.note_adoption(ballot);
                 }
                 self.after_refusal(winner, true)
@@ -600,6 +618,9 @@ impl Machine for Blind {
     fn on_ballot(&mut self, ballot: Ballot) -> Step<WriteOutcome> {
         let BlindPhase::Ballot { finish } = self.phase else { return Step::Wait };
         let ballot = if self.overwrite.is_some() { mark_unconditional(ballot) } else { ballot };
+        if !finish && self.is_withdrawn {
+            return self.fail(Failure::Withdrawn);
+        }
         if !finish {
             return self.send_own(ballot, ballot);
         }
@@ -630,6 +651,12 @@ impl Machine for Blind {
 
     fn on_grace(&mut self) -> Step<WriteOutcome> {
         self.advance(true)
+    }
+
+    fn withdraw(&mut self) {
+        self.is_withdrawn = true;
+        // Being overwritten does not show that the write was allowed.
+        self.overwrite = None;
     }
 
     fn extent(&self) -> KeyExtent {

@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
-    site::{SiteDocument, parse_link_key},
+    site::{SiteDocument, SiteState, parse_link_key},
     token_order::TokenOrder,
 };
 
@@ -150,9 +150,7 @@ impl Users {
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
         let site = self.site.begin_change().await?;
-        let outcome = self.change_at_any_site(change).await?;
-        self.site.end_change(&site).await?;
-        Ok(outcome)
+        self.store_change(change, Some(&site)).await
     }
 
     /// As [`Self::change`], but also at a standby, where the primary's next change undoes it. This
@@ -164,6 +162,15 @@ impl Users {
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
+        self.store_change(change, None).await
+    }
+
+    /// `site` is the state in which a change began that a standby must get.
+    async fn store_change<T>(
+        &self,
+        change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
+        site: Option<&SiteState>,
+    ) -> Result<T, UsersError> {
         let edit = move |directory: &mut Arc<Directory>| {
             let directory = Arc::make_mut(directory);
             if self.has_extended_records() {
@@ -172,6 +179,10 @@ impl Users {
             change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
         let (outcome, takes_rights) = self.document.change(self, edit).await?;
+        // Before the delay, in which a whole switch could take place.
+        if let Some(site) = site {
+            self.site.end_change(site).await?;
+        }
         if takes_rights {
             tokio::time::sleep(REVOCATION_DELAY).await;
         }

@@ -55,7 +55,9 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::BucketChanged { .. }
         | StoreError::SetChanged { .. }
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),
-        StoreError::Overloaded { .. } => ("SlowDown", S::SERVICE_UNAVAILABLE),
+        StoreError::Overloaded { .. }
+        | StoreError::BucketRecreated
+        | StoreError::DefaultEncryptionChanged => ("SlowDown", S::SERVICE_UNAVAILABLE),
         StoreError::Unsupported { .. } | StoreError::LevelTooLow { .. } => {
             ("NotImplemented", S::NOT_IMPLEMENTED)
         }
@@ -113,7 +115,9 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
             insert(&mut headers, header::ETAG, &format!("\"{etag}\""));
             insert(&mut headers, header::LAST_MODIFIED, &dates::http_date(*modified_micros));
         }
-        StoreError::Overloaded { .. } => {
+        StoreError::Overloaded { .. }
+        | StoreError::BucketRecreated
+        | StoreError::DefaultEncryptionChanged => {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         StoreError::LevelTooLow { .. } => {

@@ -23,7 +23,6 @@ use crate::{
         encryption::Encrypting,
         new_object::{attributes, owner},
         replica,
-        terms::default_encryption_changed,
     },
 };
 
@@ -90,8 +89,8 @@ async fn put_small(
     body: ReplayableBody,
 ) -> S3Result<api::ObjectInfo> {
     match gateway.store.put_object(put.clone(), Box::pin(body.clone())).await {
-        Err(error) if error == default_encryption_changed() => {}
-        Err(error) if error == StoreError::bucket_recreated() => {
+        Err(StoreError::DefaultEncryptionChanged) => {}
+        Err(StoreError::BucketRecreated) => {
             put.attributes.owner = Box::pin(owner(gateway)).await?;
         }
         outcome => return outcome.map_err(s3_error),

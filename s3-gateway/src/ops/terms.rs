@@ -29,12 +29,6 @@ const GIVE_LISTS: [&str; 5] = [
     "s3:ReplicateObject",
 ];
 
-/// The error of a write that has stored nothing, because it used an outdated default.
-pub(crate) fn default_encryption_changed() -> StoreError {
-    let message = "the bucket's default encryption changed during the request".to_owned();
-    StoreError::Overloaded { message }
-}
-
 /// The terms of one request.
 pub(crate) struct RequestTerms {
     pub(crate) authority: Arc<Authority>,
@@ -121,7 +115,7 @@ impl RequestTerms {
         let used = default_encryption.lock();
         let used = used.as_ref().filter(|_| is_target);
         if used.is_some_and(|used| used.as_deref() != settings.get(sse::SETTING)) {
-            return Err(default_encryption_changed());
+            return Err(StoreError::DefaultEncryptionChanged);
         }
         Ok(())
     }

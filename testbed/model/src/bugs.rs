@@ -25,6 +25,8 @@ pub enum Part {
     Expiry,
     /// The same, in a bucket whose writes have events.
     Events,
+    /// The same, with writes that are withdrawn between any two rounds.
+    Withdrawals,
     /// Bucket epochs.
     Buckets,
     /// Settings of buckets that change under requests.
@@ -329,7 +331,7 @@ impl Bug {
             Self::SettledAcrossBallots => 33_350,
             Self::RebuildByHeads => 460,
             Self::RebuiltUntold => 9_300,
-            Self::NoRollBackSeal => 4_060,
+            Self::NoRollBackSeal => 14_410,
             Self::AnchorUnpromised => 500,
             Self::UnfrozenHeard => 1_055_160,
             Self::ReadsInFreeze => 4_030,

@@ -136,6 +136,8 @@ pub struct Config {
     pub settles: Settles,
     /// Whether unconditional writers succeed when they are overwritten (INV-REG-9).
     pub last_writer_wins: bool,
+    /// Whether some writes are withdrawn (INV-BUCKET-6).
+    pub withdraws: bool,
 }
 
 const FAULTS: [(Faults, &str); 6] = [
@@ -203,6 +205,7 @@ impl Config {
             drawn: true,
             settles,
             last_writer_wins: true,
+            withdraws: false,
         }
     }
 }

@@ -2,8 +2,8 @@
 //! outcomes told to clients.
 
 use holdfast_register::{
-    Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Refusal, Reply, Resolve,
-    Round, Seen, Settlement, Step, Target, Verdict, Written, entries_mut, judge::judge,
+    Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Machine, Refusal, Reply,
+    Resolve, Round, Seen, Settlement, Step, Target, Verdict, Written, entries_mut, judge::judge,
     judge_latest_without, resolve::Reach,
 };
 use holdfast_types::{
@@ -38,6 +38,10 @@ impl World {
                     self.tasks[at].machine.on_ballot(ballot)
                 }
                 Step::Send { round, commands } => {
+                    if let Some(next) = self.withdraw(at, round, &commands) {
+                        step = next;
+                        continue;
+                    }
                     if let Some(machine) = self.retry_instead(at, &commands) {
                         self.replace(at, machine);
                         return;
@@ -60,6 +64,27 @@ impl World {
                 }
             };
         }
+    }
+
+    /// Sometimes withdraws a write. Returns its next step if `commands` must not be sent then.
+    fn withdraw(
+        &mut self,
+        at: usize,
+        round: Round,
+        commands: &[(u8, Command)],
+    ) -> Option<Step<Ended>> {
+        if !self.config.withdraws || round == Round(1) || !self.rng.chance(30) {
+            return None;
+        }
+        let machine = &mut self.tasks[at].machine;
+        match machine {
+            AnyMachine::Blind(write) => write.withdraw(),
+            AnyMachine::Conditional(write) => write.withdraw(),
+            AnyMachine::Resolve(_) | AnyMachine::Read(_) => return None,
+        }
+        let refusal = commands.first()?.1.refusal_of_accept()?;
+        let mut steps = commands.iter().map(|it| machine.on_reply(round, it.0, refusal.clone()));
+        steps.find(|step| !matches!(step, Step::Wait | Step::Grace))
     }
 
     fn draw(&mut self, at: usize, above: Ballot) -> Ballot {

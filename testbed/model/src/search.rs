@@ -52,6 +52,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         | Part::Purged
         | Part::Versions
         | Part::Expiry
+        | Part::Withdrawals
         | Part::Events => walk::run(part, seed, bug, traced),
         Part::Buckets
         | Part::Settings
@@ -73,6 +74,7 @@ fn config_name(part: Part, seed: u64) -> String {
         | Part::Purged
         | Part::Versions
         | Part::Expiry
+        | Part::Withdrawals
         | Part::Events => config::name(walk::config_of(part, seed)),
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
         Part::Locks => format!("n{}-locks", scopes::drives(seed)),

@@ -21,6 +21,7 @@ fn a_short_walk_breaks_nothing() {
         (Part::Versions, 4_000),
         (Part::Expiry, 3_000),
         (Part::Events, 4_000),
+        (Part::Withdrawals, 4_000),
         (Part::Buckets, 12_000),
         (Part::Settings, 8_000),
         (Part::Locks, 5_000),

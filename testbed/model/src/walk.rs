@@ -50,6 +50,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Events {
         feed::prepare(&mut config);
     }
+    config.withdraws = part == Part::Withdrawals;
     let mut world = World::new(config, bug, rng);
     world.feed.is_on = part == Part::Events;
     world.trace = traced.then(Vec::new);
@@ -97,7 +98,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
 pub(crate) fn config_of(part: Part, seed: u64) -> u64 {
     match part {
         Part::Rot => config::COUNT + seed % config::ROTTEN,
-        Part::Events => seed % (config::COUNT + config::ROTTEN + config::AHEAD),
+        Part::Events | Part::Withdrawals => seed % (config::COUNT + config::ROTTEN + config::AHEAD),
         Part::Replaced => config::REPLACED + seed % 3,
         // Smaller sets admit only one new drive at a time (INV-MEMBER-7).
         Part::Joined => config::REPLACED + 2 + seed % 2 * 3,

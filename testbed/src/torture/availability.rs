@@ -21,12 +21,6 @@ const HANDED_OVER: &str = "the key moved to another pool during the write";
 /// The error of a write that only the drives accepted that had missed the deletion of its bucket.
 const BUCKET_GONE: &str = "the bucket changed while it was written to: bucket";
 
-/// The errors of a write that was decided under older settings of its bucket or site.
-const SETTINGS_CHANGED: [&str; 2] = [
-    "the bucket's settings changed during the write",
-    "the site's role changed during the request",
-];
-
 /// Part of the error of a write to a full set.
 const NO_SPACE: &str = "drives with free space";
 
@@ -97,8 +91,6 @@ pub(crate) struct Availability {
     requests: Vec<Request>,
     /// When the first pool was reported as retired. No later request may depend on it.
     retired_at: Option<u64>,
-    /// Whether settings that affect writes have been changed while clients write.
-    pub has_changed_settings: bool,
 }
 
 /// How many failed requests each cause or exception explains.
@@ -188,11 +180,6 @@ impl Availability {
             || message.is_empty()
             || message.starts_with(NO_RESPONSE);
         match request.purpose {
-            _ if self.has_changed_settings
-                && SETTINGS_CHANGED.iter().any(|it| message.contains(it)) =>
-            {
-                Some("exception: changed settings")
-            }
             Purpose::BucketRace
                 if self.concurrent(request).next().is_some()
                     || (message.contains(BUCKET_GONE) && self.recent_restarts(request) > 0) =>

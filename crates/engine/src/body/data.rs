@@ -1,6 +1,6 @@
 //! Where the bytes of a body are while its entry is being written.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use holdfast_drive_api::UploadHandle;
@@ -32,6 +32,16 @@ pub(crate) enum Data {
     Uploaded(UploadedShards),
 }
 
+impl Data {
+    /// Records for all clones that no further write may use the operation ID of the uploaded
+    /// shards, because drives may have accepted an entry with it (INV-VERSION-2).
+    pub(crate) fn mark_spent(&self) {
+        if let Self::Uploaded(uploaded) = self {
+            uploaded.lease.is_spent.store(true, Relaxed);
+        }
+    }
+}
+
 /// Shards that wait on their drives to be named by an entry.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadedShards {
@@ -44,11 +54,16 @@ pub(crate) struct UploadedShards {
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
     pub(crate) lease: Arc<UploadLease>,
-    /// The same body in the set to which its key has moved meanwhile. All clones share it.
+    /// The upload that replaces this one, if it is spent or its key has moved. All clones share it.
     pub(super) moved: Arc<Mutex<Option<(SetIndex, Self)>>>,
 }
 
 impl UploadedShards {
+    /// See [`Data::mark_spent`].
+    pub(crate) fn is_spent(&self) -> bool {
+        self.lease.is_spent.load(Relaxed)
+    }
+
     /// The shards that were stored.
     pub(crate) fn holders(&self) -> HolderMask {
         let stored = self.handles.iter().enumerate().filter(|(_, handle)| handle.is_some());

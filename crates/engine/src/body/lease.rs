@@ -19,6 +19,7 @@ pub(crate) struct UploadLease {
     operation: OperationId,
     is_pinned: AtomicBool,
     is_stored: AtomicBool,
+    pub(super) is_spent: AtomicBool,
 }
 
 impl UploadLease {
@@ -28,6 +29,7 @@ impl UploadLease {
             operation,
             is_pinned: AtomicBool::new(false),
             is_stored: AtomicBool::new(false),
+            is_spent: AtomicBool::new(false),
         }
     }
 

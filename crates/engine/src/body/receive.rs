@@ -74,7 +74,8 @@ impl Bodies {
     }
 
     /// The data of a body that `first` has received, for an entry in this set. If the key has moved
-    /// here meanwhile, an uploaded body follows it, and takes memory until it is written.
+    /// here meanwhile, an uploaded body follows it, and takes memory until it is written. A spent
+    /// upload is replaced in the same way.
     ///
     /// It follows only once. A large body takes longer than the bucket's epoch lasts in a move, so
     /// a write that sent it again with each attempt would never end.
@@ -86,7 +87,9 @@ impl Bodies {
         data: Data,
     ) -> Result<(Data, Option<Permit>), StoreError> {
         match data {
-            Data::Uploaded(uploaded) if first.drives.index != self.drives.index => {
+            Data::Uploaded(uploaded)
+                if first.drives.index != self.drives.index || uploaded.is_spent() =>
+            {
                 Box::pin(self.receive_from(first, scope, key, uploaded)).await
             }
             data => Ok((data, None)),
@@ -100,7 +103,7 @@ impl Bodies {
         key: &RegisterKey,
         uploaded: UploadedShards,
     ) -> Result<(Data, Option<Permit>), StoreError> {
-        let moved = uploaded.moved.lock().clone();
+        let moved = uploaded.moved.lock().clone().filter(|(_, moved)| !moved.is_spent());
         if let Some((_, moved)) = moved.filter(|(set, _)| *set == self.drives.index) {
             return Ok((Data::Uploaded(moved), None));
         }

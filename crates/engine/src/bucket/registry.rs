@@ -106,7 +106,7 @@ impl Buckets {
     }
 
     /// As [`Self::client_of`], for a write whose register or content depends on the settings of
-    /// `decided`. It does not go on under settings that would have it written differently.
+    /// `decided`. It is withdrawn under settings that would have it written differently.
     pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn Reconsider> {
         let decided = Some(decided.clone());
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
@@ -373,15 +373,11 @@ impl Reconsider for BucketClient {
             let message = "the key moved to another pool during the write".to_owned();
             return Err(StoreError::Unknown { message });
         }
-        self.buckets.check(name, &settings).await.map_err(|error| match error {
-            // The gateway would retry, although a drive may have accepted the write.
-            StoreError::Overloaded { message } => StoreError::Unknown { message },
-            error => error,
-        })?;
-        // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
-        if self.decided.as_ref().is_some_and(|decided| !decided.settings.writes_like(&settings)) {
-            let message = "the bucket's settings changed during the write".to_owned();
-            return Err(StoreError::Unknown { message });
+        // INV-BUCKET-5, INV-VERSION-5. A denial is reported when the request starts again.
+        if self.decided.as_ref().is_some_and(|decided| !decided.settings.writes_like(&settings))
+            || self.buckets.check(name, &settings).await.is_err()
+        {
+            return Err(StoreError::BucketChanged { current: stamp });
         }
         Ok(stamp)
     }

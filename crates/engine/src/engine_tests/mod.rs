@@ -67,10 +67,9 @@ impl World {
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         let delete = DeleteKey { key: key.to_owned().into(), ..DeleteKey::default() };
-        let operation = self.engine.sets().draw_operation();
         let client = self.engine.store.buckets.client_of("b");
         let objects = &self.engine.store.objects;
-        objects.delete_under(&bucket_stamp().into(), &delete, operation, &client).await.map(|_| ())
+        objects.delete_under(&bucket_stamp().into(), &delete, &client).await.map(|_| ())
     }
 
     /// The operation a key's current entry was written by.

@@ -40,13 +40,28 @@ use super::{
 /// How often a request that meets a completion under way looks for its outcome.
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
 
+/// The operations of one attempt to complete an upload.
+#[derive(Clone, Copy)]
+pub(crate) struct CompletionIds {
+    /// The upload is frozen for this one.
+    freeze: OperationId,
+    /// That of the object's entry. It differs once an earlier attempt may have been withdrawn.
+    object: OperationId,
+}
+
+impl From<OperationId> for CompletionIds {
+    fn from(operation: OperationId) -> Self {
+        Self { freeze: operation, object: operation }
+    }
+}
+
 /// What the change of an upload is going to write beside the upload's own register.
 pub(super) enum UploadWrites<'a> {
     None,
     /// The part of this number.
     Part(u16, &'a Draft),
-    /// The object that these parts make, by this operation.
-    Object(&'a CompleteUpload, OperationId),
+    /// The object that these parts make, by these operations.
+    Object(&'a CompleteUpload, CompletionIds),
     /// Nothing: a client ends the upload in this bucket.
     End(&'a str),
 }
@@ -83,12 +98,16 @@ impl Uploads {
         if let Some(replica) = &complete.replica {
             replica.wait_for_clock(&self.sets).await?;
         }
-        let operation = self.sets.draw_operation();
+        let mut next = CompletionIds::from(self.sets.draw_operation());
         let request = request_digest(&complete.parts);
         let request = &request;
-        let work = |live: LiveBucket| async move {
-            let at = self.locate(&live, &complete.key, complete.upload).await?;
-            self.complete_under(at, complete, operation, request.clone()).await
+        let work = |live: LiveBucket| {
+            let ids = next;
+            next.object = self.sets.draw_operation();
+            async move {
+                let at = self.locate(&live, &complete.key, complete.upload).await?;
+                self.complete_under(at, complete, ids, request.clone()).await
+            }
         };
         self.buckets.with_live(&complete.bucket, work).await
     }
@@ -97,11 +116,11 @@ impl Uploads {
         &self,
         at: UploadAt,
         complete: &CompleteUpload,
-        operation: OperationId,
+        ids: CompletionIds,
         request: Bytes,
     ) -> Result<ObjectInfo, StoreError> {
-        let change = UploadChange::complete(operation, request);
-        match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
+        let change = UploadChange::complete(ids.freeze, request);
+        match self.change(&at, change, UploadWrites::Object(complete, ids)).await? {
             UploadOutcome::Completed(mut info) => {
                 encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
                 // The upload's record names the register, because the sweep of its parts needs it.
@@ -179,10 +198,9 @@ impl Uploads {
                     written => written.map(|_| UploadReply::PartWritten),
                 }
             }
-            (
-                UploadCommand::WriteObject { until_micros },
-                UploadWrites::Object(complete, operation),
-            ) => Ok(self.write_in_time(at, complete, *operation, until_micros).await),
+            (UploadCommand::WriteObject { until_micros }, UploadWrites::Object(complete, ids)) => {
+                Ok(self.write_in_time(at, complete, *ids, until_micros).await)
+            }
             (UploadCommand::WritePart | UploadCommand::WriteObject { .. }, _) => {
                 let message = "write what an upload's change does not have".to_owned();
                 Err(StoreError::Internal { message })
@@ -259,11 +277,11 @@ impl Uploads {
         &self,
         at: &UploadAt,
         complete: &CompleteUpload,
-        operation: OperationId,
+        ids: CompletionIds,
         until_micros: u64,
     ) -> UploadReply<ObjectInfo, StoreError> {
         let left = Duration::from_micros(until_micros.saturating_sub(self.sets.now_micros()));
-        let writing = self.write_completed(at, complete, operation);
+        let writing = self.write_completed(at, complete, ids);
         match tokio::time::timeout(left, writing).await {
             Ok(Ok(info)) => UploadReply::ObjectWritten(info),
             Ok(Err(error @ StoreError::BucketChanged { .. })) => UploadReply::Outdated(error),
@@ -299,7 +317,7 @@ impl Uploads {
         &self,
         at: &UploadAt,
         complete: &CompleteUpload,
-        operation: OperationId,
+        CompletionIds { freeze, object: operation }: CompletionIds,
     ) -> Result<ObjectInfo, StoreError> {
         check_request(&complete.parts)?;
         let live = self.buckets.live(&complete.bucket).await?;
@@ -309,7 +327,7 @@ impl Uploads {
         let set = self.sets.at(at.set)?;
         // What is open among the frozen parts is this completion's to resolve, and nobody else's.
         let parts = UploadParts { set, at };
-        let (frozen, upload) = parts.frozen(operation).await?;
+        let (frozen, upload) = parts.frozen(freeze).await?;
         let open = OpenOnes::Frozen(frozen.clone());
         let found = parts.found(0, limits::PARTS_MAX, &open).await?;
         let parts: BTreeMap<u16, FrozenPart> = found
@@ -325,10 +343,10 @@ impl Uploads {
         let _reserved = self.finish_record(&live, complete, &mut made.meta).await?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
-        if to.is_ranked() {
+        if to.is_ranked() || operation != freeze {
             let set = set.clone();
             let at = at.clone();
-            client = Arc::new(RecordingClient { client, set, at, completion: operation });
+            client = Arc::new(RecordingClient { client, set, at, completion: freeze });
         }
         let draft = Draft::record(operation, made.meta.to_bytes())
             .with_parts(made.parts)
@@ -436,7 +454,7 @@ impl Uploads {
         let frozen = self.change_status(at, transition, None).await;
         assert!(matches!(frozen, Ok(UploadReply::Changed(Some(_)))), "the upload is open");
         if let Some(complete) = written {
-            let written = self.write_completed(at, complete, operation).await;
+            let written = self.write_completed(at, complete, operation.into()).await;
             written.expect("the parts make an object");
         }
     }

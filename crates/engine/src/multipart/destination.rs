@@ -1,4 +1,4 @@
-//! Where a completion writes its object in a bucket with versions.
+//! Where a completion writes its object in a bucket with versions, or after the bucket changed.
 //!
 //! A version's ID follows from the ballot of its write, so it changes when the write is retried.
 //! The upload's record names each register before anything is sent there, and the previous one is
@@ -84,7 +84,12 @@ impl Reconsider for RecordingClient {
             let outcome = self.set.update(stamp, register.clone(), VersionId::NULL, decide).await;
             let Err(StoreError::BucketChanged { current }) = outcome else { return outcome };
             match self.client.reconsider(current, self.at.set, &register).await {
-                Ok(newer) if newer.epoch > stamp.epoch => stamp = newer,
+                // The write itself keeps its stamp, and is withdrawn when drives refuse that.
+                Ok(newer) | Err(StoreError::BucketChanged { current: newer })
+                    if newer.epoch > stamp.epoch =>
+                {
+                    stamp = newer;
+                }
                 _ => return outcome,
             }
         }

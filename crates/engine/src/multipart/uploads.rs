@@ -48,7 +48,6 @@ impl Uploads {
             ..UploadRecord::with_attributes(create.attributes)
         };
         let upload = self.draw_upload(now);
-        let operation = self.sets.draw_operation();
         let client = self.buckets.client_of(&create.bucket);
         let key = &create.key;
         // An envelope is bound to the ID of its bucket.
@@ -60,12 +59,12 @@ impl Uploads {
         let completion_key = encrypted::completion_key(&record, object_key.as_deref());
         let envelope = object_key.map(|object_key| object_key.envelope);
         let state = UploadState::open(UploadRecord { envelope, completion_key, ..record });
-        let draft = Draft::record(operation, state.to_bytes()).of_client(client);
         let work = |live: LiveBucket| {
-            let draft = draft.clone();
+            let operation = self.sets.draw_operation();
+            let draft = Draft::record(operation, state.to_bytes()).of_client(client.clone());
             async move {
                 if is_encrypted && live.stamp.id != id {
-                    return Err(StoreError::bucket_recreated());
+                    return Err(StoreError::BucketRecreated);
                 }
                 let at = self.locate(&live, key, upload).await?;
                 self.sets.at(at.set)?.write(at.stamp, at.register(), VersionId::NULL, draft).await
@@ -202,7 +201,7 @@ impl Uploads {
         let to = &self.sets.at(at.set)?.bodies;
         let register = at.part(number);
         let (data, _room) = to.take_over(from, at.stamp, &register, draft.data.clone()).await?;
-        let draft = draft.with_data(data);
+        let draft = Draft { operation: self.sets.draw_operation(), ..draft }.with_data(data);
         self.change(&at, UploadChange::part(), UploadWrites::Part(number, &draft)).await.map(drop)
     }
 

@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, limits};
+use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId, limits};
 use parking_lot::Mutex;
 
 use crate::{
@@ -36,10 +36,9 @@ use crate::{
 
 use super::{Objects, check_key, key_version};
 
-/// One delete on its way: what is deleted, by which operation, and how it ended.
+/// One delete on its way: what is deleted, and how it ended.
 struct Doing {
     key: DeleteKey,
-    operation: OperationId,
     outcome: Option<Result<Deleted, StoreError>>,
 }
 
@@ -50,10 +49,9 @@ impl Objects {
         bucket: &str,
         delete: &DeleteKey,
     ) -> Result<Deleted, StoreError> {
-        let operation = self.sets.draw_operation();
         let work = |live: LiveBucket| async move {
             let client = self.buckets.writer_of(bucket, &live);
-            self.delete_under(&live, delete, operation, &client).await
+            self.delete_under(&live, delete, &client).await
         };
         self.buckets.with_live(bucket, work).await
     }
@@ -65,13 +63,12 @@ impl Objects {
         key: &Bytes,
         is_due: &IsDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let operation = self.sets.draw_operation();
         // The note names the object. An operation has one content, so a retry deletes no other.
         let first_due = &OnceLock::new();
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
             let client = self.buckets.writer_of(bucket, &live);
-            let (draft, change) = self.deletion(&live, operation, client);
+            let (draft, change) = self.deletion(&live, client);
             let name = key.name.clone();
             let check = self.expiry_check(bucket, &live).await;
             let decide = |latest: Option<&Candidate>| {
@@ -105,7 +102,6 @@ impl Objects {
         anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let operation = self.sets.draw_operation();
         let decide = |check: &ExpiryCheck<'_>, live: &[Candidate], draft: &Draft| {
             let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
             let Some(index) = versions.iter().position(|found| found.version == version) else {
@@ -132,8 +128,8 @@ impl Objects {
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }
-            let draft =
-                Draft::tombstone(operation).of_client(self.buckets.writer_of(bucket, &live));
+            let client = self.buckets.writer_of(bucket, &live);
+            let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client);
             let check = self.expiry_check(bucket, &live).await;
             let decide = |versions: &[Candidate]| decide(&check, versions, &draft);
             set.update_among_versions(stamp, key, register, anchor, decide).await
@@ -165,7 +161,7 @@ impl Objects {
         for key in keys {
             let place = *places.entry((key.key.clone(), key.version)).or_insert(distinct.len());
             if place == distinct.len() {
-                distinct.push(Doing { key, operation: self.sets.draw_operation(), outcome: None });
+                distinct.push(Doing { key, outcome: None });
             }
             order.push(place);
         }
@@ -186,19 +182,19 @@ impl Objects {
         live: LiveBucket,
         doing: &Mutex<Vec<Doing>>,
     ) -> Result<(), StoreError> {
-        let mut open: Vec<(usize, DeleteKey, OperationId)> = {
+        let mut open: Vec<(usize, DeleteKey)> = {
             let doing = doing.lock();
             let left = doing.iter().enumerate().filter(|(_, one)| one.outcome.is_none());
-            left.map(|(at, one)| (at, one.key.clone(), one.operation)).collect()
+            left.map(|(at, one)| (at, one.key.clone())).collect()
         };
-        open.sort_by(|(_, one, _), (_, other, _)| one.key.cmp(&other.key));
+        open.sort_by(|(_, one), (_, other)| one.key.cmp(&other.key));
         let client = &self.buckets.writer_of(bucket, &live);
         let live = &live;
         let mut deletes = Vec::with_capacity(open.len());
-        for of_key in open.chunk_by(|(_, one, _), (_, other, _)| one.key == other.key) {
+        for of_key in open.chunk_by(|(_, one), (_, other)| one.key == other.key) {
             deletes.push(async move {
-                for (at, key, operation) in of_key {
-                    match self.delete_under(live, key, *operation, client).await {
+                for (at, key) in of_key {
+                    match self.delete_under(live, key, client).await {
                         Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
                         outcome => doing.lock()[*at].outcome = Some(outcome),
                     }
@@ -215,7 +211,6 @@ impl Objects {
         &self,
         live: &LiveBucket,
         delete: &DeleteKey,
-        operation: OperationId,
         client: &Arc<dyn Reconsider>,
     ) -> Result<Deleted, StoreError> {
         check_key(&delete.key)?;
@@ -223,12 +218,12 @@ impl Objects {
         let set = self.buckets.set_of(live, &delete.key).await?;
         let to = live.destination();
         if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
-            let draft = Draft::tombstone(operation).of_client(client.clone());
+            let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client.clone());
             let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
             return Box::pin(Self::delete_version(set, live.stamp, key, version, delete, draft))
                 .await;
         }
-        let (draft, change) = self.deletion(live, operation, client.clone());
+        let (draft, change) = self.deletion(live, client.clone());
         let draft = draft.noting(&key.name, change);
         let version = if delete.conditions.is_empty() {
             set.write(live.stamp, key, to, draft).await?
@@ -279,12 +274,8 @@ impl Objects {
     }
 
     /// What a delete without a version ID writes, and the change that its note must have.
-    fn deletion(
-        &self,
-        live: &LiveBucket,
-        operation: OperationId,
-        client: Arc<dyn Reconsider>,
-    ) -> (Draft, ObjectChange) {
+    fn deletion(&self, live: &LiveBucket, client: Arc<dyn Reconsider>) -> (Draft, ObjectChange) {
+        let operation = self.sets.draw_operation();
         if !live.destination().is_ranked() {
             return (Draft::tombstone(operation).of_client(client), ObjectChange::Removed);
         }

@@ -1,6 +1,6 @@
 //! [`IncomingObject`]: the body of a PUT, received and waiting for the entry that names it.
 
-use holdfast_types::{BucketId, OperationId, RegisterKey};
+use holdfast_types::{BucketId, RegisterKey};
 
 use crate::{
     api::{BoxBody, PutObject},
@@ -23,7 +23,6 @@ pub(super) struct IncomingObject<'a> {
     pub(super) key: RegisterKey,
     buckets: &'a Buckets,
     bucket: BucketId,
-    operation: OperationId,
     /// The set that received the body.
     bodies: &'a Bodies,
     data: Data,
@@ -57,8 +56,7 @@ impl<'a> IncomingObject<'a> {
             encryption,
             ..std::mem::take(&mut put.attributes).into()
         };
-        let incoming =
-            Self { key, buckets, bucket: stamp.id, operation, bodies, data, _memory: permit };
+        let incoming = Self { key, buckets, bucket: stamp.id, bodies, data, _memory: permit };
         Ok((incoming, meta))
     }
 
@@ -70,12 +68,13 @@ impl<'a> IncomingObject<'a> {
         meta: &ObjectMeta,
     ) -> Result<(&'a Set, Draft, Option<Permit>), StoreError> {
         if current.stamp.id != self.bucket {
-            return Err(StoreError::bucket_recreated());
+            return Err(StoreError::BucketRecreated);
         }
         let set = self.buckets.set_of(current, &self.key.name).await?;
         let data = self.data.clone();
         let (data, memory) =
             set.bodies.take_over(self.bodies, current.stamp, &self.key, data).await?;
-        Ok((set, Draft::record(self.operation, meta.to_bytes()).with_data(data), memory))
+        let operation = self.buckets.sets.draw_operation();
+        Ok((set, Draft::record(operation, meta.to_bytes()).with_data(data), memory))
     }
 }

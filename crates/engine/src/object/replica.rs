@@ -92,9 +92,8 @@ impl Replicas<'_> {
         buckets.allowed(bucket).await?;
         replica.wait_for_clock(sets).await?;
         let meta = &replica.record(ObjectMeta::default());
-        let operation = sets.draw_operation();
         let write = |live: LiveBucket| async move {
-            let draft = Draft::record(operation, meta.to_bytes());
+            let draft = Draft::record(sets.draw_operation(), meta.to_bytes());
             let draft = Draft { kind: EntryKind::DeleteMarker, ..draft };
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
             let set = buckets.set_of(&live, key).await?;

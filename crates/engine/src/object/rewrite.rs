@@ -279,9 +279,10 @@ async fn replace(
             DraftDecision::Keep(holds(draft.operation))
         })
     };
-    let client = draft.client.as_ref().filter(|_| matches!(draft.data, Data::Uploaded(_)));
     loop {
         let outcome = set.update(stamp, key.clone(), version, decide).await;
+        let has_upload = matches!(&draft.data, Data::Uploaded(upload) if !upload.is_spent());
+        let client = draft.client.as_ref().filter(|_| has_upload);
         let (Err(StoreError::BucketChanged { current }), Some(client)) = (&outcome, client) else {
             return outcome;
         };

@@ -1,7 +1,7 @@
 //! Deletes in bulk.
 
 use bytes::Bytes;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_types::VersionId;
 
 use super::{down, exists, put, with_bucket};
 use crate::{
@@ -84,6 +84,6 @@ async fn a_delete_under_way_is_small() {
     let live = buckets.allowed("b").await.unwrap();
     let client = buckets.client_of("b");
     let key = key("k");
-    let bytes = size_of_val(&objects.delete_under(&live, &key, OperationId(1), &client));
+    let bytes = size_of_val(&objects.delete_under(&live, &key, &client));
     assert!(bytes <= 6 * 1024, "{bytes} bytes: box what is rare");
 }

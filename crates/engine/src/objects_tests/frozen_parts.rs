@@ -125,7 +125,7 @@ async fn a_frozen_part_is_changed_by_nobody() {
     let reported = engine
         .store
         .uploads
-        .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
+        .complete_under(at.clone(), &frozen.complete, frozen.operation.into(), request)
         .await;
     reported.expect("the completion goes on where it was");
     assert!(read_whole(engine, "k").await == frozen.bytes);
@@ -150,7 +150,7 @@ async fn a_named_part_is_kept_by_its_number() {
     let reported = engine
         .store
         .uploads
-        .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
+        .complete_under(at.clone(), &frozen.complete, frozen.operation.into(), request)
         .await;
     reported.expect("the three drives that have frozen it take the object");
     let set = engine.sets().of(&at.register());
@@ -220,7 +220,7 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
             let reported = engine
                 .store
                 .uploads
-                .complete_under(at.clone(), complete, frozen.operation, request)
+                .complete_under(at.clone(), complete, frozen.operation.into(), request)
                 .await;
             reported.expect("the completion goes on where it was");
         }
@@ -257,7 +257,7 @@ async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
     let reported = engine
         .store
         .uploads
-        .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
+        .complete_under(at.clone(), &frozen.complete, frozen.operation.into(), request)
         .await;
     reported.expect("the completion goes on where it was");
     let set = engine.sets().of(&at.register());

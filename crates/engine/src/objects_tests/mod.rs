@@ -43,6 +43,7 @@ mod usage;
 mod version_faults;
 mod version_lists;
 mod versions;
+mod withdrawals;
 mod write_retries;
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Terms of somebody who may do everything in a bucket that is not closed.
-struct OpenOnly;
+pub(super) struct OpenOnly;
 
 #[dyn_async]
 impl Terms for OpenOnly {

@@ -207,10 +207,8 @@ async fn a_put_decided_before_versioning_is_never_acknowledged_as_null() {
     down(&cluster.nodes[3], true);
     set_versioning(&one, "Enabled").await.unwrap();
     down(&cluster.nodes[3], false);
-    let stale = put_object(&two, "k", "after".into(), None).await;
-    assert!(matches!(stale, Err(StoreError::Unknown { .. })), "{stale:?}");
-    let retried = put(&two, "after").await;
-    assert_eq!(listed(&one).await, [retried, VersionId::NULL]);
+    let version = put(&two, "after").await;
+    assert_eq!(listed(&one).await, [version, VersionId::NULL]);
     assert_eq!(get(&one, Some(VersionId::NULL)).await.unwrap(), "before");
 }
 

@@ -74,12 +74,12 @@ async fn a_write_that_loses_a_node_follows_the_bucket_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_may_not_follow_its_bucket_reports_why() {
+async fn a_write_that_loses_a_node_is_decided_again_for_new_settings() {
     let (cluster, admin, writer) = start(4, 4).await;
     set_versioning(&admin, "Enabled").await.unwrap();
     cluster.nodes[3].set_all_down(true);
-    let error = super::put_object(&writer, "k", pattern(1, 100_000), None).await.unwrap_err();
-    assert!(error.to_string().contains("settings changed during the write"), "{error}");
+    put_and_verify(&writer, Conditions::default()).await;
+    assert!(!listed(&writer).await[0].is_null());
 }
 
 /// Each round takes 10 ms, so one of the offsets puts the change between Prepare and Accept.

@@ -337,16 +337,14 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
         self.round = round;
         self.grace_at = None;
-        self.follow_bucket().await;
+        if let Some(reply) = self.follow_bucket(&commands).await {
+            return self.reply_unsent(&commands, &reply);
+        }
         if let Some(client) = self.recording_client() {
             Box::pin(self.record_destination(client, &commands)).await;
         }
         if self.bucket.refused().is_some() {
-            for (shard, _) in commands {
-                self.asked = self.asked.with(shard);
-                self.replies.push_back((round, shard, Reply::Silent));
-            }
-            return;
+            return self.reply_unsent(&commands, &Reply::Silent);
         }
         let mut restored = self.restore(&commands).await;
         let mut requests = Vec::with_capacity(commands.len());
@@ -369,15 +367,27 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.set.drives.send(&self.route, round.0, requests, &mut self.calls);
     }
 
+    fn reply_unsent(&mut self, commands: &[(u8, Command)], reply: &Reply) {
+        for (shard, _) in commands {
+            self.asked = self.asked.with(*shard);
+            self.replies.push_back((self.round, *shard, reply.clone()));
+        }
+    }
+
     /// Goes on under the stamp that drives have named. A client's write has that decided anew (INV-BUCKET-5); when it is
     /// refused nothing more is sent, which the machine takes for silence.
-    async fn follow_bucket(&mut self) {
-        let Some(current) = self.bucket.advance() else { return };
-        let client = self.staged.as_ref().and_then(|staged| staged.draft.client.clone());
-        if let Some(client) = client {
-            self.bucket
-                .decided(client.reconsider(current, self.set.index(), &self.route.key).await);
-        }
+    /// If it is withdrawn and `commands` must not be sent, this returns the reply to them.
+    async fn follow_bucket(&mut self, commands: &[(u8, Command)]) -> Option<Reply> {
+        let changed = self.bucket.advance()?;
+        let client = self.staged.as_ref()?.draft.client.clone()?;
+        let decision = client.reconsider(changed, self.set.index(), &self.route.key).await;
+        let Err(StoreError::BucketChanged { current }) = decision else {
+            self.bucket.decided(decision);
+            return None;
+        };
+        self.bucket.decided(Ok(current));
+        self.machine.withdraw();
+        commands.first()?.1.refusal_of_accept()
     }
 
     fn recording_client(&self) -> Option<Arc<dyn Reconsider>> {

@@ -32,7 +32,7 @@ pub(crate) struct Draft {
     pub(crate) parts: PartList<PartRef>,
     /// Its own bytes.
     pub(crate) data: Data,
-    /// The operation that names it. Drawn once by the caller, kept over repetitions.
+    /// The operation that names it. The caller draws a new one after the bucket has changed.
     pub(crate) operation: OperationId,
     /// A condition on another register of the same drives, for this operation under every ballot; it
     /// goes before that of the key's route.
@@ -53,6 +53,10 @@ pub(crate) struct Draft {
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
     /// The stamp under which the write of `key` in `set` goes on, now that drives have named
     /// `changed`.
+    ///
+    /// # Errors
+    /// [`StoreError::BucketChanged`] with the stamp under which the write is to be withdrawn
+    /// (INV-BUCKET-6). After any other error, the write sends nothing more.
     async fn reconsider(
         &self,
         changed: BucketStamp,

@@ -45,6 +45,13 @@ impl<M: Machine> QuorumCoordinator<M> {
             (Some(newer), Some(client)) => {
                 match client.reconsider(newer, self.set.index(), &self.route.key).await {
                     Ok(scope) => scope,
+                    // Only after this failure does the next attempt continue with this machine.
+                    Err(StoreError::BucketChanged { current })
+                        if matches!(failure, Failure::Unknown { .. }) =>
+                    {
+                        self.machine.withdraw();
+                        current
+                    }
                     Err(refusal) => {
                         // Kept for `ended`, which seals the write and reports this cause.
                         self.bucket.advance();
@@ -135,11 +142,26 @@ impl<M: Machine> QuorumCoordinator<M> {
                 tracing::warn!(%refusal, "write refused by every drive");
                 why
             }
-            Failure::Overtaken => StoreError::Overloaded { message: failure.to_string() },
+            Failure::Overtaken | Failure::Withdrawn => {
+                StoreError::Overloaded { message: failure.to_string() }
+            }
             Failure::Contended { attempts } => StoreError::Overloaded {
                 message: format!("concurrent writes to the key took precedence {attempts} times"),
             },
         }
+    }
+}
+
+impl<M: Machine<Outcome: Send> + Send + 'static> QuorumCoordinator<M> {
+    /// Ends a write that was overtaken or withdrawn, and returns the error for its caller.
+    pub(super) fn end_sealed(self, failure: Failure) -> StoreError {
+        tracing::debug!(%failure, "ended a write that was never chosen");
+        if let Some(staged) = &self.staged {
+            staged.draft.data.mark_spent();
+        }
+        let error = self.explain(failure);
+        self.settle();
+        error
     }
 }
 
@@ -163,13 +185,13 @@ impl UnknownCause {
     }
 }
 
-/// The error of a write that was overtaken earlier. Errors on which the engine starts a request
-/// again become a 503, because that would reuse the sealed operation (INV-VERSION-2).
+/// The error of a write that was overtaken earlier. Errors on which the engine retries the same
+/// draft become a 503, because that would reuse the sealed operation (INV-VERSION-2).
 pub(super) fn after_overtaken(error: StoreError) -> StoreError {
     match error {
-        StoreError::BucketChanged { .. }
-        | StoreError::SetChanged { .. }
-        | StoreError::BelowQuorum { .. } => StoreError::Overloaded { message: error.to_string() },
+        StoreError::SetChanged { .. } | StoreError::BelowQuorum { .. } => {
+            StoreError::Overloaded { message: error.to_string() }
+        }
         error => error,
     }
 }

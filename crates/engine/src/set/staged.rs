@@ -78,6 +78,7 @@ impl Staged {
         route: &Route,
     ) -> Result<Self, StoreError> {
         let draft = self.draft.clone();
+        draft.data.mark_spent();
         if let Data::Uploaded(old) = &self.draft.data {
             let uploaded = Uploader { bodies, scope, route }.reupload(old).await?;
             return Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))));

@@ -141,7 +141,10 @@ impl Updating<'_, IndexedDecider<'_>> {
                 }
                 Err(Failure::Overtaken) if !is_last => {
                     let scope = Box::pin(coordinator.retry_scope(Failure::Overtaken)).await;
-                    drafts.scope = scope.ok_or(StoreError::ConditionalConflict)?;
+                    let Some(scope) = scope else {
+                        return Err(coordinator.end_sealed(Failure::Overtaken));
+                    };
+                    drafts.scope = scope;
                     coordinator.settle();
                     was_overtaken = true;
                     Box::pin(drafts.renew()).await.map_err(after_overtaken)?;
@@ -151,6 +154,7 @@ impl Updating<'_, IndexedDecider<'_>> {
                     let version = coordinator.machine.version();
                     Box::pin(self.set.settle_crowded(drafts.scope, route, version)).await;
                 }
+                Err(failure @ Failure::Withdrawn) => return Err(coordinator.end_sealed(failure)),
                 Err(Failure::Contended { .. } | Failure::Overtaken) => break,
                 Err(failure) => return Err(explain(coordinator.explain(failure))),
             }

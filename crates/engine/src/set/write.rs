@@ -93,7 +93,7 @@ pub(super) struct Writing<'a> {
     /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
     cause: UnknownCause,
-    /// Whether an earlier operation was sealed. The request cannot start again after that.
+    /// Whether an earlier operation was sealed.
     was_overtaken: bool,
     /// Times the set's membership was learnt anew.
     set_changes: u32,
@@ -207,11 +207,10 @@ impl<'a> Writing<'a> {
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
         // After a change, a request that has written nothing starts again as a whole.
-        let has_written =
-            self.was_overtaken || matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
+        let has_written = matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
         let may_retry = !last
             && !self.yields_to_duplicate(&staged.draft)
-            && (has_written || !coordinator.is_outdated());
+            && (has_written || self.was_overtaken || !coordinator.is_outdated());
         let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
         self.scope = scope.unwrap_or(self.scope);
         let again = scope.is_some();
@@ -220,6 +219,7 @@ impl<'a> Writing<'a> {
                 coordinator.settle();
                 Ok(AttemptOutcome::Overtaken(staged))
             }
+            Failure::Overtaken | Failure::Withdrawn => Err(coordinator.end_sealed(failure)),
             // Nothing was written. The set may be narrower than thought: shape the body for it.
             Failure::Unavailable { .. } if again && coordinator.needs_reshaping() => {
                 Ok(AttemptOutcome::Again(draft()))

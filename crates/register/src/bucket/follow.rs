@@ -71,11 +71,12 @@ impl<E> FollowedBucket<E> {
     #[must_use]
     pub const fn explains(&self, failure: Failure) -> Option<BucketStamp> {
         match failure {
-            Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. } => {
-                self.newest
-            }
-            // A request that starts again would reuse the operation of an overtaken write.
-            Failure::Unknown { .. } | Failure::Short { .. } | Failure::Overtaken => None,
+            Failure::Unavailable { .. }
+            | Failure::Refused(_)
+            | Failure::Contended { .. }
+            | Failure::Overtaken => self.newest,
+            Failure::Withdrawn => Some(self.stamp),
+            Failure::Unknown { .. } | Failure::Short { .. } => None,
         }
     }
 }

@@ -47,6 +47,10 @@ impl Machine for Conditional {
         self.advance(true)
     }
 
+    fn withdraw(&mut self) {
+        self.is_withdrawn = true;
+    }
+
     fn extent(&self) -> KeyExtent {
         if let Some(anchor) = self.pending_anchor() {
             return KeyExtent::through(behind::before(anchor));
@@ -98,7 +102,7 @@ impl Conditional {
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
         if !round.refused.is_empty() && traces && round.possible() < need {
             self.dirty = true;
-            if self.is_new_version() && round.has_failed(self.drives.quorum) {
+            if round.has_failed(self.drives.quorum) {
                 self.failed.note_write(entry.ballot);
             }
             return self.ask_ballot(round.winner.max(entry.ballot));
@@ -129,15 +133,20 @@ impl Conditional {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => self.adopted(adopting, then),
             AdoptionProgress::Refused(winner) => {
-                if self.is_new_version()
-                    && let Some(ballot) = adopting.failed_ballot(self.drives.quorum)
-                {
+                if let Some(ballot) = adopting.failed_ballot(self.drives.quorum) {
                     self.failed.note_adoption(ballot);
                 }
                 self.ask_ballot(winner)
             }
             AdoptionProgress::Short(short) if matches!(then, Then::Resolved) => {
                 self.fall_back(adopting, short)
+            }
+            AdoptionProgress::Short(_)
+                if self.is_withdrawn
+                    && then == Then::Sealed
+                    && adopting.has_sealed(self.drives.quorum) =>
+            {
+                self.end(Tail::default(), Err(Failure::Withdrawn))
             }
             AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
             AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
@@ -178,7 +187,7 @@ impl Conditional {
                 self.resolved = Some(adopting.candidate().entry.operation);
                 self.ask_ballot(ballot)
             }
-            Then::Sealed if self.destination.is_ranked() => {
+            Then::Sealed if self.ends_with_seal() => {
                 self.end(adopting.chosen(), Err(Failure::Overtaken))
             }
             Then::Sealed => {

@@ -216,13 +216,20 @@ impl SiteDocument {
         Err(StoreError::InvalidRequest { message })
     }
 
-    /// Fails if a switch began during a change, because the standby may not get it (INV-SITE-3).
+    /// Makes a switch that began during a change send that change too (INV-SITE-3). Fails if the
+    /// other site has become the primary, because it may lack the change.
     pub(crate) async fn end_change(&self, begun: &SiteState) -> Result<(), StoreError> {
         if begun.role != ClusterRole::Primary {
             return Ok(());
         }
-        let message = match self.read().await {
-            Ok(now) if now.role.accepts_changes() && now.term == begun.term => return Ok(()),
+        // A switch hands over only from the revision with which its last round began.
+        let repeat_round = |state: &mut SiteState| {
+            state.revision += u64::from(state.role == ClusterRole::Draining);
+            Ok(())
+        };
+        let keeps_changes = |role: ClusterRole| role.accepts_changes() || role.sends();
+        let message = match self.change(&repeat_round).await {
+            Ok(now) if keeps_changes(now.role) && now.term == begun.term => return Ok(()),
             Ok(_) => "the site's role changed during the request".to_owned(),
             Err(error) => format!("cannot confirm that this site is still the primary: {error}"),
         };
@@ -322,5 +329,34 @@ impl DocumentOwner<Arc<SiteState>> for SiteDocument {
     async fn encode(&self, state: &Arc<SiteState>) -> Result<Vec<u8>, StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
         Ok(serde_json::to_vec(&**state).expect("plain values"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_engine::testing::memory_store;
+    use holdfast_types::seam::{ManualClock, SeededRandom};
+
+    use super::*;
+
+    /// INV-SITE-3.
+    #[tokio::test]
+    async fn a_change_during_a_switch_succeeds_only_if_it_postpones_the_handover() {
+        let clock = Arc::new(ManualClock::at(1_700_000_000_000_000));
+        let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
+        let site = SiteDocument::new(store, clock, Arc::new(SeededRandom::new(2)));
+        let enter = async |role, term| {
+            let edit = move |state: &mut SiteState| {
+                state.enter(role, term);
+                Ok(())
+            };
+            site.change(&edit).await.unwrap()
+        };
+        let begun = enter(ClusterRole::Primary, 1).await;
+        let draining = enter(ClusterRole::Draining, 1).await;
+        site.end_change(&begun).await.unwrap();
+        assert!(site.read().await.unwrap().revision > draining.revision);
+        enter(ClusterRole::HandingOver, 2).await;
+        assert!(matches!(site.end_change(&begun).await, Err(StoreError::Unknown { .. })));
     }
 }

@@ -72,5 +72,6 @@ pub fn config(name: &str) -> Option<Config> {
         drawn: false,
         settles,
         last_writer_wins,
+        withdraws: false,
     })
 }

@@ -26,8 +26,14 @@ pub struct Coordinator {
     pub reconsider: Reconsider,
 }
 
-/// The stamp to go on under; `None` when it does not, or nobody can tell.
-pub type Reconsider = fn(Coordinator, BucketStamp) -> LocalBoxFuture<'static, Option<BucketStamp>>;
+/// Returns `None` when the write sends nothing more.
+pub type Reconsider = fn(Coordinator, BucketStamp) -> LocalBoxFuture<'static, Option<Reconsidered>>;
+
+/// What a write does under a newer stamp.
+pub enum Reconsidered {
+    Continue(BucketStamp),
+    Withdraw(BucketStamp),
+}
 
 impl Coordinator {
     /// Its clock.
@@ -88,9 +94,14 @@ impl Coordinator {
 
     /// A call that cannot be made is silence.
     pub fn silence(&self, call: Call) {
+        self.reply_unsent(call, Reply::Silent);
+    }
+
+    /// Gives a call that is not sent this reply.
+    pub fn reply_unsent(&self, call: Call, reply: Reply) {
         let mut state = self.shared.borrow_mut();
         if let Some(waiting) = state.waiting.get_mut(&self.task) {
-            waiting.inbox.push_back(Inbox::Answer(call, Answered::Reply(Reply::Silent)));
+            waiting.inbox.push_back(Inbox::Answer(call, Answered::Reply(reply)));
         }
     }
 

@@ -19,7 +19,7 @@ use super::{
         history::{Ask as Asked, ClientResult, History, Id},
         rng::Rng,
     },
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Reconsidered},
     drive::Ask,
     mover::{Mover, chance, change_record, purge_moved, read_record, register, rest},
     ops::{At, Draft, Fail, Ruling, is_put},
@@ -59,12 +59,13 @@ async fn unfrozen_record(of: &Coordinator) -> MoveRecord {
 }
 
 /// A write that left traces goes on only in the set that still owns its key (INV-MOVE-1).
-async fn decided_anew(of: Coordinator, changed: BucketStamp) -> Option<BucketStamp> {
+async fn decided_anew(of: Coordinator, changed: BucketStamp) -> Option<Reconsidered> {
     if of.has(Bug::WriterGoesOn) {
-        return Some(changed);
+        return Some(Reconsidered::Continue(changed));
     }
     let record = unfrozen_record(&of).await;
-    Some(register(record.owner(), record.epoch).stamp).filter(|stamp| stamp.id == changed.id)
+    let stamp = register(record.owner(), record.epoch).stamp;
+    (stamp.id == changed.id).then_some(Reconsidered::Continue(stamp))
 }
 
 fn value_of(found: Option<&Candidate>) -> Option<Id> {

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use super::{
     super::{bugs::Bug, drive::Request},
-    coordinator::{Coordinator, EVERYONE},
+    coordinator::{Coordinator, EVERYONE, Reconsidered},
     drive::{Answered, Ask, Guard, Key},
     state::Inbox,
 };
@@ -147,9 +147,14 @@ impl<M: Machine> Talk<'_, M> {
                     self.machine.on_ballot(ballot)
                 }
                 Step::Send { round, commands } => {
-                    self.follow_bucket().await;
-                    self.record_destination(&commands).await;
-                    self.send(round, commands);
+                    if let Some(reply) = self.follow_bucket(&commands).await {
+                        for (drive, _) in commands {
+                            self.of.reply_unsent((self.exchange, round, drive), reply.clone());
+                        }
+                    } else {
+                        self.record_destination(&commands).await;
+                        self.send(round, commands);
+                    }
                     Step::Wait
                 }
                 Step::Wait | Step::Grace => {
@@ -170,12 +175,21 @@ impl<M: Machine> Talk<'_, M> {
     }
 
     /// Goes on under the stamp that drives have named, if that is allowed (INV-BUCKET-5).
-    async fn follow_bucket(&mut self) {
-        let Some(current) = self.bucket.advance() else { return };
+    /// If the write is withdrawn and `commands` must not be sent, this returns the reply to them.
+    async fn follow_bucket(&mut self, commands: &[(u8, Command)]) -> Option<Reply> {
+        let current = self.bucket.advance()?;
         if self.asks && !self.of.has(Bug::GoesOnUndecided) {
-            let decision = (self.of.reconsider)(self.of.clone(), current).await;
-            self.bucket.decided(decision.ok_or(()));
+            match (self.of.reconsider)(self.of.clone(), current).await {
+                None => self.bucket.decided(Err(())),
+                Some(Reconsidered::Continue(stamp)) => self.bucket.decided(Ok(stamp)),
+                Some(Reconsidered::Withdraw(stamp)) => {
+                    self.bucket.decided(Ok(stamp));
+                    self.machine.withdraw();
+                    return commands.first()?.1.refusal_of_accept();
+                }
+            }
         }
+        None
     }
 
     /// Before a first write. If it fails, nothing more is sent.

@@ -15,9 +15,9 @@ use holdfast_types::BucketStamp;
 use super::{
     super::{bugs::Bug, rng::Rng},
     buckets::{BucketClient, Record, Settings},
-    coordinator::{Coordinator, Reconsider},
+    coordinator::{Coordinator, Reconsider, Reconsidered},
     drive::Key,
-    ops::{At, Draft, Fail},
+    ops::{At, Draft, Fail, Ruling},
     sim::Sim,
 };
 
@@ -37,25 +37,27 @@ struct History {
 
 type Log = Rc<RefCell<History>>;
 
-/// The stamp under which a client's request goes on that met a changed bucket; `None` when the settings do not allow it any
-/// more, or nobody can tell.
+/// What a client's write does that met a changed bucket (INV-BUCKET-6).
 async fn decided_anew(
     of: Coordinator,
     changed: BucketStamp,
     was_versioned: bool,
-) -> Option<BucketStamp> {
+) -> Option<Reconsidered> {
     let keeps_destination = of.has(Bug::KeepsDestination);
     let Record { registration, settings } = BucketClient(of).live().await.ok()?;
     let is_same = registration.stamp.id == changed.id;
     let writes_alike = keeps_destination || was_versioned == (settings[VERSIONED] != 0);
-    (is_same && writes_alike && settings[CLOSED] == 0).then_some(registration.stamp)
+    is_same.then_some(match writes_alike && settings[CLOSED] == 0 {
+        true => Reconsidered::Continue(registration.stamp),
+        false => Reconsidered::Withdraw(registration.stamp),
+    })
 }
 
 /// One request of a client that remembers the bucket: what was decided holds for one epoch.
 /// `known` ends as the record by which it was decided.
 async fn request(of: &BucketClient, known: &mut Option<Record>, writes: bool) -> Result<(), Fail> {
     let mut request = BucketRequest::default();
-    let operation = of.operation();
+    let is_conditional = of.shared.borrow_mut().rng.chance(30);
     loop {
         let record = match *known {
             Some(record) => record,
@@ -73,8 +75,12 @@ async fn request(of: &BucketClient, known: &mut Option<Record>, writes: bool) ->
             false => |of, changed| Box::pin(decided_anew(of, changed, false)),
         };
         let writer = Coordinator { reconsider, ..of.0.clone() };
+        let draft = Draft::body(of.operation()).of_client();
         let outcome = match writes {
-            true => writer.write(at, Draft::body(operation).of_client()).await,
+            true if is_conditional => {
+                writer.update(at, |_| Ok(Ruling::Write(draft.clone(), ()))).await
+            }
+            true => writer.write(at, draft).await,
             false => of.read(at).await.map(|_| ()),
         };
         match outcome {

@@ -12,7 +12,7 @@ use std::{
 
 use super::{
     super::{bugs::Bug, rng::Rng},
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Reconsidered},
     state::{Event, Shared, State, Waiting},
 };
 
@@ -48,7 +48,9 @@ impl Sim {
                 shared: self.shared.clone(),
                 task,
                 skew,
-                reconsider: |_, changed| Box::pin(async move { Some(changed) }),
+                reconsider: |_, changed| {
+                    Box::pin(async move { Some(Reconsidered::Continue(changed)) })
+                },
             }
         };
         let task = coordinator.task;

@@ -46,7 +46,6 @@ pub(super) async fn create_buckets(pair: &Pair) -> Result<()> {
 /// Starts replication. The sides reach each other only through the WAN.
 pub(super) async fn connect(pair: &Pair) -> Result<()> {
     let urls = [pair.wan.serve(0, &pair.sides[0]).await?, pair.wan.serve(1, &pair.sides[1]).await?];
-    pair.sides.iter().for_each(|side| side.shared.availability().has_changed_settings = true);
     for source in pair.sources() {
         let destination = 1 - source;
         let keys = &pair.sides[destination].shared.targets[0].credentials;
