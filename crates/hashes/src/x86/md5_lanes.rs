@@ -1,4 +1,4 @@
-//! MD5's steps for eight lanes by AVX2 and for sixteen by AVX-512.
+//! MD5's steps for eight lanes by AVX2 or AVX-512, and for sixteen by AVX-512.
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_loadu_si256,
@@ -16,29 +16,40 @@ use crate::{
 /// One register: a word of each of eight lanes.
 type Octet = __m256i;
 
-#[target_feature(enable = "avx2")]
-pub fn eight(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
-    let lanes: [&[u8]; 8] = filled(lanes);
-    let columns: [[u32; 8]; 4] = columns(chains);
-    // SAFETY: each column is 32 bytes, and the load needs no alignment.
-    let mut state = columns.map(|column| unsafe { _mm256_loadu_si256(column.as_ptr().cast()) });
-    for block in 0..blocks {
-        let at = block * BLOCK_BYTES;
-        let (low, high) = (octets(&lanes, at), octets(&lanes, at + BLOCK_BYTES / 2));
-        let words = std::array::from_fn(|word| if word < 8 { low[word] } else { high[word - 8] });
-        let before = state;
-        octet_round::<0, 1, 0>(&mut state, &words);
-        octet_round::<1, 5, 1>(&mut state, &words);
-        octet_round::<2, 3, 5>(&mut state, &words);
-        octet_round::<3, 7, 0>(&mut state, &words);
-        for (word, before) in state.iter_mut().zip(before) {
-            *word = _mm256_add_epi32(*word, before);
+/// Defines the function for eight lanes, compiled for some processor features.
+macro_rules! eight_lanes {
+    ($name:ident, $features:literal) => {
+        #[target_feature(enable = $features)]
+        pub fn $name(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
+            let lanes: [&[u8]; 8] = filled(lanes);
+            let columns: [[u32; 8]; 4] = columns(chains);
+            // SAFETY: each column is 32 bytes, and the load needs no alignment.
+            let mut state =
+                columns.map(|column| unsafe { _mm256_loadu_si256(column.as_ptr().cast()) });
+            for block in 0..blocks {
+                let at = block * BLOCK_BYTES;
+                let (low, high) = (octets(&lanes, at), octets(&lanes, at + BLOCK_BYTES / 2));
+                let words =
+                    std::array::from_fn(|word| if word < 8 { low[word] } else { high[word - 8] });
+                let before = state;
+                octet_round::<0, 1, 0>(&mut state, &words);
+                octet_round::<1, 5, 1>(&mut state, &words);
+                octet_round::<2, 3, 5>(&mut state, &words);
+                octet_round::<3, 7, 0>(&mut state, &words);
+                for (word, before) in state.iter_mut().zip(before) {
+                    *word = _mm256_add_epi32(*word, before);
+                }
+            }
+            // SAFETY: both are 32 bytes of integers.
+            let columns = state.map(|word| unsafe { std::mem::transmute::<Octet, [u32; 8]>(word) });
+            put_back(&columns, chains);
         }
-    }
-    // SAFETY: both are 32 bytes of integers.
-    let columns = state.map(|word| unsafe { std::mem::transmute::<Octet, [u32; 8]>(word) });
-    put_back(&columns, chains);
+    };
 }
+
+eight_lanes!(eight, "avx2");
+// The compiler then uses one instruction for each rotation and logic function.
+eight_lanes!(eight_avx512, "avx2,avx512vl");
 
 /// As [`round`].
 #[inline]
@@ -126,13 +137,17 @@ fn round<const ROUND: usize, const LOGIC: i32, const MUL: usize, const ADD: usiz
 ) {
     let [mut a, mut b, mut c, mut d] = *state;
     let turns = TURNS[ROUND].map(|turn| _mm512_set1_epi32(turn as i32));
-    for i in 0..16 {
-        let sine = _mm512_set1_epi32(SINES[16 * ROUND + i] as i32);
+    sixteen_times!(I {
+        let sine = _mm512_set1_epi32(SINES[16 * ROUND + I] as i32);
         let chosen = _mm512_ternarylogic_epi32::<LOGIC>(b, c, d);
         // Terms that do not depend on the step before are added first.
-        let known = _mm512_add_epi32(_mm512_add_epi32(a, sine), words[(MUL * i + ADD) % 16]);
-        let turned = _mm512_rolv_epi32(_mm512_add_epi32(known, chosen), turns[i % 4]);
+        let mut known = _mm512_add_epi32(_mm512_add_epi32(a, sine), words[(MUL * I + ADD) % 16]);
+        // SAFETY: it does nothing, but keeps the compiler from reordering the additions.
+        unsafe {
+            std::arch::asm!("/* {0} */", inout(zmm_reg) known, options(pure, nomem, nostack));
+        }
+        let turned = _mm512_rolv_epi32(_mm512_add_epi32(known, chosen), turns[I % 4]);
         (a, d, c, b) = (d, c, b, _mm512_add_epi32(turned, b));
-    }
+    });
     *state = [a, b, c, d];
 }

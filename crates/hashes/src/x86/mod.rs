@@ -39,8 +39,11 @@ pub fn held(mut word: u32) -> u32 {
 /// MD5 of many lanes.
 pub fn md5(width: Width, chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(width <= Width::detect(), "the width was detected");
-    if width == Width::Sixteen {
+    if width == Width::Sixteen && lanes.len() <= 8 && is_x86_feature_detected!("avx512vl") {
         // SAFETY: the processor has what the function was compiled for, as was just checked.
+        unsafe { md5_lanes::eight_avx512(chains, lanes, blocks) }
+    } else if width == Width::Sixteen {
+        // SAFETY: as above.
         unsafe { md5_lanes::sixteen(chains, lanes, blocks) }
     } else {
         // SAFETY: as above.
