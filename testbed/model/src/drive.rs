@@ -208,7 +208,9 @@ impl SimDrive {
         }
         let sure = matches!(bug, Some(Bug::NoMemory | Bug::RestartSaysNo));
         let remembers = sure || remembers_since(&self.state, view, since);
-        Reply::View(self.state.answer(extent, self.facts.floor, self.counts(bug), remembers))
+        let mut view = self.state.answer(extent, self.facts.floor, self.counts(bug), remembers);
+        view.memory.retain(|accepted| accepted.ballot.time >= since);
+        Reply::View(view)
     }
 
     fn settle(

@@ -13,8 +13,8 @@ use holdfast_drive_api::{
 };
 use holdfast_register::KeyState;
 use holdfast_types::{
-    Ballot, BucketId, ClusterLevel, DriveId, Lsn, OperationId, RegisterKey, SetEpoch, SharedLevel,
-    seam::Clock,
+    Ballot, BucketId, ClusterLevel, DriveId, HybridTime, Lsn, OperationId, RegisterKey, SetEpoch,
+    SharedLevel, seam::Clock,
 };
 
 use crate::{
@@ -162,7 +162,7 @@ impl SimDrive {
         let encoded = key.encode();
         let end = prefix_end(&encoded).expect("a key begins with its keyspace");
         let mut state = self.keys(&encoded, &end).remove(key).unwrap_or_default();
-        self.core().promises.complete(&encoded, &mut state);
+        self.core().promises.complete(&encoded, HybridTime::default(), &mut state);
         state
     }
 

@@ -105,7 +105,7 @@ impl Decide<ViewReply> for Prepare {
         let key = Bytes::from(self.key.encode());
         let mut found = core.table.key(&key, self.extent)?;
         basis.add(found.basis);
-        core.promises.complete(&key, &mut found.state);
+        core.promises.complete(&key, self.since, &mut found.state);
         basis.add(core.bounds.apply(&key, &mut found.state));
         let drive = core.view(&self.scope);
         decide_prepare(&found.state, &drive, self.ballot)?;

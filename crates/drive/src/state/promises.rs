@@ -100,18 +100,19 @@ impl Promises {
         self.promises.values().copied().max().unwrap_or_default().max(self.floor)
     }
 
-    /// Adds what is remembered of a key to its state: of one that is written all the time the last accepts.
-    pub fn complete(&self, key: &[u8], state: &mut KeyState) {
+    /// Adds a key's promise to its state, and its last accepts with ballots from `since` on.
+    pub fn complete(&self, key: &[u8], since: HybridTime, state: &mut KeyState) {
         state.promise = self.promises.get(key).copied().unwrap_or_default();
         let key = self.id(key);
         state.forgot = self.forgot.get(group(key)).copied().unwrap_or_default();
         state.memory.clear();
-        for (count, accepted) in self.accepts_of(key).enumerate() {
+        let recent = self.accepts_of(key).take_while(|accepted| accepted.latest() >= since);
+        for (count, accepted) in recent.enumerate() {
             if count == MEMORY_MAX {
                 state.forgot = state.forgot.max(accepted.latest());
                 break;
             }
-            state.memory.extend(accepted.what);
+            state.memory.extend(accepted.what.filter(|what| what.ballot.time >= since));
         }
         state.memory.reverse();
     }
@@ -256,8 +257,18 @@ mod tests {
 
     fn state(promises: &Promises, key: &[u8]) -> KeyState {
         let mut state = KeyState::default();
-        promises.complete(key, &mut state);
+        promises.complete(key, HybridTime::default(), &mut state);
         state
+    }
+
+    #[test]
+    fn a_prepare_gets_only_the_accepts_since_its_first_ballot() {
+        let mut promises = Promises::new(Ballot::default(), HybridTime::default());
+        (1..=1000).chain([7, 1001]).for_each(|n| promises.accepted(b"key", remembered(n)));
+        let mut state = KeyState::default();
+        promises.complete(b"key", at(999), &mut state);
+        assert_eq!(state.memory, [999, 1000, 1001].map(remembered));
+        assert!(state.forgot < at(999));
     }
 
     /// Goal: what was accepted is remembered for its time, and the room for it is given back afterwards. Method: a burst of

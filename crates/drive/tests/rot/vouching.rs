@@ -15,7 +15,7 @@ fn prepared(rig: &mut Rig, object: &Object, tick: u64) -> KeyView {
         scope: scope(),
         key: object.key.clone(),
         ballot: Ballot { generation: 1, time, writer: WriterId(2) },
-        since: HybridTime::from_micros(START_MICROS + LATER_MICROS),
+        since: object.entry.ballot.time,
         inline: false,
     };
     match rig.call(DriveRequest::Prepare(Box::new(prepare))) {
