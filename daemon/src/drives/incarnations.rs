@@ -16,7 +16,7 @@ use std::{
     fmt::Write as _,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -118,6 +118,8 @@ struct KnownDrives {
     unnoted: BTreeSet<PathBuf>,
     /// Whether something changed since the files were written.
     is_dirty: bool,
+    /// Gets each new count at once, because writes have to allow for recent restarts.
+    engine: Weak<Engine>,
 }
 
 impl Incarnations {
@@ -180,10 +182,22 @@ impl Incarnations {
         known.last.iter().filter_map(place).collect()
     }
 
+    /// Passes all counts on to the engine, now and whenever they rise.
+    pub(crate) fn report_to(&self, engine: &Arc<Engine>) {
+        let mut known = self.known();
+        known.engine = Arc::downgrade(engine);
+        for (drive, open) in &known.last {
+            engine.membership.note_open_count(*drive, open.count);
+        }
+    }
+
     /// Takes in what somebody says. Counts never fall.
     pub fn learn(&self, reported: impl IntoIterator<Item = (DriveId, Incarnation)>) {
         let mut known = self.known();
         for (drive, open) in reported.into_iter().filter(|(_, open)| open.count <= COUNT_MAX) {
+            if let Some(engine) = known.engine.upgrade() {
+                engine.membership.note_open_count(drive, open.count);
+            }
             let is_news = known.last.entry(drive).or_default().absorb(open);
             known.is_dirty |= is_news;
         }

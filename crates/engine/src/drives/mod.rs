@@ -8,6 +8,7 @@
 //! | `health`, `health_view`, `latency` | which drives are down or slow; all deadlines |
 //! | `watch`, `liveness` | asking drives that are down whether they are back, and silent nodes for a sign of life |
 //! | `progress` | whether a late drive is busy or stuck |
+//! | `restarts` | whether a drive has just restarted, and what writers read first then |
 //! | `messages`, `cork` | one message a node; many operations in one message |
 //! | `question` | what is asked of a key, and what all drives say of it |
 //! | `preference`, `size_hint` | which drives are asked first, and how many |
@@ -28,6 +29,7 @@ mod progress;
 pub(crate) mod question;
 pub(crate) mod reasons;
 pub(crate) mod report;
+pub(crate) mod restarts;
 pub(crate) mod rot_reports;
 mod size_hint;
 pub(crate) mod state;
@@ -68,6 +70,7 @@ use self::{
     placement::{Placement, Route},
     progress::LateDrives,
     report::{Reporter, SetReport},
+    restarts::Restarts,
     rot_reports::RotReports,
     size_hint::SizeHint,
 };
@@ -87,6 +90,7 @@ pub(crate) struct SetDrives {
     pub(crate) rot_reports: RotReports,
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
+    pub(crate) restarts: Restarts,
     late: LateDrives,
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
@@ -116,6 +120,7 @@ impl SetDrives {
             quorum: Quorum::of(set.drives.len() as u8),
             members: Members::new(set.clone()),
             health: SetHealth::new(set.drives.len(), knobs.clone()),
+            restarts: Restarts::new(clock.clone()),
             nodes,
             local,
             clock,

@@ -31,6 +31,7 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
         if let Ok(DriveReply::Facts(facts)) = answer {
+            drives.restarts.note_open_count(facts.drive, facts.open_count);
             let is_suspect = facts.state == DriveState::Suspect;
             drives.observe(slot, HealthEvent::Surveyed { is_suspect });
             if !facts.state.serves() {
@@ -61,6 +62,7 @@ pub(crate) async fn probe(drives: &SetDrives) {
             // A drive that hangs reports its facts, too. While it is suspect, it is not back.
             Some(Ok(DriveReply::Facts(facts))) if facts.state == DriveState::Suspect => continue,
             Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => {
+                drives.restarts.note_open_count(facts.drive, facts.open_count);
                 HealthEvent::ProbedHealthy
             }
             Some(Ok(_) | Err(DriveError::Failed { class: ErrorClass::Unavailable, .. })) => {

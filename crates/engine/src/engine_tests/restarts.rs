@@ -6,8 +6,10 @@ use holdfast_types::{Ballot, HybridTime};
 
 use super::{World, register};
 use crate::{
+    Engine, Knobs,
     api::{Conditions, EtagCondition, PutObject},
-    testing::{body, bucket_stamp, pattern},
+    drives::watch::survey,
+    testing::{Cluster, body, bucket_stamp, pattern},
 };
 
 /// A cluster of 4 x 4 in which one drive of the third node has its ceiling 5 s ahead, and replies
@@ -53,6 +55,43 @@ async fn one_refusal_teaches_the_writer_the_ceiling() {
     world.put("second", &pattern(2, 0)).await.unwrap();
     let (node, drive) = &world.drives()[8];
     assert_eq!(node.with_drive(*drive, |it| it.state(&register("second")).registers.len()), 1);
+}
+
+/// The previous write is ahead of the clock, and the first node has missed it. The writer does not
+/// know yet that the last node has stopped.
+#[tokio::test(start_paused = true)]
+async fn a_lone_overwrite_succeeds_between_quick_restarts() {
+    let put = async |engine: &Engine, seed| {
+        let put = PutObject { key: "k".into(), ..PutObject::default() };
+        engine.store.objects.put_under(bucket_stamp(), put, body(pattern(seed, 100))).await
+    };
+    for (nodes, drives) in [(3, 1), (3, 2), (4, 1), (4, 4)] {
+        let cluster = Cluster::new(nodes, drives);
+        let knobs = Knobs { background: false, ..Knobs::default() };
+        let [previous, writer] = [1, 2].map(|seed| cluster.engine(None, seed, knobs.clone()));
+        let ceiling = HybridTime::from_micros(cluster.nodes[0].now().micros() + 5_000_000);
+        previous.sets().first().draw_above(ceiling);
+        cluster.nodes[0].set_all_down(true);
+        put(&previous, 1).await.unwrap();
+        cluster.nodes[0].set_all_down(false);
+
+        let set = &writer.sets().first().drives;
+        let notices_restart = async || {
+            survey(set);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            set.restarts.is_recent()
+        };
+        assert!(!notices_restart().await);
+        for node in &cluster.nodes[..2] {
+            node.drives().into_iter().for_each(|drive| node.restart(drive));
+        }
+        assert!(notices_restart().await);
+        cluster.nodes[nodes - 1].set_all_down(true);
+        put(&writer, 2).await.unwrap_or_else(|error| panic!("{nodes}x{drives}: {error}"));
+
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(!notices_restart().await, "writes take one round again");
+    }
 }
 
 /// Drives keep at most 65 unsettled entries of a key, and the resolver is not running.

@@ -534,6 +534,15 @@ impl Membership {
         }
     }
 
+    /// Takes in how often a drive was opened, so that writes allow for recent restarts.
+    pub fn note_open_count(&self, drive: DriveId, count: u64) {
+        for set in self.sets.all() {
+            if set.drives.members.now().set.slot_of(drive).is_some() {
+                set.drives.restarts.note_open_count(drive, count);
+            }
+        }
+    }
+
     /// The node of each drive, by set index. The sets of joining and retired pools have none.
     #[must_use]
     pub fn nodes_of_sets(&self) -> Vec<Vec<NodeIndex>> {

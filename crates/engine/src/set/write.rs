@@ -17,11 +17,16 @@ use std::{sync::Arc, time::Duration};
 use holdfast_register::{
     Blind, Destination, Failure, Machine, Reach, Refusal, Target, WRITE_ATTEMPTS_MAX,
 };
-use holdfast_types::{Ballot, BucketStamp, EntryKind, Keyspace, OperationId, VersionId};
+use holdfast_types::{
+    Ballot, BucketStamp, EntryKind, Keyspace, OperationId, VersionId,
+    sabotage::{Bug, planted},
+};
 use tokio::time::Instant;
 
 use crate::{
-    drives::{SetDrives, health::Wait, members::SET_CHANGES_MAX, placement::Route},
+    drives::{
+        SetDrives, health::Wait, members::SET_CHANGES_MAX, placement::Route, restarts::read_bounds,
+    },
     error::StoreError,
     task,
 };
@@ -163,6 +168,12 @@ impl<'a> Writing<'a> {
         }
         let traces = unknown.is_some();
         let staged = self.stage(draft, unknown.as_deref()).await?;
+        if !traces && self.drives().restarts.is_recent() && !planted(Bug::CeilingIgnored) {
+            // The ballot clock follows each bound that is within the skew limit.
+            for bound in Box::pin(read_bounds(self.drives(), self.scope, self.route)).await {
+                self.set.draw_above(bound);
+            }
+        }
         let locks = &self.set.coordination.locks;
         let timeout = self.drives().deadline(Wait::Stuck) + LOCK_SLACK;
         let most = if traces { timeout } else { TURN_MAX };
