@@ -115,7 +115,7 @@ pub struct Admin {
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) sizes: SizesSource,
     pub(crate) settings_editor: SettingsEditor,
-    pub(crate) replay_guard: ReplayGuard,
+    pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) users: UserAdmin,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
@@ -128,17 +128,18 @@ pub struct Admin {
 
 impl Admin {
     pub(crate) fn new(gateway: &GatewayService, config: AdminConfig) -> Self {
-        let replay_guard = ReplayGuard::new(
+        let replay_guard = Arc::new(ReplayGuard::new(
             config.clock.clone(),
             config.random.clone(),
             config.other_nodes,
             config.known_orders,
             config.order_witnesses,
-        );
+        ));
         let services = gateway.services();
         let users = UserAdmin {
             users: services.users.clone(),
             ldap: gateway.ldap().cloned(),
+            replay_guard: replay_guard.clone(),
             store: config.store.clone(),
             clock: config.clock.clone(),
             random: config.random.clone(),

@@ -149,6 +149,14 @@ impl ReplayGuard {
         self.admit(request.signature, ticket, signed_at, request.host, room).await
     }
 
+    /// Whether the request's ticket or signature has been used up.
+    pub(crate) fn is_spent(&self, request: &AdminRequest<'_>) -> bool {
+        match request.parameter("ticket") {
+            Some(ticket) => !self.tickets.known.lock().contains_key(ticket),
+            None => self.orders.0.known.lock().contains_key(request.signature),
+        }
+    }
+
     /// Admits an order for `host` once. `signed_at` is its `x-amz-date`.
     async fn admit(
         &self,

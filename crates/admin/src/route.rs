@@ -4,7 +4,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 
-use crate::{minio::heal::HealRuns, operations::Admin, response::ResponseForm};
+use crate::{
+    incoming::BodyLimit, minio::heal::HealRuns, operations::Admin, response::ResponseForm,
+};
 
 /// A row of the route table.
 pub(crate) struct AdminRoute {
@@ -14,6 +16,7 @@ pub(crate) struct AdminRoute {
     pub(crate) paths: &'static [&'static str],
     pub(crate) access: RouteAccess,
     pub(crate) replay: ReplayRule,
+    pub(crate) body_limit: BodyLimit,
     pub(crate) handler: fn(HandlerInput<'_>) -> BoxFuture<'_, AdminResult<ResponseForm>>,
 }
 
@@ -24,8 +27,11 @@ pub(crate) enum AdminApi {
     Query,
     /// `/minio/admin/holdfast/v1/`, for their requests that may have one.
     Body,
-    /// `/minio/admin/VERSION/`, or `/minio/` before `kms/`, for MinIO's clients.
+    /// `/minio/admin/VERSION/`, or `/minio/` before `kms/`, for MinIO's clients. A path of one
+    /// segment may end with a slash.
     Minio,
+    /// Rows of that API whose paths never end with a slash.
+    MinioExact,
     /// `/BUCKET?`, for `mc replicate`.
     Bucket,
 }
@@ -43,13 +49,19 @@ pub(crate) enum RouteAccess {
     SiteLink,
 }
 
-/// Whether a request must pass the replay guard before its handler runs.
+/// Whether and when a request must pass the replay guard.
 #[derive(Clone, Copy)]
 pub(crate) enum ReplayRule {
     Repeatable,
+    /// Before its handler runs.
     Once,
     /// Only if the request, with this body, would change something.
     OnceIf(fn(&AdminRequest<'_>, &[u8]) -> bool),
+    /// The handler calls the guard between its own checks and its first change, so a request that
+    /// fails them takes no slot and can be retried. Success without that call is an internal error.
+    Checked,
+    /// The same, only if the request would change something.
+    CheckedIf(fn(&AdminRequest<'_>) -> bool),
 }
 
 /// What a handler can use.
@@ -85,14 +97,21 @@ impl AdminRoute {
     /// The route of a request or, if its path has none for its method, another one of that path.
     pub(crate) fn find<'t>(table: &'t [Self], request: &AdminRequest<'_>) -> Option<&'t Self> {
         let (api, path) = AdminApi::of(request);
-        let name: &str = match (api, path.trim_end_matches('/')) {
+        let trimmed = path.strip_suffix('/').filter(|it| !it.contains('/')).unwrap_or(path);
+        let name: &str = match (api, trimmed) {
             (AdminApi::Minio, "service") => &format!("service?action={}", request.value("action")),
-            (AdminApi::Minio, trimmed) => trimmed,
+            // An escaped `?` in the path is not a query.
+            (AdminApi::Minio, _) if path.starts_with("service?") => return None,
+            (AdminApi::Minio, _) => trimmed,
             _ => path,
+        };
+        let is_of_api = |route: &Self| match route.api {
+            AdminApi::MinioExact => api == AdminApi::Minio && path == trimmed,
+            other => other == api,
         };
         let best = |matches: &dyn Fn(&str) -> bool| {
             let routes =
-                table.iter().filter(|it| it.api == api && it.paths.iter().copied().any(matches));
+                table.iter().filter(|it| is_of_api(it) && it.paths.iter().copied().any(matches));
             routes.min_by_key(|route| !route.has_method_of(request))
         };
         best(&|known| known == name).or_else(|| {

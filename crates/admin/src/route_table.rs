@@ -2,7 +2,7 @@
 //!
 //! A request without a row is rejected, even for root. A path that ends with `*` is a prefix, and
 //! applies only if no path matches exactly. A handler's value is anything that converts into a
-//! [`ResponseForm`].
+//! [`ResponseForm`]. A row that takes a large body names its [`BodyLimit`] after the guard.
 
 use holdfast_replication::{
     site::{commands, pairing, receiving},
@@ -19,6 +19,7 @@ use serde_json::json;
 use crate::{
     cluster::AdminAction::*,
     events, import,
+    incoming::BodyLimit,
     job_verdict::JobWithVerdict,
     kms_removal::{reset_key_ring, restore_kms_key},
     kms_rewrap::{REWRAP, start_rewrap},
@@ -36,7 +37,7 @@ use crate::{
     routes::{
         self, accept,
         cluster::{self, act, drive_id},
-        events::target,
+        events::admit_target,
         jobs, kms, number, pools,
         questions::{self, ask_all},
         site,
@@ -48,7 +49,8 @@ use crate::{
 
 macro_rules! routes {
     ($input:pat => $([$api:ident] $(
-        $($method:ident)|+ $($path:literal)|+, $access:expr, $replay:expr => $handler:expr;
+        $($method:ident)|+ $($path:literal)|+, $access:expr, $replay:expr $(, $limit:expr)?
+            => $handler:expr;
     )+)+) => {
         &[$($(AdminRoute {
             api: AdminApi::$api,
@@ -56,12 +58,13 @@ macro_rules! routes {
             paths: &[$($path),+],
             access: $access,
             replay: $replay,
+            body_limit: [$($limit,)? BodyLimit::DEFAULT][0],
             handler: |$input| Box::pin(async move { Ok(ResponseForm::from($handler)) }),
         },)+)+]
     };
 }
 
-const UNLESS_DRY_RUN: ReplayRule = OnceIf(|request, _| !request.is_true("dry-run"));
+const UNLESS_DRY_RUN: ReplayRule = CheckedIf(|request| !request.is_true("dry-run"));
 
 #[allow(unused_variables, clippy::useless_conversion, reason = "all rows share one expansion")]
 pub(crate) static ROUTES: &[AdminRoute] = routes! {
@@ -75,7 +78,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "drives", Action("admin:ServerInfo"), Repeatable => json(&admin.cluster().await?.drives);
     GET "sizes", Action("admin:ServerInfo"), Repeatable => json(&(admin.sizes)());
     GET "level", Action("admin:ServerInfo"), Repeatable => json(&admin.level()?.view().await?);
-    POST "level/raise", Action("admin:ServerUpdate"), Once =>
+    POST "level/raise", Action("admin:ServerUpdate"), Checked =>
         cluster::raise_level(admin, request).await?;
     GET "nodes", Action("admin:ServerInfo"), Repeatable =>
         ask_all(admin, NodeQuestion::Condition).await?;
@@ -89,88 +92,93 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         ask_all(admin, NodeQuestion::Remembered(request.parameter("id").map(Into::into))).await?;
     GET "requests", Action("admin:ServerTrace"), Repeatable =>
         questions::trace(admin, request).await?;
-    POST "perf/drive", Action("admin:OBDInfo"), Once =>
-        ask_all(admin, NodeQuestion::DriveSpeed(questions::bounds(request)?)).await?;
-    POST "perf/net", Action("admin:OBDInfo"), Once =>
-        ask_all(admin, NodeQuestion::LinkSpeed(questions::bounds(request)?)).await?;
-    POST "perf/object", Action("admin:OBDInfo"), Once =>
-        ask_all(admin, NodeQuestion::ObjectSpeed(questions::bounds(request)?)).await?;
+    POST "perf/drive", Action("admin:OBDInfo"), Checked =>
+        questions::measure(admin, request, NodeQuestion::DriveSpeed).await?;
+    POST "perf/net", Action("admin:OBDInfo"), Checked =>
+        questions::measure(admin, request, NodeQuestion::LinkSpeed).await?;
+    POST "perf/object", Action("admin:OBDInfo"), Checked =>
+        questions::measure(admin, request, NodeQuestion::ObjectSpeed).await?;
 
     // Buckets and objects.
     GET "object", Action("admin:InspectData"), Repeatable =>
         json(&cluster::locate(admin, request).await?);
     GET "usage", Action("admin:DataUsageInfo"), Repeatable =>
         json(&quota::bucket_usage(admin, request.parameter("bucket")).await?);
-    POST "quota", Action("admin:SetBucketQuota"), Once => cluster::set_quota(admin, request).await?;
+    POST "quota", Action("admin:SetBucketQuota"), Checked =>
+        cluster::set_quota(admin, request).await?;
     GET "import", Action("admin:ImportBucketMetadata"), Repeatable =>
         json(&import::list_marks(&*admin.store).await?);
     GET "import/versions", Action("admin:InspectData"), Repeatable =>
         json(&import::versions(admin, routes::import::listing(request)?).await?);
-    POST "import/start", Action("admin:ImportBucketMetadata"), Once =>
+    POST "import/start", Action("admin:ImportBucketMetadata"), Checked =>
         routes::import::start(admin, request).await?;
-    POST "import/finish", Action("admin:ImportBucketMetadata"), Once =>
+    POST "import/finish", Action("admin:ImportBucketMetadata"), Checked =>
         routes::import::finish(admin, request).await?;
 
     // Repair. Healing and the quarantine concern only the node that gets the request.
     GET "repairs", Action("admin:ServerInfo"), Repeatable =>
         json(&admin.view()?.repairs_before_stop(request.required("node")?).await);
     GET "heal", Action("admin:Heal"), Repeatable => json(&admin.view()?.heal().await);
-    POST "heal/start", Action("admin:Heal"), Once => act(admin, HealStart).await?;
-    POST "heal/pause", Action("admin:Heal"), Once => act(admin, HealPause(true)).await?;
-    POST "heal/resume", Action("admin:Heal"), Once => act(admin, HealPause(false)).await?;
-    POST "heal/rate", Action("admin:Heal"), Once =>
-        act(admin, HealRate(number(request, "bytes")?)).await?;
+    POST "heal/start", Action("admin:Heal"), Checked => act(admin, request, HealStart).await?;
+    POST "heal/pause", Action("admin:Heal"), Checked => act(admin, request, HealPause(true)).await?;
+    POST "heal/resume", Action("admin:Heal"), Checked =>
+        act(admin, request, HealPause(false)).await?;
+    POST "heal/rate", Action("admin:Heal"), Checked =>
+        act(admin, request, HealRate(number(request, "bytes")?)).await?;
     GET "scrub", Action("admin:Heal"), Repeatable => json(&admin.view()?.scrub().await);
-    POST "scrub/start", Action("admin:Heal"), Once => act(admin, Scrub(ScrubOrder::Start)).await?;
-    POST "scrub/pause", Action("admin:Heal"), Once => act(admin, Scrub(ScrubOrder::Pause)).await?;
-    POST "scrub/resume", Action("admin:Heal"), Once => act(admin, Scrub(ScrubOrder::Resume)).await?;
-    POST "scrub/rate", Action("admin:Heal"), Once =>
-        act(admin, Scrub(ScrubOrder::Rate(number(request, "bytes")?))).await?;
+    POST "scrub/start", Action("admin:Heal"), Checked =>
+        act(admin, request, Scrub(ScrubOrder::Start)).await?;
+    POST "scrub/pause", Action("admin:Heal"), Checked =>
+        act(admin, request, Scrub(ScrubOrder::Pause)).await?;
+    POST "scrub/resume", Action("admin:Heal"), Checked =>
+        act(admin, request, Scrub(ScrubOrder::Resume)).await?;
+    POST "scrub/rate", Action("admin:Heal"), Checked =>
+        act(admin, request, Scrub(ScrubOrder::Rate(number(request, "bytes")?))).await?;
     GET "quarantine", Action("admin:Heal"), Repeatable => json(&admin.view()?.quarantine().await);
-    POST "quarantine/restore", Action("admin:Heal"), Once =>
-        act(admin, QuarantineRestore(request.required("register")?.to_owned())).await?;
-    POST "drive/offline", Action("admin:Decommission"), Once =>
-        act(admin, DriveOffline(drive_id(request.required("drive")?)?)).await?;
-    POST "drive/online", Action("admin:Decommission"), Once =>
-        act(admin, DriveOnline(drive_id(request.required("drive")?)?)).await?;
-    POST "drive/replace", Action("admin:Decommission"), Once =>
-        act(admin, DriveReplace(drive_id(request.required("drive")?)?)).await?;
+    POST "quarantine/restore", Action("admin:Heal"), Checked =>
+        act(admin, request, QuarantineRestore(request.required("register")?.to_owned())).await?;
+    POST "drive/offline", Action("admin:Decommission"), Checked =>
+        act(admin, request, DriveOffline(drive_id(request.required("drive")?)?)).await?;
+    POST "drive/online", Action("admin:Decommission"), Checked =>
+        act(admin, request, DriveOnline(drive_id(request.required("drive")?)?)).await?;
+    POST "drive/replace", Action("admin:Decommission"), Checked =>
+        act(admin, request, DriveReplace(drive_id(request.required("drive")?)?)).await?;
     GET "drive/accept", Action("admin:Decommission"), Repeatable =>
         json(&accept::plan(admin, request.is_true("restored")).await?);
     POST "drive/accept", Action("admin:Decommission"), Once =>
         json(&accept::step(admin, request).await?);
-    POST "set/recover", Action("admin:Decommission"), Once =>
+    POST "set/recover", Action("admin:Decommission"), Checked =>
         cluster::recover_set(admin, request).await?;
 
     // Pools.
     GET "pools", Action("admin:ServerInfo"), Repeatable => json(&admin.pools()?.view().await);
     GET "pool/lost-versions", Action("admin:Decommission"), Repeatable =>
         json(&admin.pools()?.lost_versions(request.value("marker")).await?);
-    POST "pool/add", Action("admin:Decommission"), Once => pools::add(admin, request).await?;
-    POST "pool/abandon", Action("admin:Decommission"), Once =>
+    POST "pool/add", Action("admin:Decommission"), Checked => pools::add(admin, request).await?;
+    POST "pool/abandon", Action("admin:Decommission"), Checked =>
         pools::abandon(admin, request).await?;
-    POST "pool/decommission", Action("admin:Decommission"), Once =>
+    POST "pool/decommission", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Decommission(request.required("pool")?.to_owned())).await?;
-    POST "pool/cancel", Action("admin:Decommission"), Once =>
+    POST "pool/cancel", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Cancel(request.parameter("pool").map(Into::into))).await?;
     // An older node refuses this path. At the one above, it would ignore the pool.
-    POST "pool/cancel-pool", Action("admin:Decommission"), Once =>
+    POST "pool/cancel-pool", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Cancel(Some(request.required("pool")?.to_owned()))).await?;
-    POST "pool/accept-loss", Action("admin:Decommission"), Once =>
+    POST "pool/accept-loss", Action("admin:Decommission"), Checked =>
         pools::control(admin, request, AcceptLoss).await?;
-    POST "pool/discard", Action("admin:Decommission"), Once =>
+    POST "pool/discard", Action("admin:Decommission"), Checked =>
         pools::control(admin, request, Discard(request.required("pool")?.to_owned())).await?;
-    POST "pool/rebalance", Action("admin:Rebalance"), Once =>
+    POST "pool/rebalance", Action("admin:Rebalance"), Checked =>
         pools::rebalance(admin, request).await?;
-    POST "pool/pause", Action("admin:Rebalance"), Once =>
+    POST "pool/pause", Action("admin:Rebalance"), Checked =>
         pools::control(admin, request, Pause(true)).await?;
-    POST "pool/resume", Action("admin:Rebalance"), Once =>
+    POST "pool/resume", Action("admin:Rebalance"), Checked =>
         pools::control(admin, request, Pause(false)).await?;
-    POST "pool/rate", Action("admin:Rebalance"), Once =>
+    POST "pool/rate", Action("admin:Rebalance"), Checked =>
         pools::control(admin, request, Rate(number(request, "bytes")?)).await?;
-    POST "backup/start", Action("admin:Rebalance"), Once =>
+    POST "backup/start", Action("admin:Rebalance"), Checked =>
         pools::start_backup(admin, request).await?;
-    POST "backup/finish", Action("admin:Rebalance"), Once =>
+    POST "backup/finish", Action("admin:Rebalance"), Checked =>
         pools::control(admin, request, FinishBackup).await?;
 
     // Encryption keys.
@@ -190,7 +198,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         typed("application/json", AdminBody::whole(admin.export_key_ring().await?));
     GET "kms/usage", Action("admin:KMSRestore"), Repeatable =>
         json(&kms::usage(admin, request).await?);
-    POST "kms/remove", Action("admin:KMSRestore"), Once => kms::remove(admin, request).await?;
+    POST "kms/remove", Action("admin:KMSRestore"), Checked => kms::remove(admin, request).await?;
     POST "kms/restore", Action("admin:KMSRestore"), Once =>
         restore_kms_key(admin, request.required("name")?).await?;
     POST "kms/reset", Action("admin:KMSRestore"), Once =>
@@ -211,7 +219,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         routes::replication::remove(admin, request).await?;
     GET "replication/verify", Action("admin:ReplicationDiff"), Repeatable =>
         json(&jobs::find(admin, request, &[VERIFY, REPAIR]).await?);
-    POST "replication/verify", Action("admin:ReplicationDiff"), Once =>
+    POST "replication/verify", Action("admin:ReplicationDiff"), Checked =>
         verify::start(admin, request).await?;
     GET "site", Action("admin:ServerInfo"), Repeatable => site::status(admin).await?;
     POST "site/switch", Action("admin:SiteReplicationOperation"), Once =>
@@ -225,12 +233,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     // Notification targets and bucket jobs.
     GET "events", Action("admin:ServerInfo"), Repeatable => json(&events::status(admin).await?);
-    POST "events/remove", Action("admin:ConfigUpdate"), Once =>
-        events::change(admin, &target(request)?, None).await?;
-    POST "events/test", Action("admin:ConfigUpdate"), Once =>
-        events::test(admin, &target(request)?).await?;
-    POST "events/drop", Action("admin:ConfigUpdate"), Once =>
-        events::drop_backlog(admin, &target(request)?).await?;
+    POST "events/remove", Action("admin:ConfigUpdate"), Checked =>
+        events::change(admin, &admit_target(admin, request).await?, None).await?;
+    POST "events/test", Action("admin:ConfigUpdate"), Checked =>
+        events::test(admin, &admit_target(admin, request).await?).await?;
+    POST "events/drop", Action("admin:ConfigUpdate"), Checked =>
+        events::drop_backlog(admin, &admit_target(admin, request).await?).await?;
     GET "jobs", Action("admin:ListBatchJobs"), Repeatable => jobs::list(admin).await?;
     GET "jobs/show", Action("admin:DescribeBatchJob"), Repeatable =>
         json(&JobWithVerdict::from(jobs::find(admin, request, &[]).await?));
@@ -238,10 +246,11 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "jobs/pace", Action("admin:ConfigUpdate"), Once => jobs::set_pace(admin, request).await?;
 
     [Body]
-    POST "apply", Action("admin:ImportIAM"), Once =>
+    POST "apply", Action("admin:ImportIAM"), Checked, BodyLimit::LARGE =>
         routes::apply::answer(admin, request, body).await?;
-    POST "kms/import", Action("admin:KMSRestore"), Once => admin.import_key_ring(body).await?;
-    POST "events/set", Action("admin:ConfigUpdate"), Once =>
+    POST "kms/import", Action("admin:KMSRestore"), Once, BodyLimit::LARGE =>
+        admin.import_key_ring(body).await?;
+    POST "events/set", Action("admin:ConfigUpdate"), Checked =>
         routes::events::set(admin, request, body).await?;
     ANY "import/check", Action("admin:ImportBucketMetadata"), Repeatable =>
         routes::import::check(admin, request, body).await?;
@@ -251,7 +260,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         site::run(admin, pairing::add(admin.local_site()?, site::parse(body)?)).await?;
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>
         json(&pairing::accept(admin.local_site()?, site::parse(body)?).await?);
-    POST "site/link", SiteLink, Repeatable =>
+    POST "site/link", SiteLink, Repeatable, BodyLimit::SITE_MESSAGE =>
         Response::new(AdminBody::whole(receiving::answer(admin.local_site()?, body).await?));
 
     // Users.
@@ -269,11 +278,11 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         routes::users::own_prefixes(&admin.users, request).await?;
     POST "decision", Signed, Repeatable =>
         json(&decide(&admin.users, request, &parsed(body, "InvalidArgument")?).await?);
-    POST "users", Signed, Once =>
+    POST "users", Signed, Checked =>
         routes::users::order(&admin.users, request, parsed(body, "InvalidArgument")?).await?;
-    POST "users/import", Action("admin:ImportIAM"), UNLESS_DRY_RUN =>
+    POST "users/import", Action("admin:ImportIAM"), UNLESS_DRY_RUN, BodyLimit::ARCHIVE =>
         routes::users::import(&admin.users, request, body).await?;
-    POST "users/reset", Action("admin:ImportIAM"), OnceIf(|it, _| it.is_true("confirm")) =>
+    POST "users/reset", Action("admin:ImportIAM"), CheckedIf(|it| it.is_true("confirm")) =>
         json(&admin.users.reset(request).await?);
 
     [Minio]
@@ -299,47 +308,39 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "pools/list", Action("admin:ServerInfo"), Repeatable => minio::pools::list(admin).await?;
     GET "pools/status", Action("admin:Decommission"), Repeatable =>
         minio::pools::status(admin, request).await?;
-    POST "pools/decommission", Action("admin:Decommission"), Once =>
+    POST "pools/decommission", Action("admin:Decommission"), Checked =>
         minio::pools::change(admin, request, PoolCall::Decommission).await?;
-    POST "pools/cancel", Action("admin:Decommission"), Once =>
+    POST "pools/cancel", Action("admin:Decommission"), Checked =>
         minio::pools::change(admin, request, PoolCall::Cancel).await?;
     GET "rebalance/status", Action("admin:Rebalance"), Repeatable =>
         minio::pools::rebalance_status(admin).await?;
-    POST "rebalance/start", Action("admin:Rebalance"), Once =>
+    POST "rebalance/start", Action("admin:Rebalance"), Checked =>
         minio::pools::change(admin, request, PoolCall::StartRebalance).await?;
-    POST "rebalance/stop", Action("admin:Rebalance"), Once =>
+    POST "rebalance/stop", Action("admin:Rebalance"), Checked =>
         minio::pools::change(admin, request, PoolCall::StopRebalance).await?;
 
     // Settings.
     GET "help-config-kv", Action("admin:ConfigUpdate"), Repeatable =>
         minio::settings::help(request)?;
-    GET "config", Action("admin:ConfigUpdate"), Repeatable =>
-        admin.seal(request, minio::settings::export(admin).await?).await?;
-    GET "get-config-kv", Action("admin:ConfigUpdate"), Repeatable =>
-        admin.seal(request, minio::settings::get(admin, request).await?).await?;
-    GET "idp-config/*", Action("admin:ConfigUpdate"), Repeatable =>
-        admin.seal(request, minio::settings::providers(admin, path).await?).await?;
-    GET "list-config-history-kv", Action("admin:ConfigUpdate"), Repeatable =>
-        ResponseForm::Sealed(json!([]));
-    PUT "set-config-kv", Action("admin:ConfigUpdate"), Once =>
+    PUT "set-config-kv", Action("admin:ConfigUpdate"), Checked =>
         minio::settings::change(admin, request, body.clone()).await?;
-    DELETE "del-config-kv", Action("admin:ConfigUpdate"), Once =>
+    DELETE "del-config-kv", Action("admin:ConfigUpdate"), Checked =>
         minio::settings::change(admin, request, body.clone()).await?;
 
     // Buckets and replication.
     GET "get-bucket-quota", Action("admin:GetBucketQuota"), Repeatable =>
         minio::quota::document(admin.store.settings(request.value("bucket")).await?.quota());
-    PUT "set-bucket-quota", Action("admin:SetBucketQuota"), Once =>
-        minio::quota::set(admin, request.value("bucket"), body).await?;
+    PUT "set-bucket-quota", Action("admin:SetBucketQuota"), Checked =>
+        minio::quota::set(admin, request, body).await?;
     GET "export-bucket-metadata", Action("admin:ExportBucketMetadata"), Repeatable =>
         minio::buckets::export(admin, request).await?;
-    PUT "import-bucket-metadata", Action("admin:ImportBucketMetadata"), Once =>
-        minio::buckets::import(admin, request, body).await?;
+    PUT "import-bucket-metadata", Action("admin:ImportBucketMetadata"), Checked,
+        BodyLimit::ARCHIVE => minio::buckets::import(admin, request, body).await?;
     GET "list-remote-targets", Action("admin:GetBucketTarget"), Repeatable =>
         minio::remote_targets::list(admin, request.value("bucket")).await?;
-    PUT "set-remote-target", Action("admin:SetBucketTarget"), Once =>
+    PUT "set-remote-target", Action("admin:SetBucketTarget"), Checked =>
         minio::remote_targets::set(admin, request, body.clone()).await?;
-    DELETE "remove-remote-target", Action("admin:SetBucketTarget"), Once =>
+    DELETE "remove-remote-target", Action("admin:SetBucketTarget"), Checked =>
         minio::remote_targets::remove(admin, request).await?;
     GET "replication/mrf", Action("admin:ReplicationDiff"), Repeatable =>
         minio::replication::backlog(admin, request).await?;
@@ -356,7 +357,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         minio::kms::list(admin, Some(&request.permissions), request.value("pattern")).await?;
     GET "kms/v1/key/status", Signed, Repeatable =>
         minio::kms::key_status(admin, Some(&request.permissions), request.value("key-id")).await?;
-    POST "kms/v1/key/create", Signed, Once =>
+    POST "kms/v1/key/create", Signed, Checked =>
         minio::kms::create(admin, Some(&request.permissions), request).await?;
     GET | POST "kms/status", Action("admin:KMSKeyStatus"), Repeatable =>
         minio::kms::status(admin).await?;
@@ -364,48 +365,61 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         minio::kms::list(admin, None, request.value("pattern")).await?;
     GET "kms/key/status", Action("admin:KMSKeyStatus"), Repeatable =>
         minio::kms::key_status(admin, None, request.value("key-id")).await?;
-    POST "kms/key/create", Action("admin:KMSCreateKey"), Once =>
+    POST "kms/key/create", Action("admin:KMSCreateKey"), Checked =>
         minio::kms::create(admin, None, request).await?;
+
+    [MinioExact]
+    // Settings that may contain secrets.
+    GET "config", Action("admin:ConfigUpdate"), Repeatable =>
+        admin.seal(request, minio::settings::export(admin).await?).await?;
+    GET "get-config-kv", Action("admin:ConfigUpdate"), Repeatable =>
+        admin.seal(request, minio::settings::get(admin, request).await?).await?;
+    GET "idp-config/*", Action("admin:ConfigUpdate"), Repeatable =>
+        admin.seal(request, minio::settings::providers(admin, path).await?).await?;
+    GET "list-config-history-kv", Action("admin:ConfigUpdate"), Repeatable =>
+        ResponseForm::Sealed(json!([]));
 
     // Users and groups.
     GET "accountinfo", Signed, Repeatable => account::info(admin, request).await?;
-    PUT "add-user", Signed, Once => users::add(admin, request, body).await?;
+    PUT "add-user", Signed, Checked => users::add(admin, request, body).await?;
     GET "user-info", Signed, Repeatable => users::info(admin, request).await?;
     GET "list-users", Action("admin:ListUsers"), Repeatable => users::list(admin, request).await?;
-    PUT "set-user-status", Action("admin:EnableUser"), Once =>
+    PUT "set-user-status", Action("admin:EnableUser"), Checked =>
         users::set_status(admin, request).await?;
-    DELETE "remove-user", Action("admin:DeleteUser"), Once => users::remove(admin, request).await?;
-    POST "revoke-tokens/builtin", Signed, Once => users::end_sessions(admin, request, Any).await?;
-    POST "revoke-tokens/ldap", Signed, Once => users::end_sessions(admin, request, Ldap).await?;
-    PUT "update-group-members", Action("admin:AddUserToGroup"), Once =>
+    DELETE "remove-user", Action("admin:DeleteUser"), Checked =>
+        users::remove(admin, request).await?;
+    POST "revoke-tokens/builtin", Signed, Checked =>
+        users::end_sessions(admin, request, Any).await?;
+    POST "revoke-tokens/ldap", Signed, Checked => users::end_sessions(admin, request, Ldap).await?;
+    PUT "update-group-members", Action("admin:AddUserToGroup"), Checked =>
         groups::update(admin, request, body).await?;
     GET "groups", Action("admin:ListGroups"), Repeatable => groups::list(admin).await?;
     GET "group", Action("admin:GetGroup"), Repeatable => groups::info(admin, request).await?;
-    PUT "set-group-status", Action("admin:EnableGroup"), Once =>
+    PUT "set-group-status", Action("admin:EnableGroup"), Checked =>
         groups::set_status(admin, request).await?;
     GET "export-iam", Action("admin:ExportIAM"), Repeatable =>
         exchange::export(admin, request).await?;
-    PUT "import-iam" | "import-iam-v2", Action("admin:ImportIAM"), Once =>
+    PUT "import-iam" | "import-iam-v2", Action("admin:ImportIAM"), Checked, BodyLimit::ARCHIVE =>
         exchange::import(admin, request, path, body).await?;
 
     // Policies.
-    PUT "add-canned-policy", Action("admin:CreatePolicy"), Once =>
+    PUT "add-canned-policy", Action("admin:CreatePolicy"), Checked =>
         policies::add(admin, request, body).await?;
     GET "list-canned-policies", Action("admin:ListUserPolicies"), Repeatable =>
         policies::list(admin, request).await?;
     GET "info-canned-policy", Action("admin:GetPolicy"), Repeatable =>
         policies::info(admin, request).await?;
-    DELETE "remove-canned-policy", Action("admin:DeletePolicy"), Once =>
+    DELETE "remove-canned-policy", Action("admin:DeletePolicy"), Checked =>
         policies::remove(admin, request).await?;
-    PUT "set-user-or-group-policy", Action("admin:AttachUserOrGroupPolicy"), Once =>
+    PUT "set-user-or-group-policy", Action("admin:AttachUserOrGroupPolicy"), Checked =>
         policies::set(admin, request).await?;
-    POST "idp/builtin/policy/attach", Action("admin:UpdatePolicyAssociation"), Once =>
+    POST "idp/builtin/policy/attach", Action("admin:UpdatePolicyAssociation"), Checked =>
         policies::attach(admin, request, body, true, Any).await?;
-    POST "idp/builtin/policy/detach", Action("admin:UpdatePolicyAssociation"), Once =>
+    POST "idp/builtin/policy/detach", Action("admin:UpdatePolicyAssociation"), Checked =>
         policies::attach(admin, request, body, false, Any).await?;
-    POST "idp/ldap/policy/attach", Action("admin:UpdatePolicyAssociation"), Once =>
+    POST "idp/ldap/policy/attach", Action("admin:UpdatePolicyAssociation"), Checked =>
         policies::attach(admin, request, body, true, Ldap).await?;
-    POST "idp/ldap/policy/detach", Action("admin:UpdatePolicyAssociation"), Once =>
+    POST "idp/ldap/policy/detach", Action("admin:UpdatePolicyAssociation"), Checked =>
         policies::attach(admin, request, body, false, Ldap).await?;
     GET "idp/builtin/policy-entities", Action("admin:ListGroups"), Repeatable =>
         policies::entities(admin, request).await?;
@@ -413,11 +427,11 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         ldap::entities(admin, request).await?;
 
     // Access keys.
-    PUT "add-service-account", Signed, Once => keys::add(admin, request, body, Any).await?;
-    PUT "idp/ldap/add-service-account", Signed, Once =>
+    PUT "add-service-account", Signed, Checked => keys::add(admin, request, body, Any).await?;
+    PUT "idp/ldap/add-service-account", Signed, Checked =>
         keys::add(admin, request, body, Ldap).await?;
-    POST "update-service-account", Signed, Once => keys::update(admin, request, body).await?;
-    DELETE "delete-service-account", Signed, Once => keys::remove(admin, request).await?;
+    POST "update-service-account", Signed, Checked => keys::update(admin, request, body).await?;
+    DELETE "delete-service-account", Signed, Checked => keys::remove(admin, request).await?;
     GET "info-service-account" | "info-access-key", Signed, Repeatable =>
         keys::info(admin, request, path).await?;
     GET "temporary-account-info", Signed, Repeatable => keys::session(admin, request).await?;
@@ -429,6 +443,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "idp/openid/list-access-keys-bulk", Signed, Repeatable =>
         openid::list_keys(admin, request).await?;
 
+    [Minio]
     // Calls that Holdfast does not support.
     ANY "metrics", Action("admin:ServerInfo"), Repeatable => refuse(refusals::FIGURES)?;
     ANY "healthinfo" | "obdinfo", Action("admin:OBDInfo"), Repeatable => refuse(refusals::FACTS)?;

@@ -13,7 +13,7 @@ use holdfast_s3_gateway::{
     GatewayService,
     admin::{
         AdminBody, AdminRequest, AdminRequestBody, Administration,
-        error::{AdminError, AdminResult, denied, not_implemented},
+        error::{AdminError, AdminResult, coded, denied, not_implemented},
     },
 };
 use holdfast_types::view::NodeQuestion;
@@ -68,28 +68,18 @@ impl Administration for AdminService {
         }
         let body = &match api {
             AdminApi::Query | AdminApi::Bucket => Bytes::new(),
-            AdminApi::Body | AdminApi::Minio => incoming::read(&mut unread, path).await?,
+            _ => incoming::read(&mut unread, route.body_limit).await?,
         };
         if !route.has_method_of(request) {
             return Err(match api {
                 AdminApi::Query | AdminApi::Body => {
                     not_implemented("this method on an admin API path")
                 }
-                AdminApi::Minio | AdminApi::Bucket => {
-                    refusals::unsupported(&format!("{} {path}", request.method))
-                }
+                _ => refusals::unsupported(&format!("{} {path}", request.method)),
             });
         }
-        let is_guarded = match route.replay {
-            ReplayRule::Repeatable => false,
-            ReplayRule::Once => true,
-            ReplayRule::OnceIf(has_effect) => has_effect(request, body),
-        };
-        if is_guarded {
-            admin.replay_guard.admit_request(request).await?;
-        }
         let input = HandlerInput { admin, heals, request, path, bucket, body };
-        respond(admin, request, (route.handler)(input).await?).await
+        respond(admin, request, run_guarded(route, input).await?).await
     }
 
     async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>> {
@@ -123,11 +113,32 @@ async fn authorize(request: &AdminRequest<'_>, bucket: &str) -> AdminResult<&'st
     Ok(route)
 }
 
+/// Runs the handler of a route under its replay rule.
+async fn run_guarded(route: &AdminRoute, input: HandlerInput<'_>) -> AdminResult<ResponseForm> {
+    let HandlerInput { admin, request, path, body, .. } = input;
+    let is_guarded = match route.replay {
+        ReplayRule::Repeatable => false,
+        ReplayRule::Once | ReplayRule::Checked => true,
+        ReplayRule::OnceIf(has_effect) => has_effect(request, body),
+        ReplayRule::CheckedIf(has_effect) => has_effect(request),
+    };
+    let is_deferred = matches!(route.replay, ReplayRule::Checked | ReplayRule::CheckedIf(_));
+    if is_guarded && !is_deferred {
+        admin.replay_guard.admit_request(request).await?;
+    }
+    let form = (route.handler)(input).await?;
+    if is_guarded && is_deferred && !admin.replay_guard.is_spent(request) {
+        let message = format!("{path} ran without replay protection; report this as a bug");
+        return Err(coded("InternalError", StatusCode::INTERNAL_SERVER_ERROR, message));
+    }
+    Ok(form)
+}
+
 fn unknown_path(api: AdminApi, path: &str) -> AdminError {
     match api {
         AdminApi::Query => not_implemented("this admin API path"),
         AdminApi::Body => refusals::unsupported(&format!("v1/{path}")),
-        AdminApi::Minio | AdminApi::Bucket => refusals::unsupported(path),
+        _ => refusals::unsupported(path),
     }
 }
 

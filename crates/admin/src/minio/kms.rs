@@ -17,6 +17,7 @@ pub(crate) async fn create(
     if let Some(permissions) = by_key {
         permissions.check_key("kms:CreateKey", request.value("key-id")).await?;
     }
+    admin.replay_guard.admit_request(request).await?;
     admin.create_kms_key(request.required("key-id")?).await?;
     Ok(json!({}))
 }

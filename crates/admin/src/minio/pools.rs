@@ -66,6 +66,7 @@ pub(crate) async fn change(
         _ if is_rebalance(&view) && view.in_progress => None,
         _ => return Err(refusals::no_rebalance()),
     };
+    admin.replay_guard.admit_request(request).await?;
     if let Some(command) = command {
         let plan = pools.command(command, CommandOptions::default()).await?;
         if !plan.has_effect && !view.in_progress {

@@ -1,6 +1,9 @@
 //! Bucket quotas as MinIO's clients and archives write them.
 
-use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, invalid},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,9 +24,16 @@ struct QuotaDocument {
     quotatype: String,
 }
 
-pub(crate) async fn set(admin: &Admin, bucket: &str, body: &[u8]) -> AdminResult<ResponseForm> {
+pub(crate) async fn set(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &[u8],
+) -> AdminResult<ResponseForm> {
+    let bucket = request.value("bucket");
     admin.look_for(bucket).await?;
-    set_quota(admin, bucket, parse(body)?).await?;
+    let bytes = parse(body)?;
+    admin.replay_guard.admit_request(request).await?;
+    set_quota(admin, bucket, bytes).await?;
     Ok(ResponseForm::Done)
 }
 

@@ -79,6 +79,7 @@ pub(crate) async fn set(
             wanted.secret_key.clone_from(&old.secret_key);
         }
     }
+    admin.replay_guard.admit_request(request).await?;
     Ok(json!(add(admin, &wanted).await?.arn()))
 }
 
@@ -124,6 +125,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     let arn = Some(request.value("arn")).filter(|arn| !arn.is_empty());
     let arn = arn.ok_or_else(|| invalid("InvalidArgument", "the ARN is missing"))?;
     let destination = select(admin, bucket, Some(arn)).await?.remove(0);
+    admin.replay_guard.admit_request(request).await?;
     let config = ReplicationConfig::of(&admin.store.settings(bucket).await?.texts);
     if config.rules.iter().all(|rule| rule.destination != destination.id) {
         discard(admin, &destination).await?;

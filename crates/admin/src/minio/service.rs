@@ -35,6 +35,9 @@ pub(crate) async fn order(
         let message = "a restart is already in progress; wait until it finishes";
         return Err(coded("OperationAborted", StatusCode::CONFLICT, message));
     };
+    if !is_dry {
+        admin.replay_guard.admit_request(request).await?;
+    }
     let (send, reported) = oneshot::channel();
     tokio::spawn(async move {
         let outcomes = match (is_restart, is_dry) {

@@ -174,6 +174,7 @@ pub(crate) async fn change(
     if !lines.iter().all(|line| line.starts_with(targets::PREFIX)) {
         return Err(refusals::refused(SETTINGS));
     }
+    admin.replay_guard.admit_request(request).await?;
     for line in lines {
         match is_reset {
             true => targets::reset(admin, line).await?,

@@ -30,6 +30,7 @@ pub(crate) async fn answer(
         return Err(denied(why));
     }
     let manifest = parsed(body, "InvalidArgument")?;
+    admin.replay_guard.admit_request(request).await?;
     match provision::apply(admin, &manifest, request.is_true("dry-run")).await {
         Ok(report) => Ok(response::json(&report)),
         Err(ProvisionError::Invalid(error)) => Err(invalid("InvalidManifest", error.to_string())),

@@ -9,7 +9,12 @@ use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes, view::
 use super::number;
 use crate::{cluster::AdminAction, operations::Admin, quota};
 
-pub(crate) async fn act(admin: &Admin, action: AdminAction) -> AdminResult<String> {
+pub(crate) async fn act(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    action: AdminAction,
+) -> AdminResult<String> {
+    admin.replay_guard.admit_request(request).await?;
     Ok(admin.view()?.act(action).await?)
 }
 
@@ -22,6 +27,7 @@ pub(crate) async fn raise_level(admin: &Admin, request: &AdminRequest<'_>) -> Ad
     let text = request.required("to")?;
     let wrong = |_| invalid("InvalidArgument", format!("{text} is not a cluster level"));
     let level = ClusterLevel(text.parse().map_err(wrong)?);
+    admin.replay_guard.admit_request(request).await?;
     admin.level()?.raise(level).await?;
     Ok(format!("the cluster is at level {}", admin.store.level()))
 }
@@ -29,6 +35,7 @@ pub(crate) async fn raise_level(admin: &Admin, request: &AdminRequest<'_>) -> Ad
 pub(crate) async fn set_quota(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let bucket = request.required("bucket")?;
     let bytes = number(request, "bytes")?;
+    admin.replay_guard.admit_request(request).await?;
     quota::set_quota(admin, bucket, bytes).await?;
     Ok(match bytes {
         0 => format!("{bucket} has no quota"),
@@ -40,7 +47,7 @@ pub(crate) async fn recover_set(admin: &Admin, request: &AdminRequest<'_>) -> Ad
     let set = u16::try_from(number(request, "set")?);
     let set = SetIndex(set.map_err(|_| invalid("InvalidArgument", "there is no such set"))?);
     let dead = request.required("dead")?.split(',').map(drive_id).collect::<AdminResult<_>>()?;
-    act(admin, AdminAction::SetRecover { set, dead }).await
+    act(admin, request, AdminAction::SetRecover { set, dead }).await
 }
 
 pub(crate) fn drive_id(text: &str) -> AdminResult<DriveId> {

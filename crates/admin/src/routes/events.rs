@@ -8,9 +8,16 @@ use holdfast_s3_gateway::admin::{
 
 use crate::{events, operations::Admin};
 
-/// The parameter `target`, which is `ID:KIND` or an ARN.
-pub(crate) fn target(request: &AdminRequest<'_>) -> AdminResult<TargetName> {
-    TargetName::parse(request.required("target")?).map_err(|why| invalid("InvalidArgument", why))
+/// The parameter `target`, which is `ID:KIND` or an ARN. If it is valid, the request must pass
+/// the replay guard.
+pub(crate) async fn admit_target(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<TargetName> {
+    let name = TargetName::parse(request.required("target")?);
+    let name = name.map_err(|why| invalid("InvalidArgument", why))?;
+    admin.replay_guard.admit_request(request).await?;
+    Ok(name)
 }
 
 pub(crate) async fn set(
@@ -18,7 +25,7 @@ pub(crate) async fn set(
     request: &AdminRequest<'_>,
     body: &[u8],
 ) -> AdminResult<String> {
-    let name = target(request)?;
+    let name = admit_target(admin, request).await?;
     let wrong = |_| invalid("InvalidArgument", "the body is not a JSON object of strings");
     let changes = serde_json::from_slice(body).map_err(wrong)?;
     events::change(admin, &name, Some(&changes)).await

@@ -20,6 +20,7 @@ pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminRes
     let identity = request.parameter("identity").map(serde_json::from_str).transpose();
     let identity =
         identity.map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
+    admin.replay_guard.admit_request(request).await?;
     import::start(admin, bucket, source, identity).await?;
     Ok(format!("{bucket} is being imported from {source}"))
 }
@@ -28,6 +29,7 @@ pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminRes
 pub(crate) async fn finish(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let bucket = request.required("bucket")?;
     let has_pending_users = request.value("users") == "pending";
+    admin.replay_guard.admit_request(request).await?;
     import::finish(admin, bucket, has_pending_users, request.parameter("fingerprint")).await?;
     Ok(format!("the import of {bucket} is finished"))
 }

@@ -35,7 +35,9 @@ pub(crate) async fn usage(admin: &Admin, request: &AdminRequest<'_>) -> AdminRes
 }
 
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
-    remove_kms_key(admin, removable_key(request).await?, request.is_true("confirm")).await
+    let name = removable_key(request).await?;
+    admin.replay_guard.admit_request(request).await?;
+    remove_kms_key(admin, name, request.is_true("confirm")).await
 }
 
 /// The key that a request names, if its sender may remove it.

@@ -22,7 +22,10 @@ pub(crate) async fn command(
     request: &AdminRequest<'_>,
     command: PoolCommand,
 ) -> AdminResult<Response<AdminBody>> {
-    Ok(response::json(&admin.pools()?.command(command, options(request)?).await?))
+    let pools = admin.pools()?;
+    let options = options(request)?;
+    admin.replay_guard.admit_request(request).await?;
+    Ok(response::json(&pools.command(command, options).await?))
 }
 
 pub(crate) async fn add(
@@ -59,7 +62,9 @@ pub(crate) async fn control(
         let (_, path) = AdminApi::of(request);
         return Err(invalid("InvalidArgument", format!("{path} has no dry run")));
     }
-    Ok(admin.pools()?.control(control).await?)
+    let pools = admin.pools()?;
+    admin.replay_guard.admit_request(request).await?;
+    Ok(pools.control(control).await?)
 }
 
 pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

@@ -17,6 +17,17 @@ pub(crate) async fn ask_all(
     Ok(Response::new(reports::body(admin.nodes()?.ask_all(&question).await)))
 }
 
+/// Runs a speed test on all nodes.
+pub(crate) async fn measure(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    test: fn(TestBounds) -> NodeQuestion,
+) -> AdminResult<Response<AdminBody>> {
+    let question = test(bounds(request)?);
+    admin.replay_guard.admit_request(request).await?;
+    ask_all(admin, question).await
+}
+
 /// The requests of all nodes' clients as they finish.
 pub(crate) async fn trace(
     admin: &Admin,
@@ -32,7 +43,7 @@ pub(crate) async fn trace(
 }
 
 /// The size of a speed test's file or object, and the time limit of each step.
-pub(crate) fn bounds(request: &AdminRequest<'_>) -> AdminResult<TestBounds> {
+fn bounds(request: &AdminRequest<'_>) -> AdminResult<TestBounds> {
     let number = |name: &str, most: u64| {
         let text = request.required(name)?;
         let number = text.parse::<u64>().ok().filter(|number| (1..=most).contains(number));

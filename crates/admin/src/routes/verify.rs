@@ -62,6 +62,7 @@ pub(crate) async fn start(
         }
         confirmed = Some(earlier);
     }
+    admin.replay_guard.admit_request(request).await?;
     let mut jobs = Vec::new();
     for destination in destinations {
         // A standby gets every delete, so the primary has probably lost the versions that it lacks.

@@ -88,6 +88,7 @@ impl UserAdmin {
             imported.extend(left_out);
             return Ok(imported);
         }
+        self.replay_guard.admit_request(request).await?;
         let mut imported = self.users.change(change).await.map_err(refusal)?;
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());

@@ -56,6 +56,7 @@ use self::{
     external::{NameScope, UserLookup},
     order::DirectoryOrder,
 };
+use crate::replay_guard::ReplayGuard;
 
 /// The code for policies that are attached, or not attached, as they should be.
 pub(crate) const ALREADY_APPLIED: &str = "XMinioAdminPolicyChangeAlreadyApplied";
@@ -68,6 +69,7 @@ pub(crate) struct UserAdmin {
     pub(crate) users: Arc<Users>,
     pub(crate) ldap: Option<Arc<dyn LdapDirectory>>,
     pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
 }
@@ -102,6 +104,7 @@ impl UserAdmin {
         let directory = self.directory().await?;
         let permissions = &request.permissions.about(&order);
         let order = rights::check_order(permissions, &directory, order).await?;
+        self.replay_guard.admit_request(request).await?;
         let users = &self.users;
         let changed = users.change(|directory, now| {
             let changed = order.apply(directory, now)?;

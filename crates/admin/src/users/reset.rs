@@ -44,6 +44,7 @@ impl UserAdmin {
         })
         .map_err(unreadable)?;
         if is_confirmed {
+            self.replay_guard.admit_request(request).await?;
             let bytes = directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer));
             if !self.store.replace_document(DOCUMENT, version, bytes.into()).await? {
                 let message = "another request changed the users; check `adminctl user list`";

@@ -139,7 +139,11 @@ fn cluster(failures_left: u32, lost: Option<usize>) -> (Harness, Arc<Three>) {
 }
 
 fn service(parameters: &str) -> Call {
-    let mut call = Call::new("POST", &format!("/minio/admin/v3/service?type=2&{parameters}"));
+    minio_call("POST", &format!("service?type=2&{parameters}"))
+}
+
+fn minio_call(method: &str, path: &str) -> Call {
+    let mut call = Call::new(method, &format!("/minio/admin/v3/{path}"));
     call.region = String::new();
     call
 }
@@ -202,6 +206,8 @@ async fn orders_need_their_rights() {
     harness.user("anna", r#"{"Effect": "Allow", "Action": "admin:ServiceRestart"}"#).await;
     let refused = service("action=stop").by("anna").send(&harness).await;
     assert!(refused.status == 403 && refused.text().contains("admin:ServiceStop"), "{refused:?}");
+    let escaped = minio_call("POST", "service%3Faction%3Drestart?action=stop");
+    assert_eq!(escaped.by("anna").send(&harness).await.status, 501);
     assert_eq!(happened(&three), "");
     service("action=restart&dry-run=true").by("anna").send(&harness).await.ok();
     let stop = service("action=stop");
@@ -210,4 +216,35 @@ async fn orders_need_their_rights() {
     let again = stop.send(&harness).await;
     assert_eq!((again.status, happened(&three).matches("stop").count()), (403, 3));
     assert_eq!(service("action=none").send(&harness).await.status, 400);
+}
+
+/// `mc` retries within the same second, and therefore with the same signature.
+#[tokio::test(start_paused = true)]
+async fn a_rejected_request_takes_no_slot_of_the_replay_guard() {
+    let (harness, _) = cluster(1, None);
+    harness.user("anna", r#"{"Effect": "Deny", "Action": "admin:*"}"#).await;
+    for (call, status) in [
+        (Call::new("POST", "/minio/kms/v1/key/create?key-id=k").by("anna"), 403),
+        (minio_call("DELETE", "delete-service-account?accessKey=other").by("anna"), 404),
+        (minio_call("PUT", "set-bucket-quota?bucket=missing"), 404),
+        (Call::new("POST", "/_admin/v1/heal/rate?bytes=many"), 400),
+    ] {
+        for _ in 0..2 {
+            let answer = call.clone().send(&harness).await;
+            assert!(
+                answer.status == status && !answer.text().contains("already received"),
+                "{answer:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_some_paths_may_end_with_a_slash() {
+    let (harness, _) = cluster(1, None);
+    for (path, status) in
+        [("tier/", 200), ("groups", 200), ("groups/", 501), ("site-replication/info/", 501)]
+    {
+        assert_eq!(minio_call("GET", path).send(&harness).await.status, status, "{path}");
+    }
 }

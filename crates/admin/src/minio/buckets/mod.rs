@@ -99,6 +99,7 @@ pub(crate) async fn import(
             ));
         }
     }
+    admin.replay_guard.admit_request(request).await?;
     let way = Way { admin, request };
     let (folders, mut buckets) = (Vec::from_iter(folders), Map::new());
     for some in folders.chunks(AT_ONCE) {
