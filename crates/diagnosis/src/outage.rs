@@ -1,7 +1,7 @@
 //! What has stopped and why, in one sentence.
 
 use holdfast_types::{
-    DriveCause,
+    DriveCause, ErrorCause, legacy_messages,
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
 };
 
@@ -10,12 +10,9 @@ use crate::{Area, Problem, critical, is_away, problem};
 /// A sentence names this many nodes or sets, and counts the others.
 const NAMES_MAX: usize = 4;
 
-/// What the error of every request without a quorum contains.
-const NO_QUORUM: &str = " lacks drives: need ";
-
-/// Whether a message reports that a request found no quorum.
+/// Whether a message reports that a request found no quorum. Warnings have no field for that.
 pub(crate) fn is_quorum_error(message: &str) -> bool {
-    message.contains(NO_QUORUM)
+    legacy_messages::error_cause(message) == Some(ErrorCause::NoQuorum)
 }
 
 /// The one problem that every page of the console shows: an outage, or else unreachable nodes.

@@ -13,7 +13,7 @@ use holdfast_admin::{
     reports::{ReportStream, cluster::ReportSource, documents::why},
 };
 use holdfast_drive_api::{DriveError, node::Node};
-use holdfast_fabric::{ProgressWitness, RemoteNode, Startup, wire::auth::SKEW_MARK};
+use holdfast_fabric::{ProgressWitness, RemoteNode, Startup};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
 use holdfast_proto::{v1, value};
@@ -395,7 +395,10 @@ pub(crate) async fn find_layout(
     let mut reports = Reports::new(clock);
     loop {
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
-        check_clocks(nodes.iter().enumerate().filter(|(n, _)| *n != me).map(|(_, node)| node))?;
+        check_clocks(members.iter().filter_map(|member| match member {
+            StartupNode::Me(_) => None,
+            StartupNode::Peer(peer) => Some(peer),
+        }))?;
         let step = match fresh {
             Ok(fresh) => next_step(me, &nodes, fresh),
             Err(error) => existing_cluster(me, &nodes).ok_or_else(|| error.clone())?,
@@ -481,18 +484,15 @@ async fn form(
 /// # Errors
 /// [`FatalError`] that names one of them.
 pub(crate) fn check_clocks<'a>(
-    peers: impl IntoIterator<Item = &'a NodeSurvey>,
+    peers: impl IntoIterator<Item = &'a Arc<RemoteNode>>,
 ) -> Result<(), FatalError> {
     let (mut all, mut agree, mut skewed) = (0, 0, Vec::new());
     for peer in peers {
         all += 1;
-        match &peer.drives {
-            Ok(_) => agree += 1,
-            Err(why) if why.contains(SKEW_MARK) => skewed.push((&peer.url, why)),
-            Err(_) => {}
-        }
+        agree += usize::from(peer.is_up());
+        skewed.extend(peer.clock_error().map(|why| (peer.name(), why)));
     }
-    let most = 2 * skewed.len() > all && (all == 1 || skewed.len() > agree + 1);
+    let most = is_own_clock_wrong(all, agree, skewed.len());
     match skewed.first() {
         Some((url, why)) if most => Err(FatalError::new(
             format!(
@@ -503,6 +503,10 @@ pub(crate) fn check_clocks<'a>(
         )),
         _ => Ok(()),
     }
+}
+
+const fn is_own_clock_wrong(peers: usize, agree: usize, skewed: usize) -> bool {
+    2 * skewed > peers && (peers == 1 || skewed > agree + 1)
 }
 
 /// The layout for a process without drives, from any node that has it.
@@ -517,7 +521,7 @@ pub(crate) async fn fetch_layout(
     loop {
         let members = peers.iter().cloned().map(StartupNode::Peer).collect::<Vec<_>>();
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
-        check_clocks(&nodes)?;
+        check_clocks(peers)?;
         let answers = nodes.iter().any(|node| node.drives.is_ok());
         let carried = nodes.iter().filter_map(|node| node.drives.as_ref().ok()).flatten();
         let documents = carried.filter_map(|surveyed| match &surveyed.found {
@@ -630,16 +634,7 @@ mod tests {
     fn our_wild_clock_is_told_from_a_peers() {
         // s: finds our clock wrong, o: agrees, a: is away.
         let stops = |peers: &str| {
-            let survey = |(n, is): (usize, char)| NodeSurvey {
-                url: format!("http://n{n}:9000"),
-                drives: match is {
-                    's' => Err(format!("authentication failed: {SKEW_MARK} by 60 s")),
-                    'o' => Ok(Vec::new()),
-                    _ => Err("connection refused".to_owned()),
-                },
-            };
-            let peers: Vec<_> = peers.chars().enumerate().map(survey).collect();
-            check_clocks(&peers).is_err()
+            is_own_clock_wrong(peers.len(), peers.matches('o').count(), peers.matches('s').count())
         };
         for ours in ["s", "ss", "sss", "ssa", "sssso"] {
             assert!(stops(ours), "{ours}");

@@ -15,7 +15,7 @@ use holdfast_placement::{Layout, NodeSpec};
 use holdfast_types::{NodeIndex, Quorum};
 use parking_lot::Mutex;
 
-use crate::cluster::{bootstrap::NodeSurvey, node_link::MovableNode, peers::Peers};
+use crate::cluster::{node_link::MovableNode, peers::Peers};
 
 /// The nodes of a layout. They change while the process runs.
 pub(crate) struct ClusterNodes {
@@ -67,17 +67,6 @@ impl ClusterNodes {
     pub fn is_up(&self, node: NodeIndex) -> bool {
         let is_connected = || self.links.lock().get(&node).is_some_and(|it| it.current().is_up());
         self.me() == Some(node) || is_connected()
-    }
-
-    /// The other nodes without their drives, and why those that are away are.
-    #[must_use]
-    pub fn reached(&self) -> Vec<NodeSurvey> {
-        let one = |peer: &Arc<RemoteNode>| {
-            let away = || peer.why_down().unwrap_or_else(|| "still connecting".to_owned());
-            let drives = if peer.is_up() { Ok(Vec::new()) } else { Err(away()) };
-            NodeSurvey { url: peer.name().to_owned(), drives }
-        };
-        self.others.now().iter().map(one).collect()
     }
 
     /// What the process still waits for; `None` when every set has the drives that a write needs.

@@ -35,7 +35,7 @@ impl Process {
             None => running.engine.membership.short_set().await,
         };
         while let Some(why) = missing().await {
-            check_clocks(&running.members.reached())?;
+            check_clocks(&running.members.others.now())?;
             reports.waiting(&why);
             tokio::time::sleep(LOOK_AGAIN).await;
         }

@@ -7,10 +7,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_fabric::{
-    Connection, Dialer,
-    client::{dial::connect_tcp, link::TLS_MARK},
-};
+use holdfast_fabric::{Connection, Dialer, client::dial::connect_tcp};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_tls::{Certs, TlsError, peer::explain, roots::server_name};
@@ -87,6 +84,9 @@ async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
     while stream.read(&mut request).await? > 0 {}
     Ok(())
 }
+
+/// Nodes of version 0.2 look for this text. Later ones read the HTTP/2 error code.
+const TLS_MARK: &str = "this port speaks TLS";
 
 /// An S3 error for a client of HTTP/1.1.
 fn bad_request() -> Vec<u8> {

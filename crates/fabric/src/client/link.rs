@@ -18,7 +18,7 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
     RemoteConfig, settings,
-    wire::fault::{CallFault, describe},
+    wire::fault::{CallFault, describe, is_clock_skew, requires_tls},
 };
 
 use super::{dial::PeerActivity, session::ClientSession};
@@ -28,7 +28,15 @@ use super::{dial::PeerActivity, session::ClientSession};
 enum LinkState {
     Connecting,
     Up(Arc<ClientSession>),
-    Down(String),
+    Down(OpenFailure),
+}
+
+/// Why a session did not open.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct OpenFailure {
+    message: String,
+    is_clock_skew: bool,
 }
 
 /// The link to one peer.
@@ -70,7 +78,15 @@ impl Link {
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
         match &*self.state.borrow() {
-            LinkState::Down(why) => Some(why.clone()),
+            LinkState::Down(why) => Some(why.to_string()),
+            _ => None,
+        }
+    }
+
+    /// Why it is down, if the cause is that the clocks differ too much.
+    pub(super) fn clock_error(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            LinkState::Down(why) if why.is_clock_skew => Some(why.to_string()),
             _ => None,
         }
     }
@@ -113,7 +129,7 @@ impl Link {
         match Box::pin(tokio::time::timeout(2 * settings::CONNECT_TIMEOUT, settled)).await {
             Ok(Ok(state)) => match &*state {
                 LinkState::Up(session) => Ok(session.clone()),
-                LinkState::Down(why) => Err(CallFault::NotSent(why.clone())),
+                LinkState::Down(why) => Err(CallFault::NotSent(why.to_string())),
                 LinkState::Connecting => Err(CallFault::NotSent("still connecting".to_owned())),
             },
             _ => Err(CallFault::NotSent("still connecting".to_owned())),
@@ -156,27 +172,29 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
 pub(super) async fn open(
     config: &Arc<RemoteConfig>,
     heard: &PeerActivity,
-) -> Result<ClientSession, String> {
+) -> Result<ClientSession, OpenFailure> {
     let opened =
         tokio::time::timeout(settings::CONNECT_TIMEOUT, ClientSession::open(config.clone(), heard));
     match opened.await {
         Ok(Ok(session)) => Ok(session),
-        Ok(Err(status)) => Err(why(&describe(&status))),
-        Err(_) => Err(format!("no response within {:?}", settings::CONNECT_TIMEOUT)),
+        Ok(Err(status)) => {
+            Err(OpenFailure { message: why(&status), is_clock_skew: is_clock_skew(&status) })
+        }
+        Err(_) => Err(OpenFailure {
+            message: format!("no response within {:?}", settings::CONNECT_TIMEOUT),
+            is_clock_skew: false,
+        }),
     }
 }
 
-/// A node that uses TLS sends this text to peers that do not. Other releases read it, too.
-pub const TLS_MARK: &str = "this port speaks TLS";
-
 /// The reason why a session did not open, for an operator.
-fn why(said: &str) -> String {
-    if said.contains(TLS_MARK) {
+fn why(status: &tonic::Status) -> String {
+    if requires_tls(status) {
         return "it uses TLS; start this process with --certs-dir too, and use https:// in the node \
              URLs"
             .to_owned();
     }
-    said.to_owned()
+    describe(status)
 }
 
 /// Returns when the session is over: given up by a caller, or a probe went unanswered.

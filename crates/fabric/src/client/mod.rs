@@ -117,6 +117,12 @@ impl RemoteNode {
         self.link.why_down()
     }
 
+    /// Why the node is unreachable, if the cause is that the clocks differ too much.
+    #[must_use]
+    pub fn clock_error(&self) -> Option<String> {
+        self.link.clock_error()
+    }
+
     /// The traffic with the node on the connections that this process made.
     #[must_use]
     pub const fn traffic(&self) -> &PeerActivity {

@@ -39,8 +39,8 @@ impl std::fmt::Debug for CallKey {
     }
 }
 
-/// A part of every refusal for a skewed clock. Other releases read it, too.
-pub const SKEW_MARK: &str = "the clocks of the two nodes differ";
+/// Version 0.2 recognizes and reports a skewed clock only by this text.
+pub(super) const SKEW_MARK: &str = "the clocks of the two nodes differ";
 
 /// Why a call was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,10 @@ use tonic::Status;
 
 use crate::wire;
 
-use super::auth::AuthError;
+use super::auth::{AuthError, SKEW_MARK};
+
+/// The header of an authentication failure that says whether the clocks differ too much.
+const CLOCK_SKEW: &str = "holdfast-clock-skew";
 
 /// The failure of a whole call, as its caller sees it.
 #[derive(Debug, Clone)]
@@ -109,8 +112,26 @@ pub fn refusal(class: ErrorClass, message: impl Into<String>) -> Status {
 
 impl From<AuthError> for Status {
     fn from(error: AuthError) -> Self {
-        refusal(ErrorClass::Denied, error.to_string())
+        let mut status = refusal(ErrorClass::Denied, error.to_string());
+        let is_skewed = matches!(error, AuthError::Skewed { .. });
+        status.metadata_mut().insert(CLOCK_SKEW, u16::from(is_skewed).into());
+        status
     }
+}
+
+/// Whether a handshake failed because the clocks differ too much.
+pub(crate) fn is_clock_skew(status: &Status) -> bool {
+    match status.metadata().get(CLOCK_SKEW) {
+        Some(value) => value == "1",
+        None => status.message().contains(SKEW_MARK),
+    }
+}
+
+/// Whether the peer closed the connection because it accepts only TLS.
+pub(crate) fn requires_tls(status: &Status) -> bool {
+    std::iter::successors(std::error::Error::source(status), |cause| (*cause).source())
+        .filter_map(|cause| cause.downcast_ref::<h2::Error>())
+        .any(|error| error.reason() == Some(h2::Reason::INADEQUATE_SECURITY))
 }
 
 /// A malformed message as a status.
