@@ -394,12 +394,21 @@ impl Conditional {
         let head = self.judge(&round, &[]);
         let quorum = self.drives.quorum;
         let is_unchosen = self.is_new_version()
-            && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed);
+            && is_unchosen(
+                quorum,
+                &round.answers,
+                self.version,
+                self.seal,
+                &self.failed,
+                self.is_withdrawn,
+            );
         if is_unchosen {
             self.failed.note_unchosen_below(ballot);
         }
         let ballots: Vec<_> = self.attempts.iter().flat_map(|it| &it.ballots).copied().collect();
-        let is_unchanged = is_unchanged_since(quorum, &round.answers, self.version, &ballots);
+        let order = self.attempts.iter().map(|it| it.entry.order).min().unwrap_or_default();
+        let is_unchanged =
+            is_unchanged_since(quorum, &round.answers, self.version, &ballots, order, self.seal);
         let has_failed = self.is_withdrawn
             && self.failed.explain_all(quorum, &round.answers, self.version, &ballots);
         let mut unknown = false;

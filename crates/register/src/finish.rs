@@ -7,7 +7,7 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::judge::{Answer, Basis, Judgement, covering, judge};
+use crate::judge::{Answer, Basis, Candidate, Judgement, covering, judge};
 
 /// What the drives' memory says about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
@@ -117,14 +117,21 @@ pub(crate) fn effect(
 ///
 /// `seal` is the writer's own tombstone. An adoption's ballot replaces the one under which the
 /// entry may have been chosen, so a failed adoption counts only if its Prepare ruled that out.
+///
+/// The key of a withdrawn write may have moved to another set, which also empties the register.
 pub(crate) fn is_unchosen(
     quorum: Quorum,
     answers: &[Answer],
     version: VersionId,
     seal: OperationId,
     failed: &FailedRounds,
+    is_withdrawn: bool,
 ) -> bool {
-    if version.is_null() {
+    let has_entry = |answer: &Answer| {
+        let Answer::View(view) = answer else { return false };
+        view.registers.get(&version).is_some_and(|register| !register.entries.is_empty())
+    };
+    if version.is_null() || (is_withdrawn && !answers.iter().any(has_entry)) {
         return false;
     }
     let has_only_failed = |answer: &Answer| {
@@ -141,14 +148,19 @@ pub(crate) fn is_unchosen(
     }
 }
 
-/// Whether the replies to a Prepare show that the register has chosen nothing since the first of a
-/// writer's `own` ballots. This needs no memory: a chosen entry, or whatever replaced it, would be
-/// the head.
+/// Whether the replies to a Prepare show that the register has the value that it had before the
+/// first of a writer's `own` ballots. This needs no memory: a chosen entry, or whatever replaced
+/// it, would be the head.
+///
+/// `order` is below that ballot if the writer keeps an older order. `seal` is its tombstone, which
+/// it sends only after it has found that its write was not chosen.
 pub(crate) fn is_unchanged_since(
     quorum: Quorum,
     answers: &[Answer],
     version: VersionId,
     own: &[Ballot],
+    order: Ballot,
+    seal: OperationId,
 ) -> bool {
     let Some(first) = own.iter().min() else { return false };
     let holds_own = |answer: &Answer| {
@@ -156,9 +168,16 @@ pub(crate) fn is_unchanged_since(
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
         entries.any(|held| own.contains(&held.entry.ballot))
     };
+    // Adoptions and revisions raise a value's ballot, but not its order. Only a replica, whose
+    // order has generation 0, replaces `null` with a lower order.
+    let is_older = |head: Ballot| {
+        version.is_null() && order >= *first && head.generation > 0 && head.time < first.time
+    };
     // Evaluated like reads, which never skip a lost entry: such an entry may have been chosen.
     match judge(Basis::Reads, quorum, answers, version) {
-        Judgement::Found(head) => head.entry.ballot < *first,
+        Judgement::Found(Candidate { entry, .. }) => {
+            entry.ballot < *first || is_older(entry.order) || entry.operation == seal
+        }
         // A purge empties the register too, but leaves no older entry on any drive (INV-PURGE-1).
         Judgement::Absent => answers.iter().any(holds_own),
         Judgement::Unknown { .. } => false,

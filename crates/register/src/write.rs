@@ -383,7 +383,14 @@ impl Blind {
     fn effect(&mut self, round: &ViewRound, ballot: Ballot) -> OperationEffect {
         let quorum = self.drives.quorum;
         if self.is_new_version()
-            && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed)
+            && is_unchosen(
+                quorum,
+                &round.answers,
+                self.version,
+                self.seal,
+                &self.failed,
+                self.is_withdrawn,
+            )
         {
             self.failed.note_unchosen_below(ballot);
             return OperationEffect::None;
@@ -403,8 +410,9 @@ impl Blind {
                 OperationEffect::None => {}
             }
         }
-        let unknown =
-            unknown && !is_unchanged_since(quorum, &round.answers, self.version, &self.own_ballots);
+        let Self { version, own_ballots: own, entry, seal, .. } = self;
+        let unknown = unknown
+            && !is_unchanged_since(quorum, &round.answers, *version, own, entry.order, *seal);
         match (took.is_empty(), unknown) {
             (false, _) => OperationEffect::Took(took),
             (true, true) => OperationEffect::Unknown,

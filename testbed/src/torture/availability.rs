@@ -15,9 +15,6 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
-/// The same when the key was handed over to another pool before the writer could find out.
-const HANDED_OVER: &str = "the key moved to another pool during the write";
-
 /// The error of a write that only the drives accepted that had missed the deletion of its bucket.
 const BUCKET_GONE: &str = "the bucket changed while it was written to: bucket";
 
@@ -192,15 +189,9 @@ impl Availability {
                 Some("exception: overtaken version")
             }
             Purpose::OtherWrite | Purpose::NullVersion
-                if (message.contains(UNDETERMINED) || message.contains(HANDED_OVER))
-                    && self.lacked_memory(request) =>
+                if message.contains(UNDETERMINED) && self.lacked_memory(request) =>
             {
                 Some("exception: undetermined overwrite")
-            }
-            Purpose::OtherWrite | Purpose::NullVersion
-                if message.contains(UNDETERMINED) && self.recent_restarts(request) > 1 =>
-            {
-                Some("exception: quick restarts")
             }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion

@@ -367,11 +367,9 @@ impl Reconsider for BucketClient {
             // The bucket that was written to is gone, and what was written with it.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
-        // INV-MOVE-1. The write may have been handed over with its key, so not even a denial is
-        // certain.
+        // INV-MOVE-1. The write was handed over with its key only if the old set has chosen it.
         if owner != set {
-            let message = "the key moved to another pool during the write".to_owned();
-            return Err(StoreError::Unknown { message });
+            return Err(StoreError::BucketChanged { current: stamp });
         }
         // INV-BUCKET-5, INV-VERSION-5. A denial is reported when the request starts again.
         if self.decided.as_ref().is_some_and(|decided| !decided.settings.writes_like(&settings))

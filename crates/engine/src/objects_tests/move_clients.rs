@@ -193,6 +193,27 @@ async fn a_part_that_is_uploaded_just_before_the_freeze_is_moved() {
     assert!(read_whole(engine, "k").await == pattern(seed, 100));
 }
 
+/// The gateway and one drive have both missed the move, so that drive accepts the write.
+#[tokio::test(start_paused = true)]
+async fn a_write_that_one_outdated_drive_accepted_follows_its_key() {
+    for (is_versioned, size) in [(false, 100), (true, 100), (true, 2 << 20)] {
+        let pools = Pools::new(4).await;
+        if is_versioned {
+            versions::set_versioning(&pools.gateway, "Enabled").await.unwrap();
+        }
+        put_object(&pools.gateway, "k", pattern(1, 100), None).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        pools.cluster.nodes[3].set_all_down(true);
+        pools.move_to([0, 1]).await;
+        pools.cluster.nodes[3].set_all_down(false);
+        let bytes = pattern(2, size);
+        put_object(&pools.gateway, "k", bytes.clone(), None).await.unwrap();
+        pools.move_to([1, 0]).await;
+        assert!(read_whole(&pools.mover, "k").await == bytes);
+        assert_eq!(versions::listed(&pools.mover).await.len(), 1 + usize::from(is_versioned));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_download_goes_on_after_its_source_was_cleared() {
     let pools = Pools::new(4).await;

@@ -1,6 +1,7 @@
 //! Finishing a write when the drives have just restarted, and remember nothing.
 
 use super::*;
+use crate::finish::is_unchanged_since;
 
 /// The entries of the first three drives, as operations and ticks. The fourth drive is offline.
 type Holdings<'a> = [&'a [(u128, u64)]; 3];
@@ -58,6 +59,41 @@ fn a_write_that_may_have_been_read_and_replaced_is_not_repeated() {
     for holdings in [replaced, purged] {
         assert!(matches!(unconditional(holdings), Step::Done(Err(Failure::Unknown { .. }))));
         assert!(matches!(with_condition(holdings), Step::Done(Err(Failure::Unknown { .. }))));
+    }
+}
+
+/// The version may have been chosen, moved to another set and purged here.
+#[test]
+fn a_withdrawn_version_is_not_repeated_because_its_register_is_empty() {
+    let drives = Drives::all_up(4);
+    let own = entry(1, Ballot::ZERO);
+    let mut machine = Blind::new(drives, crate::Destination::NewVersion, own, drives.up);
+    machine.start();
+    machine.on_ballot(ballot(10));
+    machine.withdraw();
+    let step = finish(&mut machine, 1, [&[], &[], &[]]);
+    assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))));
+}
+
+/// The resolver, the re-encoder or the writer's own seal wrote under a ballot above the writer's.
+#[test]
+fn a_rewritten_head_counts_as_unchanged_only_if_its_value_is_older() {
+    let replica = Ballot { generation: 0, ..ballot(5) };
+    for (case, operation, order, own_order, expected) in [
+        ("an older value", 7, ballot(5), ballot(10), true),
+        ("the own seal", 99, ballot(25), ballot(10), true),
+        ("a revision of the own value", 7, ballot(10), ballot(10), false),
+        ("a newer value", 7, ballot(25), ballot(10), false),
+        ("a replica", 7, replica, ballot(10), false),
+        ("a revision that may follow the own one", 7, ballot(5), ballot(5), false),
+    ] {
+        let mut view = view(&[(operation, 25)]);
+        state::entries_mut(&mut view.registers).for_each(|held| held.entry.order = order);
+        let answers = vec![Answer::View(view); 4];
+        let own = [ballot(10)];
+        let is_unchanged =
+            is_unchanged_since(Quorum::of(4), &answers, NULL, &own, own_order, OperationId(99));
+        assert_eq!(is_unchanged, expected, "{case}");
     }
 }
 

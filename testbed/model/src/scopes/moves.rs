@@ -58,14 +58,17 @@ async fn unfrozen_record(of: &Coordinator) -> MoveRecord {
     }
 }
 
-/// A write that left traces goes on only in the set that still owns its key (INV-MOVE-1).
+/// A write that left traces is withdrawn in a set that no longer owns its key (INV-MOVE-1).
 async fn decided_anew(of: Coordinator, changed: BucketStamp) -> Option<Reconsidered> {
     if of.has(Bug::WriterGoesOn) {
         return Some(Reconsidered::Continue(changed));
     }
     let record = unfrozen_record(&of).await;
     let stamp = register(record.owner(), record.epoch).stamp;
-    (stamp.id == changed.id).then_some(Reconsidered::Continue(stamp))
+    Some(match stamp.id == changed.id {
+        true => Reconsidered::Continue(stamp),
+        false => Reconsidered::Withdraw(BucketStamp { id: changed.id, ..stamp }),
+    })
 }
 
 fn value_of(found: Option<&Candidate>) -> Option<Id> {
