@@ -77,9 +77,12 @@ def refused_raise(cluster, *flags):
 class Load:
     """A client that writes and tags objects at one node and checks them at another."""
 
+    STEPS_PER_PHASE = 6
+
     def __init__(self, cluster):
         self.clients = [cluster.s3(node + 1) for node in range(len(cluster.endpoints))]
         self.objects, self.failures = {}, []
+        self.steps = 0
         self.avoided, self.stopping = None, threading.Event()
         self.busy = threading.Lock()
         self.thread = threading.Thread(target=self.work, daemon=True)
@@ -93,6 +96,7 @@ class Load:
                     self.step(writer, reader)
                 except Exception as error:
                     self.failures.append(repr(error))
+                self.steps += 1
 
     def step(self, writer, reader):
         key, body = f"key-{len(self.objects)}", os.urandom(random.choice([10, 5_000, 600_000]))
@@ -110,8 +114,8 @@ class Load:
         """Takes a node out of the rotation as a load balancer would, after some more requests to all."""
         for avoided in (None, node):
             with self.busy:
-                self.avoided, count = avoided, len(self.objects)
-            until("the load should go on", lambda: self.failures or len(self.objects) > count + 5)  # noqa: B023
+                self.avoided, goal = avoided, self.steps + self.STEPS_PER_PHASE
+            until("the load should go on", lambda: self.failures or self.steps >= goal)  # noqa: B023
         assert self.failures == []
 
     def stop(self):
