@@ -122,14 +122,14 @@ class Page:
 
     def build(self, script=""):
         program = self.dir / "holdfast-sim"
-        program.write_text(f"#!/bin/sh\necho >> calls; cat report; {script}\n")
+        program.write_text(f"#!/bin/sh\necho >> calls; {script}\ncat report\n")
         program.chmod(0o755)
 
-    def set_violations(self, *violations):
-        fields = dict.fromkeys(("seed", "clients", "virtual_seconds", "requests"), 7)
+    def set_violations(self, *violations, requests=7):
+        fields = dict.fromkeys(("seed", "clients", "virtual_seconds"), 7)
         fields |= dict.fromkeys(("shape", "history", "trace"), "")
         fields |= {"faults": {"kill": 2, "hang": 1}, "explained": {}, "rare_paths": {}}
-        fields |= {"workloads": [], "timeline": [], "violations": violations}
+        fields |= {"workloads": [], "timeline": [], "violations": violations, "requests": requests}
         (self.dir / "report").write_text(json.dumps(fields))
 
     def run(self, tests, percent=0.1, **options):
@@ -137,6 +137,7 @@ class Page:
         (self.dir / "calls").write_text("")
         command = ["./testbed", "reliability", "--percent", percent, "--only", *tests.split()]
         done = run(*command, cwd=self.dir, check=False, **options)
+        (self.dir / "printed").write_text(done.stdout)
         self.text = done.stdout + done.stderr
         return done.returncode, len((self.dir / "calls").read_text())
 
@@ -172,6 +173,41 @@ def test_the_page_shows_every_test_that_did_not_pass(folder):
     assert "| **Not run** | Skipped because" in page.text and "0 of 10 tests passed" in page.text
 
 
+def test_a_simulator_that_made_no_requests_proves_nothing(folder):
+    page = Page(folder)
+    for ending, status in (("exec cat caught", 0), ("exit 2", 1)):
+        page.set_violations("lost")
+        (folder / "report").rename(folder / "caught")
+        page.set_violations()
+        page.build(f'case "$*" in "--seed 2 "*ack-early*) {ending};; esac')
+        assert page.run("controls --bugs ack-early") == (status, 3), page.text
+    page.set_violations(requests=0)
+    assert page.run("simulate") == (1, 2) and "| **Failed** | 2 seeds" in page.text
+
+
+def test_overrides_and_another_daemon_get_their_own_results(folder):
+    page = Page(folder)
+    assert page.run("simulate --simulated-seeds 5..7", percent=100) == (0, 3) and "shortened" in page.text
+    assert page.run("simulate --simulated-seeds 5..7 --commit abc") == (0, 0) and "commit abc." in page.text
+    assert page.run("simulate") == (0, 2)
+    (folder / "other").write_text("#!/bin/sh\necho another daemon\n")
+    (folder / "other").chmod(0o755)
+    assert page.run("simulate --holdfastd other") == (0, 2) and "from another daemon" in page.text
+    for flags, count in (("", 2), ("--runs 0", 1), ("--runs 0 --cluster-runs 0", 0)):
+        page.run(f"powercut {flags}", env={"PATH": ""})
+        assert page.text.count("Skipped because") == count, page.text
+
+
+def test_saved_reports_give_the_same_page(folder):
+    page = Page(folder)
+    command = [BIN / "testbed", "reliability", "--from"]
+    page.run("simulate,replication,rot --dir report --json")
+    saved = run(*command, folder / "printed").stdout
+    page.run("simulate")
+    assert saved == (folder / "printed").read_text() and "2 of 10" in saved and "**Failed**" in saved
+    assert "of a known test" in run(*command, folder / "report", check=False).stderr
+
+
 def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
     """Corrupts 120 blocks, on a drive of each node."""
     found = section(folder, "--only", "rot", "--percent", 1.2)
@@ -181,7 +217,8 @@ def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
 
 def test_a_wiped_drive_under_load_is_rebuilt_with_proof(folder):
     """One wipe beside a light load."""
-    found = section(folder, "--only", "rebuild", "--percent", 3)
+    found = section(folder, "--only", "rebuild", "--percent", 3, "--seed", 2, "--megabytes", 50)
+    assert (found["seed"], found["objects"]) == (2, 20), json.dumps(found)
     assert [one["versions"] >= found["objects"] for one in found["rebuilds"]] == [True], json.dumps(found)
     assert found["during"]["requests"] > 0 and found["scrub"]["found"] == 0, json.dumps(found)
 

@@ -9,10 +9,10 @@ use super::{Args, command};
 const VIOLATIONS_KEPT: usize = 3;
 
 /// The seeds that a test of real processes tries until it catches the bug.
-const REAL_SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
+const REAL_SEEDS: u32 = 5;
 
 /// The same for the simulator. Which of them catches a bug changes with the code.
-const SIMULATED_SEEDS: &str = "1..300";
+const SIMULATED_SEEDS: u32 = 300;
 
 /// Every bug, with the workloads and faults under which it shows. Others only take time.
 const CONTROLS: [(&str, &str); 30] = [
@@ -106,8 +106,15 @@ pub(super) fn bugs() -> impl Iterator<Item = &'static str> {
 /// Returns the report of the seed that caught the bug, or of the last seed.
 pub(super) fn run(args: &Args, bug: &str) -> Result<Json> {
     let (_, line) = *CONTROLS.iter().find(|control| control.0 == bug).context("unknown bug")?;
-    let search = if line.starts_with("simulate") { search_simulated } else { search_real };
-    let mut report = search(args, line, bug)?;
+    let is_simulated = line.starts_with("simulate");
+    let mut report =
+        search(args, line, bug, if is_simulated { SIMULATED_SEEDS } else { REAL_SEEDS })?;
+    if is_simulated {
+        let seed = &report["seed"];
+        let plain = command(args, &format!("{line} --seed {seed}"))?;
+        ensure!(!has_violations(&plain), "seed {seed} also fails without {bug}");
+    }
+    report["sabotage"] = bug.into();
     report["command"] = line.into();
     // One bug breaks thousands of things; a few show that it is caught.
     if let Some(all) = report["violations"].as_array_mut() {
@@ -116,26 +123,13 @@ pub(super) fn run(args: &Args, bug: &str) -> Result<Json> {
     Ok(report)
 }
 
-/// The seed that catches the bug must pass without it.
-fn search_simulated(args: &Args, line: &str, bug: &str) -> Result<Json> {
-    let search = format!("--seeds {SIMULATED_SEEDS} --jobs 1 --until-failure --sabotage {bug}");
-    let summary = command(args, &format!("{line} {search}"))?;
-    let seed = &summary["seeds"];
-    let plain = command(args, &format!("{line} --seeds {seed}"))?;
-    ensure!(!has_violations(&plain), "seed {seed} also fails without {bug}");
-    Ok(serde_json::json!({
-        "kind": "simulate",
-        "sabotage": bug,
-        "seed": seed,
-        "cpu_seconds": summary["cpu_seconds"],
-        "violations": summary["violations"],
-    }))
-}
-
-fn search_real(args: &Args, line: &str, bug: &str) -> Result<Json> {
+/// Runs each seed by itself, so that the report counts only the requests of the last one.
+fn search(args: &Args, line: &str, bug: &str, seeds: u32) -> Result<Json> {
     let mut report = Json::Null;
-    for seed in REAL_SEEDS {
+    for seed in 1..=seeds {
         report = command(args, &format!("{line} --seed {seed} --sabotage {bug}"))?;
+        report["seed"] = seed.into();
+        report["tries"] = seed.into();
         if has_violations(&report) || report["skipped"].is_string() {
             break;
         }

@@ -33,7 +33,11 @@ cargo build --workspace && target/debug/testbed reliability --document docs/reli
 ";
 
 /// Renders the page from the outcome that `load` returns for each step.
-pub(super) fn render(origin: &str, load: impl Fn(&str) -> Result<Outcome>) -> Result<String> {
+pub(super) fn render(
+    origin: &str,
+    commit: Option<&str>,
+    load: impl Fn(&str) -> Result<Outcome>,
+) -> Result<String> {
     let mut rows = String::new();
     let mut passed = 0;
     let mut length = "";
@@ -41,8 +45,9 @@ pub(super) fn render(origin: &str, load: impl Fn(&str) -> Result<Outcome>) -> Re
         let outcomes: Vec<_> = test.steps().iter().map(|step| load(step)).collect::<Result<_>>()?;
         let verdict = outcomes.iter().map(Outcome::verdict).max();
         passed += usize::from(verdict == Some(Verdict::Passed));
-        if outcomes.iter().any(|it| it.verdict() != Verdict::NotRun && it.percent < 100.0) {
-            length = " The run was shortened to the amounts below.";
+        let done = outcomes.iter().filter(|it| it.verdict() != Verdict::NotRun);
+        if done.flat_map(|it| &it.reports).any(|it| it["is_standard"] == false) {
+            length = " The run was shortened or changed to the amounts below.";
         }
         let result = match verdict {
             Some(Verdict::Passed) => "Passed",
@@ -54,9 +59,10 @@ pub(super) fn render(origin: &str, load: impl Fn(&str) -> Result<Outcome>) -> Re
         rows += &format!("| {promise} | {method} | {result} | {} |\n", details(test, &outcomes));
     }
     let count = Test::value_variants().len();
+    let label = commit.map(|it| format!(" Measured at commit {it}.")).unwrap_or_default();
     Ok(format!(
         "# Reliability\n\n**{passed} of {count} tests passed.**{length}\n\
-         All results are from {origin}.\n\n{TABLE_HEAD}{rows}{ENDING}"
+         All results are from {origin}.{label}\n\n{TABLE_HEAD}{rows}{ENDING}"
     ))
 }
 
@@ -82,8 +88,8 @@ const fn describe(test: Test) -> (&'static str, &'static str) {
         ),
         Test::Rebuild => (
             "A replaced drive is rebuilt automatically.",
-            "Drives are wiped under load. Every object must regain all its shards, and is \
-             compared from every node.",
+            "Drives are wiped under load. No request may fail. Every object must regain all its \
+             shards, and is compared from every node.",
         ),
         Test::Rot => (
             "Corrupt data is never returned, and is healed.",

@@ -1,4 +1,4 @@
-//! The stored results. Each build has its own directory, so results of two builds never meet.
+//! The stored results. Each build has a directory for each set of overrides, so they never mix.
 
 use std::{
     fs,
@@ -12,6 +12,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::Args;
+
+const BUILD: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
+
 /// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
@@ -21,7 +25,7 @@ pub(super) enum Verdict {
 }
 
 /// The result of a test, or of one planted bug. The default has not run.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Outcome {
     /// Its length, as `--percent` gives it.
     pub percent: f64,
@@ -29,10 +33,13 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// A report passes if it has violations exactly when a bug was planted.
+    /// A report passes if it has requests, and violations exactly when a bug was planted.
     pub(super) fn verdict(&self) -> Verdict {
         let of_report = |report: &Json| match report["violations"].as_array() {
             _ if report["skipped"].is_string() => Verdict::NotRun,
+            // A simulator that is stuck or does not start has a violation, but no requests.
+            _ if report["requests"] == 0 => Verdict::Failed,
+            Some(found) if found.is_empty() && report["checked"] == 0 => Verdict::Failed,
             Some(found) if found.is_empty() == report["sabotage"].is_null() => Verdict::Passed,
             _ => Verdict::Failed,
         };
@@ -54,20 +61,35 @@ pub(super) struct Evidence {
     /// The version, commit, build and machine, for the page.
     pub origin: String,
     dir: PathBuf,
-    testbed: PathBuf,
+    version: String,
+    programs: [PathBuf; 3],
     build_id: u64,
 }
 
 impl Evidence {
-    pub(super) fn open(parent: &Path) -> Result<Self> {
+    pub(super) fn open(args: &Args) -> Result<Self> {
         let testbed = std::env::current_exe()?;
-        let build_id = build_id(&testbed);
-        let version = version(&testbed.with_file_name("holdfastd"))?;
-        let build = if cfg!(debug_assertions) { "debug" } else { "release" };
-        let origin = format!("{version}, as a {build} build on {}", machine());
-        let dir = parent.join(format!("{build_id:016x}"));
+        let beside = testbed.with_file_name("holdfastd");
+        let holdfastd = std::path::absolute(args.holdfastd.as_ref().unwrap_or(&beside))?;
+        let version = version(&holdfastd)?;
+        let relation = if holdfastd == beside { "as" } else { "tested and simulated by" };
+        let origin = format!("{version}, {relation} a {BUILD} build on {}", machine());
+        let programs = [holdfastd, testbed.with_file_name("holdfast-sim"), testbed];
+        let build_id = build_id(&programs);
+        let mut hasher = DefaultHasher::new();
+        (build_id, &args.holdfastd, format!("{:?}", args.overrides)).hash(&mut hasher);
+        let dir = args.evidence.join(format!("{:016x}", hasher.finish()));
         fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
-        Ok(Self { origin, dir, testbed, build_id })
+        Ok(Self { origin, dir, version, programs, build_id })
+    }
+
+    /// Adds to a report where it comes from.
+    pub(super) fn label(&self, mut report: Json, commit: Option<&str>) -> Json {
+        report["origin"] = self.origin.as_str().into();
+        report["commit"] = commit.or(commit_of(&self.version)).into();
+        report["build"] = BUILD.into();
+        report["machine"] = machine().into();
+        report
     }
 
     pub(super) fn file(&self, step: &str) -> PathBuf {
@@ -85,7 +107,7 @@ impl Evidence {
 
     pub(super) fn store(&self, step: &str, outcome: &Outcome) -> Result<()> {
         ensure!(
-            build_id(&self.testbed) == self.build_id,
+            build_id(&self.programs) == self.build_id,
             "the programs were replaced while {step} ran; run the command again"
         );
         replace_file(&self.file(step), &serde_json::to_string_pretty(outcome)?)
@@ -100,10 +122,10 @@ pub(super) fn replace_file(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Changes whenever one of the programs is rebuilt, also without a new commit.
-fn build_id(testbed: &Path) -> u64 {
+fn build_id(programs: &[PathBuf]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for name in ["testbed", "holdfastd", "holdfast-sim"] {
-        let file = fs::metadata(testbed.with_file_name(name)).ok();
+    for program in programs {
+        let file = fs::metadata(program).ok();
         file.map(|file| (file.len(), file.modified().ok())).hash(&mut hasher);
     }
     hasher.finish()
@@ -115,12 +137,16 @@ fn version(holdfastd: &Path) -> Result<String> {
         format!("run {}; build it with `cargo build --workspace`", holdfastd.display())
     })?;
     let version = String::from_utf8(printed.stdout)?.trim().to_owned();
-    let Some(commit) = version.split(['(', ')']).nth(1) else {
+    let Some(commit) = commit_of(&version) else {
         return Ok(format!("{version} **of an unknown commit**"));
     };
     let diff = ["diff", "--quiet", commit, "--", ":/*.rs", ":/*.proto", ":/*Cargo.*"];
     let is_same = Command::new("git").args(diff).output().is_ok_and(|it| it.status.success());
     Ok(if is_same { version } else { format!("{version}, **possibly with other changes**") })
+}
+
+fn commit_of(version: &str) -> Option<&str> {
+    version.split(['(', ')']).nth(1)
 }
 
 /// Cores and processor of this machine, as Linux names them.

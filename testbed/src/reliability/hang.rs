@@ -10,7 +10,7 @@ use anyhow::Result;
 use serde::Serialize;
 
 use super::{
-    Args, SEED,
+    Args,
     home::{Home, Objects},
     load::{Felt, Load},
 };
@@ -45,12 +45,15 @@ struct Fared {
     after: Felt,
     /// When it is mended.
     mended: Felt,
+    /// Whether p99 of reads and writes after detection is within twice what it was.
+    within_bound: bool,
 }
 
 /// What came of it.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     kind: &'static str,
+    seed: u64,
     /// Requests a second of the load.
     rate: u32,
     faults: Vec<Fared>,
@@ -64,16 +67,17 @@ pub struct Report {
 
 /// Runs it.
 pub async fn run(args: &Args) -> Result<Report> {
-    let mut home = Home::up(args.dir.as_deref(), "hang")?;
+    let mut home = Home::up(args.dir.as_deref(), args.holdfastd.clone(), "hang")?;
     let report = all(args, &mut home).await;
     home.down(report.as_ref().is_ok_and(|report| report.violations.is_empty()))?;
     report
 }
 
 async fn all(args: &Args, home: &mut Home) -> Result<Report> {
-    let mut report = Report { kind: "hang", rate: args.rate(), ..Report::default() };
+    let mut report =
+        Report { kind: "hang", seed: args.seed(), rate: args.rate(), ..Report::default() };
     let sizes = SIZES.iter().copied().cycle().take(90).collect();
-    let objects = home.fill(SEED, sizes).await?;
+    let objects = home.fill(args.seed(), sizes).await?;
     let drive = [Fault::HangDrive { node: 2, drive: 1 }, Fault::ResumeDrive { node: 2, drive: 1 }];
     let everyone = home.targets.clone();
     let drives = vec![home.cluster.nodes[1].drives[0].clone()];
@@ -112,7 +116,7 @@ async fn fare(
     drives: Vec<PathBuf>,
 ) -> Result<Fared> {
     let window = Duration::from_secs(args.seconds());
-    let load = Load::start(targets, objects, args.rate(), SEED);
+    let load = Load::start(targets, objects, args.rate(), args.seed());
     tokio::time::sleep(window / 4).await;
     let begun = Instant::now();
     tokio::time::sleep(window).await;
@@ -128,13 +132,17 @@ async fn fare(
     let (felt, wrong) = load.stop().await?;
     anyhow::ensure!(wrong.is_empty(), "{what}: wrong bytes: {wrong:?}");
     let first = at - UNDER_WAY;
+    let (before, after) = (felt.between(begun, first), felt.between(at + DETECTED_WITHIN, end));
+    let within_bound =
+        after.read.p99 <= 2.0 * before.read.p99 && after.write.p99 <= 2.0 * before.write.p99;
     Ok(Fared {
         fault: what.to_owned(),
         noticed_seconds: noticed.map(|noticed| noticed.duration_since(at).as_secs_f64()),
-        before: felt.between(begun, first),
+        before,
         at_detection: felt.between(first, at + DETECTED_WITHIN),
-        after: felt.between(at + DETECTED_WITHIN, end),
+        after,
         mended: felt.between(mended, over),
+        within_bound,
     })
 }
 

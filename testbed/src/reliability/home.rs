@@ -50,11 +50,11 @@ pub struct Home {
 
 impl Home {
     /// Starts one in `dir`, or in a folder of its own that goes afterwards.
-    pub fn up(dir: Option<&Path>, what: &str) -> Result<Self> {
+    pub fn up(dir: Option<&Path>, holdfastd: Option<PathBuf>, what: &str) -> Result<Self> {
         let passing = dir.is_none();
         let own = || std::env::temp_dir().join(format!("holdfast-{what}-{}", std::process::id()));
         let dir = dir.map_or_else(own, |dir| dir.join(what));
-        let (cluster, dir, _) = up::bring_up(&up::Args::detached(&dir, None))?;
+        let (cluster, dir, _) = up::bring_up(&up::Args::detached(&dir, holdfastd))?;
         let targets = torture::targets(&cluster)?;
         let admin = Admin::new(&targets);
         Ok(Self { dir, cluster, targets, admin, passing })

@@ -3,7 +3,9 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`evidence`] | The stored results of one build |
+//! | [`overrides`] | The options for single amounts and seeds |
 //! | [`document`] | The page |
+//! | [`saved`] | Reports that are read from files |
 //! | [`controls`] | The planted bugs, each in the test that must catch it |
 //! | [`rebuild`] | Drives wiped under load |
 //! | [`rot`], [`victims`] | Corrupt blocks of live shards |
@@ -19,8 +21,10 @@ mod evidence;
 mod hang;
 mod home;
 mod load;
+mod overrides;
 mod rebuild;
 mod rot;
+mod saved;
 mod victims;
 
 use std::{
@@ -32,10 +36,10 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{ValueEnum, builder::PossibleValuesParser};
 use serde_json::{Value as Json, json};
 
-use self::evidence::{Evidence, Outcome, Verdict};
-
-/// The seed of objects, blocks and loads.
-const SEED: u64 = 1;
+use self::{
+    evidence::{Evidence, Outcome, Verdict},
+    overrides::Overrides,
+};
 
 /// Longer torture is split among several seeds, each with a new cluster.
 const TORTURE_MINUTES_MAX: f64 = 10.0;
@@ -64,12 +68,23 @@ pub struct Args {
     /// Print the tests' reports as JSON instead of the page.
     #[arg(long)]
     json: bool,
+    /// Print the page of these saved --json reports instead of running anything.
+    #[arg(long, num_args = 1.., conflicts_with_all = ["only", "evidence", "document"])]
+    from: Vec<PathBuf>,
+    /// Commit to name on the page and in the reports.
+    #[arg(long)]
+    commit: Option<String>,
+    /// Daemon binary. Defaults to the one next to this program.
+    #[arg(long)]
+    holdfastd: Option<PathBuf>,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 /// A row of the page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Test {
-    /// Power cuts of one drive. Needs root.
+    /// Power cuts of one drive, and then `powercut-cluster`. Needs root.
     Powercut,
     /// Power cuts of a whole cluster. Needs root.
     PowercutCluster,
@@ -94,10 +109,15 @@ enum Test {
 /// Runs the tests that have no result yet, and generates the page.
 pub fn run(args: &Args) -> Result<ExitCode> {
     ensure!(args.percent > 0.0 && args.percent <= 100.0, "--percent must be above 0, up to 100");
-    let evidence = Evidence::open(&args.evidence)?;
-    let page = || document::render(&evidence.origin, |step| evidence.load(step));
+    let commit = args.commit.as_deref();
+    if !args.from.is_empty() {
+        say!("{}", saved::render(&args.from, commit)?.trim_end());
+        return Ok(ExitCode::SUCCESS);
+    }
+    let evidence = Evidence::open(args)?;
+    let page = || document::render(&evidence.origin, commit, |step| evidence.load(step));
     let mut outcomes = Vec::new();
-    for &test in args.only.as_deref().unwrap_or(Test::value_variants()) {
+    for test in args.tests() {
         let bugs = args.bugs.clone().filter(|_| test == Test::Controls);
         for step in bugs.unwrap_or_else(|| test.steps()) {
             let outcome = load_or_run(args, &evidence, test, &step)?;
@@ -109,7 +129,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         }
     }
     if args.json {
-        let reports: Vec<_> = outcomes.iter().flat_map(|outcome| &outcome.reports).collect();
+        let reports = outcomes.iter().flat_map(|outcome| outcome.reports.clone());
+        let reports: Vec<_> = reports.map(|report| evidence.label(report, commit)).collect();
         say!("{}", serde_json::to_string_pretty(&reports)?);
     } else if args.document.is_none() {
         say!("{}", page()?.trim_end());
@@ -126,16 +147,38 @@ fn load_or_run(args: &Args, evidence: &Evidence, test: Test, step: &str) -> Resu
         return Ok(stored);
     }
     eprintln!("testbed: running {step}");
-    let reports = test.run(args, step).unwrap_or_else(|error| {
+    let mut reports = test.run(args, step).unwrap_or_else(|error| {
         eprintln!("testbed: {step}: {error:#}");
         vec![json!({"error": format!("{error:#}")})]
     });
+    for report in &mut reports {
+        report["step"] = step.into();
+        report["is_standard"] = (percent >= 100.0 && args.overrides == Overrides::default()).into();
+    }
     let outcome = Outcome { percent, reports };
     evidence.store(step, &outcome)?;
     Ok(outcome)
 }
 
 impl Args {
+    fn tests(&self) -> Vec<Test> {
+        let mut tests = self.only.as_deref().unwrap_or(Test::value_variants()).to_vec();
+        if tests.contains(&Test::Powercut) && !tests.contains(&Test::PowercutCluster) {
+            tests.push(Test::PowercutCluster);
+        }
+        tests.retain(|test| match test {
+            Test::Powercut => self.overrides.runs != Some(0),
+            Test::PowercutCluster => self.overrides.cluster_runs != Some(0),
+            _ => true,
+        });
+        tests
+    }
+
+    /// The seed of power cuts, objects, blocks and loads.
+    fn seed(&self) -> u64 {
+        self.overrides.seed.unwrap_or(1)
+    }
+
     /// This run's share of an amount of the full run.
     fn scaled(&self, full: u32) -> u32 {
         (f64::from(full) * self.percent / 100.0).round().max(1.0) as u32
@@ -143,12 +186,12 @@ impl Args {
 
     /// Requests per second of the steady load.
     fn rate(&self) -> u32 {
-        self.scaled(60).max(15)
+        self.overrides.rate.unwrap_or(self.scaled(60).max(15))
     }
 
     /// Seconds of that load before and after a fault.
     fn seconds(&self) -> u64 {
-        self.scaled(20).max(4).into()
+        self.overrides.seconds.unwrap_or(self.scaled(20).max(4)).into()
     }
 }
 
@@ -162,32 +205,44 @@ impl Test {
     }
 
     fn run(self, args: &Args, step: &str) -> Result<Vec<Json>> {
-        let with_count = |line, full| command(args, &format!("{line}{}", args.scaled(full)));
+        let given = &args.overrides;
+        let powercut = |flag: &str, runs: Option<u32>, full| {
+            let runs = runs.unwrap_or(args.scaled(full));
+            command(args, &format!("powercut {flag} --runs {runs} --seed {}", args.seed()))
+        };
+        let simulate = |flag: &str, seeds: Option<&str>, full| {
+            let scaled = format!("1..{}", args.scaled(full));
+            command(args, &format!("simulate {flag} --seeds {}", seeds.unwrap_or(&scaled)))
+        };
         let report = match self {
-            Self::Powercut => with_count("powercut --runs ", 200),
-            Self::PowercutCluster => with_count("powercut --cluster --runs ", 100),
-            Self::Torture => return torture(args, "torture", args.scaled(60)),
-            Self::Moves => return torture(args, "torture --moves", args.scaled(30)),
+            Self::Powercut => powercut("", given.runs, 200),
+            Self::PowercutCluster => powercut("--cluster", given.cluster_runs, 100),
+            Self::Torture => return torture(args, "", given.seeds.as_deref(), 60),
+            Self::Moves => return torture(args, "--moves", given.move_seeds.as_deref(), 30),
             Self::Rebuild => inside(rebuild::run(args)),
             Self::Rot => inside(rot::run(args)),
             Self::Hang => inside(hang::run(args)),
-            Self::Simulate => with_count("simulate --seeds 1..", 2_000),
-            Self::Replication => with_count("simulate --replication --seeds 1..", 1_000),
+            Self::Simulate => simulate("", given.simulated_seeds.as_deref(), 2_000),
+            Self::Replication => {
+                simulate("--replication", given.replication_seeds.as_deref(), 1_000)
+            }
             Self::Controls => controls::run(args, step),
         };
         Ok(vec![report?])
     }
 }
 
-fn torture(args: &Args, line: &str, total_minutes: u32) -> Result<Vec<Json>> {
-    let seeds = (f64::from(total_minutes) / TORTURE_MINUTES_MAX).ceil();
-    let minutes = f64::from(total_minutes) / seeds;
-    let run = |seed| {
+fn torture(args: &Args, flag: &str, seeds: Option<&[u64]>, full_minutes: u32) -> Result<Vec<Json>> {
+    let total_minutes = f64::from(args.scaled(full_minutes));
+    let count = (total_minutes / TORTURE_MINUTES_MAX).ceil();
+    let minutes = args.overrides.minutes.unwrap_or(total_minutes / count);
+    let scaled = Vec::from_iter(1..=count as u64);
+    let run = |seed: &u64| {
         // Writes without events are settled in another way, so even seeds have none.
         let events = if seed % 2 == 1 { "--events" } else { "" };
-        command(args, &format!("{line} --minutes {minutes} --seed {seed} {events}"))
+        command(args, &format!("torture {flag} --minutes {minutes} --seed {seed} {events}"))
     };
-    (1..=seeds as u32).map(run).collect()
+    seeds.unwrap_or(&scaled).iter().map(run).collect()
 }
 
 /// Runs a test in this process, and returns its report.
@@ -200,6 +255,10 @@ fn inside<T: serde::Serialize>(test: impl Future<Output = Result<T>>) -> Result<
 fn command(args: &Args, line: &str) -> Result<Json> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(line.split_whitespace()).arg("--json").stdin(Stdio::null());
+    let has_daemons = line.starts_with("torture") || line.starts_with("powercut --cluster");
+    if let Some(holdfastd) = args.holdfastd.as_ref().filter(|_| has_daemons) {
+        command.arg("--holdfastd").arg(holdfastd);
+    }
     if let Some(dir) = args.dir.as_ref().filter(|_| !line.starts_with("simulate")) {
         command.arg("--dir").arg(dir.join(line.replace([' ', '-', '.'], "")));
     }

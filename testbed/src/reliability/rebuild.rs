@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::{
-    Args, SEED,
+    Args,
     home::{Home, Objects},
     load::{Felt, Load},
 };
@@ -65,6 +65,7 @@ struct Rebuilt {
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     kind: &'static str,
+    seed: u64,
     /// Objects, and their bytes.
     objects: usize,
     object_bytes: u64,
@@ -85,33 +86,35 @@ pub struct Report {
 
 /// Runs it.
 pub async fn run(args: &Args) -> Result<Report> {
-    let mut home = Home::up(args.dir.as_deref(), "rebuild")?;
+    let mut home = Home::up(args.dir.as_deref(), args.holdfastd.clone(), "rebuild")?;
     let report = all(args, &mut home).await;
     home.down(report.as_ref().is_ok_and(|report| report.violations.is_empty()))?;
     report
 }
 
 async fn all(args: &Args, home: &mut Home) -> Result<Report> {
+    let megabytes = args.overrides.megabytes.unwrap_or(args.scaled(MEGABYTES));
+    let wipes = args.overrides.wipes.unwrap_or(args.scaled(GROUPS.len() as u32));
     let round: u64 = SIZES.iter().sum();
-    let count =
-        (u64::from(args.scaled(MEGABYTES)) * 1_000_000).div_ceil(round) as usize * SIZES.len();
+    let count = (u64::from(megabytes) * 1_000_000).div_ceil(round) as usize * SIZES.len();
     let sizes: Vec<u64> = SIZES.iter().copied().cycle().take(count).collect();
     let mut report = Report {
         kind: "rebuild",
+        seed: args.seed(),
         objects: sizes.len(),
         object_bytes: sizes.iter().sum(),
         rate: args.rate(),
         ..Report::default()
     };
-    let objects = home.fill(SEED, sizes).await?;
-    let load = Load::start(&home.targets, &objects, args.rate(), SEED);
+    let objects = home.fill(args.seed(), sizes).await?;
+    let load = Load::start(&home.targets, &objects, args.rate(), args.seed());
     let window = Duration::from_secs(args.seconds());
     // Connections are opened and caches filled before anything is measured.
     tokio::time::sleep(window / 4).await;
     let begun = Instant::now();
     tokio::time::sleep(window).await;
     let wiped = Instant::now();
-    for group in GROUPS.iter().take(args.scaled(GROUPS.len() as u32) as usize) {
+    for group in GROUPS.iter().take(wipes as usize) {
         match wipe(home, group).await? {
             Ok(rebuilt) => report.rebuilds.extend(rebuilt),
             Err(why) => {
@@ -127,6 +130,7 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
     report.before = felt.between(begun, wiped);
     report.during = felt.between(wiped, rebuilt);
     report.after = felt.between(rebuilt, end);
+    report.violations.extend(felt.between(wiped, end).errors);
     report.violations.extend(wrong);
     settle(home, &objects, &mut report).await?;
     Ok(report)

@@ -28,7 +28,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::{
-    Args, SEED,
+    Args,
     home::{Home, Objects},
     victims::{self, Damage, LiveShard},
 };
@@ -81,6 +81,7 @@ const PASSES_MAX: usize = 3;
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     kind: &'static str,
+    seed: u64,
     /// Rounds: each with four other drives, as far as there are.
     rounds: usize,
     /// Blocks of 4 KiB that changed.
@@ -111,7 +112,7 @@ pub struct Report {
 /// Runs it.
 pub async fn run(args: &Args) -> Result<Report> {
     let begin = Instant::now();
-    let mut home = Home::up(args.dir.as_deref(), "rot")?;
+    let mut home = Home::up(args.dir.as_deref(), args.holdfastd.clone(), "rot")?;
     let report = all(args, &mut home).await;
     home.down(report.as_ref().is_ok_and(|report| report.violations.is_empty()))?;
     Ok(Report { seconds: begin.elapsed().as_secs_f64(), ..report? })
@@ -127,18 +128,19 @@ fn sizes(per_drive: usize) -> Vec<u64> {
 }
 
 async fn all(args: &Args, home: &mut Home) -> Result<Report> {
-    let blocks = args.scaled(BLOCKS) as usize;
-    let rounds = args.scaled(ROUNDS) as usize;
+    let blocks = args.overrides.blocks.unwrap_or(args.scaled(BLOCKS)) as usize;
+    let rounds = args.overrides.rounds.unwrap_or(args.scaled(ROUNDS)) as usize;
     let per_drive = blocks.div_ceil(rounds * AT_ONCE);
     let sizes = sizes(per_drive);
-    let mut report = Report { kind: "rot", objects: sizes.len(), ..Report::default() };
+    let mut report =
+        Report { kind: "rot", seed: args.seed(), objects: sizes.len(), ..Report::default() };
     home.all_healthy(HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
     // A backup keeps re-encoding from moving the shards that are to be damaged.
     let limit = [("seconds", "604800")];
     home.admin.post(0, "v1/backup/start", &limit).await.map_err(anyhow::Error::msg)?;
-    let objects = home.fill(SEED, sizes).await?;
+    let objects = home.fill(args.seed(), sizes).await?;
     home.full_width(&objects, HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
-    let mut random = ChaCha8Rng::seed_from_u64(SEED);
+    let mut random = ChaCha8Rng::seed_from_u64(args.seed());
     while report.rounds < rounds && report.violations.is_empty() {
         let left = blocks - report.damage.blocks();
         let now = left.div_ceil(rounds - report.rounds);
