@@ -11,7 +11,7 @@ use holdfast_remote::s3::{CallError, ListedPage, ListingCursor, PageMarker, Page
 use http::{HeaderMap, HeaderValue, Method, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use crate::{
     client::{StoreRequest, UserClient},
@@ -25,6 +25,10 @@ use crate::{
 
 /// The central directory stays in memory until the end. This is about 300,000 names.
 const DIRECTORY_BYTES_MAX: usize = 160 << 20;
+
+/// Only one download at a time may use more than this. The others pause until it ends.
+const SMALL_DIRECTORY_BYTES: usize = 32 << 20;
+static LARGE_DIRECTORIES: Semaphore = Semaphore::const_new(1);
 
 /// After this many bytes of error messages, the archive ends.
 const ERROR_BYTES_MAX: usize = 1 << 20;
@@ -56,7 +60,15 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     let zip = ZipEncoder::new();
     let failures = sender.clone();
     let client = Arc::new(client);
-    let writer = ArchiveWriter { client, bucket, prefix, zip, errors: String::new(), sender };
+    let writer = ArchiveWriter {
+        client,
+        bucket,
+        prefix,
+        zip,
+        errors: String::new(),
+        sender,
+        large_permit: None,
+    };
     tokio::spawn(async move {
         if let Err(DownloadAborted(why)) = writer.write(keys).await {
             // This fails if the browser has left.
@@ -109,6 +121,7 @@ struct ArchiveWriter {
     zip: ZipEncoder,
     errors: String,
     sender: mpsc::Sender<Result<Bytes, String>>,
+    large_permit: Option<SemaphorePermit<'static>>,
 }
 
 impl ArchiveWriter {
@@ -151,6 +164,12 @@ impl ArchiveWriter {
         let name = key.strip_prefix(&self.prefix).unwrap_or(key);
         if name.is_empty() || self.is_full() {
             return Ok(());
+        }
+        if self.large_permit.is_none() && self.zip.directory_bytes() > SMALL_DIRECTORY_BYTES {
+            self.large_permit = tokio::select! {
+                permit = LARGE_DIRECTORIES.acquire() => permit.ok(),
+                () = self.sender.closed() => return Err(browser_left()),
+            };
         }
         let opened = match object_path(&self.bucket, key) {
             Ok(path) => {
