@@ -458,4 +458,12 @@ impl Uploads {
             written.expect("the parts make an object");
         }
     }
+
+    /// The same after step 3, for a completion that had started again as a new operation.
+    pub(crate) async fn interrupt_retry_for_tests(&self, at: &UploadAt, complete: &CompleteUpload) {
+        let [freeze, object] = [(); 2].map(|()| self.sets.draw_operation());
+        self.freeze_for_tests(at, freeze, &request_digest(&complete.parts), None).await;
+        let written = self.write_completed(at, complete, CompletionIds { freeze, object }).await;
+        written.expect("the parts make an object");
+    }
 }

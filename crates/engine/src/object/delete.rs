@@ -168,8 +168,18 @@ impl Objects {
         // Kept over restarts: a delete that succeeded is never done again, for a put that was
         // acknowledged since would be lost by it.
         let doing = Mutex::new(distinct);
-        self.buckets.with_live(bucket, |live| self.delete_batch(bucket, live, &doing)).await?;
-        let done = doing.into_inner();
+        let work = |live| self.delete_batch(bucket, live, &doing);
+        let ended = self.buckets.with_live(bucket, work).await;
+        let mut done = doing.into_inner();
+        if let Err(error) = ended {
+            // An error for the whole request would hide the keys that were deleted.
+            if done.iter().all(|one| one.outcome.is_none()) {
+                return Err(error);
+            }
+            for one in &mut done {
+                one.outcome.get_or_insert_with(|| Err(error.clone()));
+            }
+        }
         let result = |place: usize| done[place].outcome.clone().expect("every key was done");
         Ok(order.into_iter().map(result).collect())
     }

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_drive_api::DriveRequest;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, RegisterKey, VersionId};
+use holdfast_types::{BucketStamp, HybridTime, RegisterKey, VersionId};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -14,8 +14,11 @@ use super::{
     versions::{KEY, delete, get, listed, put, put_if, set_versioning},
 };
 use crate::{
-    Engine, ObjectStore,
-    api::{CompleteUpload, Conditions, CopyObject, EtagCondition, GetObject, PutObject, Revision},
+    Engine, ObjectStore, StoreError,
+    api::{
+        CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject,
+        Replica, Revision,
+    },
     set::draft::{Draft, DraftDecision},
     settings::{OBJECT_LOCK, QUOTA, VERSIONING},
     testing::{Cluster, MemoryNode},
@@ -220,4 +223,38 @@ async fn a_write_that_new_settings_forbid_is_refused_and_never_appears() {
         assert!(error.to_string().contains(problem), "{error}");
         assert!(get(&admin, None).await.unwrap() == pattern(0, OLD_BYTES));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_delete_reports_what_it_deleted_before_it_was_forbidden() {
+    let (cluster, admin, writer) = start(4).await;
+    let stamp = register_setting(&admin, ("closed", "yes")).await;
+    cluster.nodes.iter().for_each(|node| node.set_delay(node.drives()[0], ROUND));
+    // The deletes of one key run in turn.
+    let keys = [None, Some(VersionId::NULL)].map(|version| DeleteKey {
+        key: KEY,
+        version,
+        ..DeleteKey::default()
+    });
+    let client = writer.store.under(Arc::new(OpenOnly));
+    let mut deleting = pin!(client.delete_objects("b", keys.into()));
+    assert!(timeout(ROUND + ROUND / 2, &mut deleting).await.is_err());
+    inform(&cluster.nodes, &admin, stamp);
+    let results = deleting.await.unwrap();
+    assert!(matches!(results[..], [Ok(_), Err(StoreError::AccessDenied { .. })]), "{results:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_upload_is_not_reopened_after_a_retry_has_written_its_object() {
+    let (_cluster, _, writer) = start(4).await;
+    let upload = multipart::create(&writer, "new").await;
+    let part = multipart::part(&writer, &upload, 1, "first".into()).await.unwrap();
+    let order = HybridTime::from_micros(1_000);
+    let replica = Replica { version: VersionId::NULL, order, ..Replica::default() };
+    let mut completion = multipart::completion(&upload, vec![part]);
+    completion.replica = Some(Box::new(replica));
+    let at = multipart::at(&writer, &upload).await;
+    writer.store.uploads.interrupt_retry_for_tests(&at, &completion).await;
+    let resent = multipart::part(&writer, &upload, 1, "second".into()).await;
+    assert!(matches!(resent, Err(StoreError::NoSuchUpload)), "{resent:?}");
 }

@@ -402,8 +402,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         commands: &[(u8, Command)],
     ) {
         let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
-        let own = self.staged.as_ref().map(|staged| staged.draft.operation);
-        if own != Some(entry.operation) || entry.order != entry.ballot {
+        let is_first = self.staged.as_ref().is_some_and(|staged| {
+            staged.draft.operation == entry.operation
+                && (entry.order == entry.ballot || staged.draft.replica_order.is_some())
+        });
+        if !is_first {
             return;
         }
         let began = self.drives().clock.monotonic_micros();
