@@ -13,7 +13,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-pub use crate::identity::{CERTIFICATE, KEY};
+pub use crate::identity::{AUTHORITIES, CERTIFICATE, KEY};
 use crate::{
     H2, HTTP_1, TlsError,
     identity::{IdentityFiles, ServedCertificate},
@@ -21,9 +21,6 @@ use crate::{
     review::{CertificateReview, KnownIssuers, fields_of},
     roots::{certificates, host_name, read, system_certificates, trust, trusting},
 };
-
-/// The folder of the authorities' certificates.
-pub const AUTHORITIES: &str = "CAs";
 
 /// Files of authorities at most.
 const AUTHORITY_FILES_MAX: usize = 256;
@@ -291,6 +288,7 @@ mod tests {
         refused("other.crt");
         fs::remove_file(dir.join("CAs/other.crt")).expect("removed");
         put("CAs/.hidden", "rubbish");
+        put("CAs/public.crt", &good.certificate);
         let certs = Certs::open(dir).expect("a good folder");
         assert!(certs.client_config().is_ok());
         assert_eq!(

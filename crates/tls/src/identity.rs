@@ -27,6 +27,9 @@ pub const CERTIFICATE: &str = "public.crt";
 /// Its key.
 pub const KEY: &str = "private.key";
 
+/// The folder of the authorities' certificates.
+pub const AUTHORITIES: &str = "CAs";
+
 /// Folders with certificates for further names at most.
 const FURTHER_MAX: usize = 256;
 
@@ -49,6 +52,8 @@ impl IdentityFiles {
         let unreadable = |cause: String| TlsError::Unreadable { path: dir.to_owned(), cause };
         let entries = fs::read_dir(dir).map_err(|error| unreadable(error.to_string()))?;
         let folders = entries.flatten().map(|entry| entry.path());
+        // A self-signed certificate is trusted by copying it there, without its key.
+        let folders = folders.filter(|path| !path.ends_with(AUTHORITIES));
         // Kubernetes keeps the files themselves in hidden folders.
         let is_hidden = |path: &PathBuf| {
             path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."))
