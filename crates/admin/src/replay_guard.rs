@@ -8,7 +8,10 @@
 //!   signed before its process began, for another node, or by a clock that is ahead: after a restart a node that is
 //!   alone could not know them.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
@@ -146,15 +149,9 @@ impl ReplayGuard {
         let ticket = request.parameter("ticket");
         let signed_at = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
         let room = room_of(request.permissions.caller());
-        self.admit(request.signature, ticket, signed_at, request.host, room).await
-    }
-
-    /// Whether the request's ticket or signature has been used up.
-    pub(crate) fn is_spent(&self, request: &AdminRequest<'_>) -> bool {
-        match request.parameter("ticket") {
-            Some(ticket) => !self.tickets.known.lock().contains_key(ticket),
-            None => self.orders.0.known.lock().contains_key(request.signature),
-        }
+        self.admit(request.signature, ticket, signed_at, request.host, room).await?;
+        request.is_replay_checked.store(true, Relaxed);
+        Ok(())
     }
 
     /// Admits an order for `host` once. `signed_at` is its `x-amz-date`.

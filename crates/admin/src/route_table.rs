@@ -38,7 +38,7 @@ use crate::{
         self, accept,
         cluster::{self, act, drive_id},
         events::admit_target,
-        jobs, kms, number, pools,
+        jobs, json_body, kms, number, pools,
         questions::{self, ask_all},
         site,
         users::read_directory,
@@ -257,9 +257,9 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "replication/add", Action("admin:SetBucketTarget"), Once =>
         routes::replication::add(admin, body).await?;
     POST "site/add", Action("admin:SiteReplicationAdd"), Once =>
-        site::run(admin, pairing::add(admin.local_site()?, site::parse(body)?)).await?;
+        site::run(admin, pairing::add(admin.local_site()?, json_body(body)?)).await?;
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>
-        json(&pairing::accept(admin.local_site()?, site::parse(body)?).await?);
+        json(&pairing::accept(admin.local_site()?, json_body(body)?).await?);
     POST "site/link", SiteLink, Repeatable, BodyLimit::SITE_MESSAGE =>
         Response::new(AdminBody::whole(receiving::answer(admin.local_site()?, body).await?));
 

@@ -1,6 +1,6 @@
 //! Receives admin requests from the gateway, authorizes them, and calls their handlers.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::{
@@ -127,7 +127,7 @@ async fn run_guarded(route: &AdminRoute, input: HandlerInput<'_>) -> AdminResult
         admin.replay_guard.admit_request(request).await?;
     }
     let form = (route.handler)(input).await?;
-    if is_guarded && is_deferred && !admin.replay_guard.is_spent(request) {
+    if is_guarded && !request.is_replay_checked.load(Relaxed) {
         let message = format!("{path} ran without replay protection; report this as a bug");
         return Err(coded("InternalError", StatusCode::INTERNAL_SERVER_ERROR, message));
     }

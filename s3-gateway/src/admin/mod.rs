@@ -15,7 +15,7 @@ mod permissions;
 mod reach;
 pub mod settings_editor;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::atomic::AtomicBool};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::BoxStream};
@@ -65,6 +65,8 @@ pub struct AdminRequest<'r> {
     pub signer: &'r str,
     /// The signature, in a form that is the same for every replay of the request.
     pub signature: &'r str,
+    /// Whether the request has passed the check that it is not a replay.
+    pub is_replay_checked: AtomicBool,
     /// What the sender may do.
     pub permissions: Permissions,
     pub(crate) operations: &'r Operations,

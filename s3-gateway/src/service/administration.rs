@@ -73,6 +73,7 @@ impl GatewayService {
             host: &request_info.host,
             signer: &identity.access_key,
             signature: &identity.signature.0,
+            is_replay_checked: false.into(),
             permissions: Permissions(authority),
             operations: &inner.operations,
         };

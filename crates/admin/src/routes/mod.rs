@@ -20,6 +20,12 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
+use serde::de::DeserializeOwned;
+
+pub(crate) fn json_body<T: DeserializeOwned>(body: &[u8]) -> AdminResult<T> {
+    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
+    serde_json::from_slice(body).map_err(wrong)
+}
 
 pub(crate) fn number(request: &AdminRequest<'_>, name: &str) -> AdminResult<u64> {
     let text = request.required(name)?;

@@ -13,8 +13,7 @@ use crate::{
 };
 
 pub(crate) async fn add(admin: &Admin, body: &[u8]) -> AdminResult<Response<AdminBody>> {
-    let wrong = |error| invalid("InvalidArgument", format!("invalid destination: {error}"));
-    let added = add::add(admin, &serde_json::from_slice(body).map_err(wrong)?).await?;
+    let added = add::add(admin, &super::json_body(body)?).await?;
     let views = status(admin, Some(&added.bucket)).await?;
     Ok(json(&views.iter().find(|view| view.id == added.id)))
 }

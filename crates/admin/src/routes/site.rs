@@ -2,13 +2,9 @@
 
 use holdfast_engine::StoreError;
 use holdfast_replication::site::commands;
-use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
-    error::{AdminResult, invalid},
-};
+use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
 use holdfast_types::view::ClusterRole;
 use http::Response;
-use serde::de::DeserializeOwned;
 
 use crate::{operations::Admin, response::json};
 
@@ -29,11 +25,6 @@ pub(crate) async fn switch(
         true => run(admin, commands::cancel_switch(admin.local_site()?)).await,
         false => run(admin, commands::switch(admin.local_site()?)).await,
     }
-}
-
-pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> AdminResult<T> {
-    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
-    serde_json::from_slice(body).map_err(wrong)
 }
 
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
