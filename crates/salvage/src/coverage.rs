@@ -11,7 +11,8 @@ use crate::{
     merge::{MergedRegisters, PrefixRange, RegisterCopies},
 };
 
-/// Passes `add` a line for each part of `range` that fewer drives than a read quorum know.
+/// Passes `add` a line for each part of `range` that fewer drives than a read quorum know, and
+/// for each drive on which malformed keys have been found so far.
 pub(crate) fn unknown_ranges(
     drives: &SourceDrives,
     buckets: &BucketCatalog<'_>,
@@ -20,6 +21,11 @@ pub(crate) fn unknown_ranges(
 ) -> io::Result<()> {
     if !drives.has_all_sets {
         let reason = "no drive has a readable layout, so whole erasure sets may be missing";
+        add(json!({ "reason": reason }))?;
+    }
+    for drive in drives.all.iter().filter(|drive| drive.has_malformed_keys.get()) {
+        let path = drive.path.display();
+        let reason = format!("objects may be missing: {path} has records with malformed keys");
         add(json!({ "reason": reason }))?;
     }
     let describe = |bound: &[u8]| {

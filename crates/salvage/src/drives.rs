@@ -1,6 +1,7 @@
 //! Opens the given drives, groups them into erasure sets, and finds those that are outdated.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
@@ -34,6 +35,8 @@ pub(crate) struct SourceDrive {
     pub path: PathBuf,
     pub reader: OfflineDrive,
     pub set: SetIndex,
+    /// Whether a record was skipped because its key is malformed, despite a valid checksum.
+    pub has_malformed_keys: Cell<bool>,
     /// Why it may have missed changes. It still supplies entries and shards.
     outdated: Option<&'static str>,
     layout: Option<Layout>,
@@ -79,7 +82,14 @@ impl SourceDrive {
         let read_layout = |name| Layout::from_bytes(&fs::read(path.join(name)).ok()?).ok();
         let layout = ["layout", "manifest/layout"].into_iter().find_map(read_layout);
         let path = path.to_owned();
-        Ok(reader.map(|reader| Self { path, reader, set: UNKNOWN_SET, outdated: None, layout }))
+        Ok(reader.map(|reader| Self {
+            path,
+            reader,
+            set: UNKNOWN_SET,
+            has_malformed_keys: Cell::new(false),
+            outdated: None,
+            layout,
+        }))
     }
 
     fn cluster(&self) -> Option<ClusterId> {

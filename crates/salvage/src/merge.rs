@@ -79,6 +79,9 @@ impl<'a> Iterator for MergedRegisters<'a> {
             if let Ok((key, version)) = RegisterKey::decode_register(&encoded) {
                 return Some(RegisterCopies { key, version, copies });
             }
+            for (drive, _) in copies {
+                drive.has_malformed_keys.set(true);
+            }
         }
     }
 }

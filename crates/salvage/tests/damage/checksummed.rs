@@ -85,6 +85,11 @@ impl ChecksummedRange {
         };
         println!("{} at {from}: {changed:02x?}", self.path);
         window.iter_mut().zip(changed).for_each(|(byte, new)| *byte = new);
+        self.correct_checksum(file);
+    }
+
+    pub fn correct_checksum(&self, file: &mut [u8]) {
+        let Range { start, end } = self.range;
         match &self.checksum {
             ChecksumPlace::After(salt) => {
                 let checksum = xxh3_128(&[salt, &file[start..end]].concat());

@@ -114,6 +114,23 @@ fn a_failed_temporary_file_is_an_error_and_not_a_loss() {
     assert_eq!(salvage_prefix(root.path(), "").unwrap().files, 500);
 }
 
+#[test]
+fn a_malformed_key_with_a_valid_checksum_is_reported() {
+    let name_with_end = [key(0).as_bytes(), &[0]].concat();
+    let files = with_runs_changed(&without(&drive_with(500), &["log/"]), |run| {
+        let first_block = ChecksummedRange::find("runs/", run).swap_remove(0);
+        if let Some(at) = run.windows(name_with_end.len()).position(|it| it == name_with_end) {
+            run[at + name_with_end.len()] = 0x7f;
+            first_block.correct_checksum(run);
+        }
+    });
+    let root = tempfile::tempdir().unwrap();
+    write_files(&files, &root.path().join("drive"));
+    salvage_prefix(root.path(), "").unwrap();
+    let report = fs::read_to_string(root.path().join("out/_salvage/run-1/problems.jsonl")).unwrap();
+    assert!(report.contains("drive has records with malformed keys"), "{report}");
+}
+
 /// Without the unused ends of its files.
 fn trimmed_drive(objects: u64) -> DriveFiles {
     let trimmed = |bytes: &Vec<u8>| {
