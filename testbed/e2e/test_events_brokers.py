@@ -99,6 +99,11 @@ def test_a_self_signed_broker_needs_tls_skip_verify(nodes, folder):
         nodes.adminctl("events", "test", "self:nats")
 
 
+def count_messages(kafka):
+    offsets = kafka.tool("GetOffsetShell", "--topic", "events").splitlines()
+    return sum(int(line.split(":")[2]) for line in offsets if line.startswith("events:"))
+
+
 @pytest.mark.long("CI tests NATS and webhooks")
 @pytest.mark.skipif(not KAFKA.exists(), reason="Kafka is not installed")
 def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
@@ -118,7 +123,8 @@ def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
             wait_delivered(nodes, name)
         lines = "".join(f"{path}\tjava\n" for path in paths)
         kafka.tool("ConsoleProducer", "--topic", "events", "--property", "parse.key=true", input=lines)
-        shown = ["--property", "print.key=true", "--property", "print.partition=true", "--timeout-ms", 15000]
+        shown = ["--property", "print.key=true", "--property", "print.partition=true"]
+        shown += ["--max-messages", count_messages(kafka)]
         output = kafka.tool("consumer.ConsoleConsumer", "--topic", "events", "--from-beginning", *shown)
     records = [line.split("\t") for line in output.splitlines() if line.startswith("Partition:")]
     ours = {(partition, json.loads(value)["Key"]) for partition, _, value in records if value != "java"}
@@ -137,5 +143,4 @@ def test_a_kafka_quota_and_a_small_batch_limit_cause_no_duplicates(nodes, folder
         run(*JAVA, "kafka.admin.ConfigCommand", "--bootstrap-server", address, *quota)
         upload(nodes, "quota", "kafka", f"brokers={address}", "topic=events")
         wait_delivered(nodes, "quota")
-        offsets = kafka.tool("GetOffsetShell", "--topic", "events").splitlines()
-    assert sum(int(line.split(":")[2]) for line in offsets if line.startswith("events:")) == len(KEYS)
+        assert count_messages(kafka) == len(KEYS)

@@ -198,6 +198,7 @@ def road(folder):
 
 
 @pytest.mark.long("CI installs the packages on one machine, and runs clusters without them")
+@pytest.mark.timeout(1800)
 def test_the_page_leads_to_a_cluster_and_back(road):
     checks = {heading: iter(known) for heading, known in KNOWN.items()}
     for heading, block in blocks():
