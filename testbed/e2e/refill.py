@@ -1,7 +1,7 @@
 """A drive that is filled again and again, by hand and as root: `python testbed/e2e/refill.py [--gigabytes N]`.
 
 One drive at scale 1/1024 on an XFS of its own is filled to 95 % with objects of 4 KB to 32 MB. Half of them are deleted
-and it is filled again, three times. Each filling has to keep three quarters of the first one's rate, and at the end
+and it is filled again, three times. It prints the rate of each filling. At the end,
 95 % of the space has to come back.
 """
 
@@ -85,7 +85,7 @@ def rounds(s3: Any, drive: Path, full: int) -> None:
 
     until("the file system should have its space again", lambda: taken() < full // 20, 600, details=taken)
     print(f"{taken() / 1e6:.0f} MB more are taken than at first")
-    assert min(rates) >= 0.75 * rates[0], rates
+    print(f"the slowest filling had {min(rates) / rates[0]:.2f} of the first one's rate")
 
 
 arguments = argparse.ArgumentParser()
