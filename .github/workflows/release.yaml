@@ -28,18 +28,21 @@ jobs:
     with:
       long: true
 
-  # Each server is trained on its own architecture, against the oldest supported glibc.
+  # Each server is trained on its own architecture. The runner's own glibc is too new for it.
   programs:
     needs: version
     strategy:
       matrix:
         include:
-          - {arch: amd64, runner: ubuntu-22.04}
-          - {arch: arm64, runner: ubuntu-22.04-arm}
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ONLY=tar packaging/build
       - uses: actions/upload-artifact@v4
         with:
