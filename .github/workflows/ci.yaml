@@ -29,7 +29,8 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y --no-install-recommends python3-venv
+      # Podman's storage is on this container's overlay, where the kernel's overlayfs cannot write.
+      - run: apt-get update && apt-get install -y --no-install-recommends fuse-overlayfs python3-venv
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
