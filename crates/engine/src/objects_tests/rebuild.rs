@@ -139,6 +139,22 @@ async fn all_nodes_restore_both_drives_of_a_node_from_one_read() {
     scene.check().await;
 }
 
+/// At its own rate, the owner would need several minutes.
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_has_not_read_the_level_yet_shares_its_rebuild() {
+    let mut scene = Scene::filled().await;
+    scene.client.store_level(ClusterLevel::INTEGRITY).await.unwrap();
+    scene.lose_node().await;
+    let _others = futures::future::join_all((0..3).map(|node| scene.start(node, 10))).await;
+    scene.cluster.level = ClusterLevel::default();
+    let owner = scene.start(3, 10).await;
+    assert!(owner.level() < ClusterLevel::INTEGRITY);
+    owner.rebuilds.limit(10_000);
+    let views = finished(&owner).await;
+    assert!(views[0].seconds < 25, "{views:?}");
+    scene.check().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_full_drive_does_not_keep_the_other_from_counting() {
     let scene = Scene::filled().await;

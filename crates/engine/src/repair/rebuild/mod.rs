@@ -416,6 +416,13 @@ impl Rebuild {
 
     /// The passes before the proof, by all nodes if possible.
     async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
+        // A node that has just started may not know the level yet, and would then work alone.
+        let sets = &self.all.membership.sets;
+        if sets.level() < ClusterLevel::INTEGRITY
+            && let Err(error) = Box::pin(sets.read_level()).await
+        {
+            tracing::debug!(%error, "cannot read the cluster level before a rebuild");
+        }
         let owner = PlanOwner(self);
         let plan = owner.find_plan().await?;
         state.plan = Some(plan.clone());
