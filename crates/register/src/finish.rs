@@ -33,6 +33,9 @@ pub(crate) struct FailedRounds {
 
 impl FailedRounds {
     pub(crate) fn note_write(&mut self, ballot: Ballot) {
+        if planted(Bug::FailedRoundsForgotten) {
+            return;
+        }
         self.unchosen.push(ballot);
         self.ballots.push(ballot);
     }
@@ -44,7 +47,10 @@ impl FailedRounds {
     }
 
     pub(crate) fn note_adoption(&mut self, ballot: Ballot) {
-        if self.unchosen_below == Some(ballot) && !planted(Bug::FailedRoundsForgotten) {
+        if planted(Bug::FailedRoundsForgotten) {
+            return;
+        }
+        if self.unchosen_below == Some(ballot) {
             self.unchosen.push(ballot);
         }
         self.ballots.push(ballot);
@@ -102,7 +108,7 @@ pub(crate) fn effect(
         if yes >= needed {
             took.push(ballot);
         }
-        let has_failed = failed.ballots.contains(&ballot) && !planted(Bug::FailedRoundsForgotten);
+        let has_failed = failed.ballots.contains(&ballot);
         possible |= yes + maybe >= needed && !has_failed;
     }
     match (took.is_empty(), possible) {
