@@ -40,9 +40,7 @@ use crate::{
         events::admit_target,
         jobs, json_body, kms, number, pools,
         questions::{self, ask_all},
-        site,
-        users::read_directory,
-        verify,
+        site, verify,
     },
     users::{decision::decide, external::NameScope::*, parsed, reach, views},
 };
@@ -264,12 +262,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         Response::new(AdminBody::whole(receiving::answer(admin.local_site()?, body).await?));
 
     // Users.
-    GET "users", Signed, Repeatable =>
-        json(&views::users(&*read_directory(admin, request, "admin:ListUsers").await?));
-    GET "groups", Signed, Repeatable =>
-        json(&views::groups(&*read_directory(admin, request, "admin:ListGroups").await?));
-    GET "policies", Signed, Repeatable =>
-        json(&views::policies(&*read_directory(admin, request, "admin:ListUserPolicies").await?));
+    GET "users", Action("admin:ListUsers"), Repeatable =>
+        json(&views::users(&*admin.users.directory().await?));
+    GET "groups", Action("admin:ListGroups"), Repeatable =>
+        json(&views::groups(&*admin.users.directory().await?));
+    GET "policies", Action("admin:ListUserPolicies"), Repeatable =>
+        json(&views::policies(&*admin.users.directory().await?));
     GET "accesskeys", Signed, Repeatable =>
         routes::users::access_keys(&admin.users, request).await?;
     GET "own-buckets", Signed, Repeatable =>

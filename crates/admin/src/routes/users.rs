@@ -1,12 +1,10 @@
 //! Users, groups, policies and access keys. A change is a [`UserOrder`] as JSON, and returns one
 //! line of text or a new secret.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, Directory, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
+    directory::{Change, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
@@ -16,7 +14,6 @@ use holdfast_types::view::{MadeKeyView, NewAccessKey, PolicyHolder, SecretText, 
 use http::Response;
 
 use crate::{
-    operations::Admin,
     response::{self, json},
     users::{
         KeyRequest, UserAdmin,
@@ -61,16 +58,6 @@ fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
         is_dry_run: request.is_true("dry-run"),
         source: SourceReport { uses_ldap: known("ldap"), normalises_dns: known("normalises-dns") },
     })
-}
-
-/// The directory, if the caller may perform `action`.
-pub(crate) async fn read_directory(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    action: &'static str,
-) -> AdminResult<Arc<Directory>> {
-    rights::check(&request.permissions, action).await?;
-    admin.users.directory().await
 }
 
 /// A caller who may not see all access keys sees their own.
