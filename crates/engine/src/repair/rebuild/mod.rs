@@ -418,10 +418,9 @@ impl Rebuild {
     async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
         // A node that has just started may not know the level yet, and would then work alone.
         let sets = &self.all.membership.sets;
-        if sets.level() < ClusterLevel::INTEGRITY
-            && let Err(error) = Box::pin(sets.read_level()).await
-        {
-            tracing::debug!(%error, "cannot read the cluster level before a rebuild");
+        let has_level = Box::pin(sets.require_level(ClusterLevel::INTEGRITY, "sharing a rebuild"));
+        if let Err(error) = has_level.await {
+            tracing::debug!(%error, "rebuilding without the other nodes");
         }
         let owner = PlanOwner(self);
         let plan = owner.find_plan().await?;
