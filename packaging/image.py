@@ -169,8 +169,11 @@ def layer(arch: str, tree: Path, debian: Debian) -> bytes:
             archive.add(f"lib/{name}", debian.take(path))
     for name, to in LINKS.items():
         archive.link(name, to)
-    for path in sorted((tree / "usr/share/doc/holdfast").iterdir()):
-        archive.add(str(path.relative_to(tree)), path.read_bytes())
+    for path in sorted((tree / "usr/share/doc/holdfast").rglob("*")):
+        if path.is_dir():
+            archive.folder(str(path.relative_to(tree)))
+        else:
+            archive.add(str(path.relative_to(tree)), path.read_bytes())
     add_licences(archive, debian)
     return archive.done()
 

@@ -170,10 +170,20 @@ def build_two(folder):
     return first, second
 
 
+def check_manual(directory):
+    """Every page that a message can name is there. Only links to the source, which begin with `..`, lead outside."""
+    for page in (ROOT / "docs").glob("*.md"):
+        links = re.findall(r"\]\((\w[\w./-]*)[#)]", (directory / page.name).read_text())
+        assert [link for link in links if not (directory / link).exists()] == [], page.name
+    assert "](CHANGELOG.md)" in (directory / "upgrade.md").read_text()
+    assert "](upgrade.md)" in (directory / "CHANGELOG.md").read_text()
+
+
 def test_what_is_stored_outlives_the_package(machine, start):
     """Goal: whoever upgrades or purges the package keeps objects. Method: each of that, and a look at an object."""
     body, s3 = os.urandom(3 << 20), machine.s3
     first, second = build_two(machine.packages)
+    check_manual(machine.packages / "tree/usr/share/doc/holdfast")
 
     def install(package):
         return machine.run("dpkg", "--install", f"/mnt/drives/packages/{package.name}").stdout
