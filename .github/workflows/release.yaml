@@ -94,4 +94,5 @@ jobs:
           helm push "target/packages/holdfast-$version.tgz" \
             "oci://$REGISTRY/${GITHUB_REPOSITORY_OWNER,,}/charts"
           awk -v heading="## $version" '/^## /{ found = $0 == heading; next } found' CHANGELOG.md |
+            sed "s#](docs/#]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/#g" |
             gh release create "$GITHUB_REF_NAME" --notes-file - target/packages/*
