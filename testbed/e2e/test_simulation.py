@@ -101,6 +101,11 @@ def test_sites_converge_after_a_failover_under_faults(failover):
     simulate(f"--seeds 1 --replication {failover} --shapes 1x4 --faults kill --overlap 1 --wan-faults lossy")
 
 
+def test_a_standby_keeps_its_recovery_point_when_the_clock_steps_back_after_the_first_copy():
+    summary = simulate("--seeds 29 --replication promote")
+    assert summary["faults"]["skew"] and summary["faults"]["wan-stall"], summary
+
+
 @pytest.mark.long("CI cuts a node of a real cluster off")
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("fault", ["node-cut", "node-stall"])

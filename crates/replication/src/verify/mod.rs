@@ -14,6 +14,7 @@
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
 //! | `identity` | destinations that have lost their objects, and what lifecycle rules may delete |
 //! | `ledger` | each destination's last repair, and when the next one is due |
+//! | `delivered_repairs` | the repairs whose changes have arrived |
 //! | `inspect` | the comparison of keys, with the requests for what listings do not show |
 //! | `listing` | both listings, merged by key |
 //! | `pair` | a bucket and its copy |
@@ -26,6 +27,7 @@ mod body_hash;
 mod compare;
 mod confirm;
 mod content;
+mod delivered_repairs;
 mod fetch;
 mod headers;
 mod identity;
@@ -53,6 +55,7 @@ pub(crate) use self::verify_job::SiteCheck;
 pub use self::{arguments::Unmatched, identity::IDENTITY_CHECK_EVERY, pair::REPAIR};
 use self::{
     arguments::{AUTOMATIC, CONTENT, DESTINATION, UNMATCHED},
+    delivered_repairs::DeliveredRepairs,
     ledger::{RepairLedger, RepairRecord, RepairStep},
     pair::ComparisonContext,
     repair_job::RepairWork,
@@ -93,6 +96,7 @@ pub struct Verifier {
     jobs: Arc<Jobs>,
     context: Arc<ComparisonContext>,
     identities: identity::KnownIdentities,
+    delivered_repairs: DeliveredRepairs,
 }
 
 impl Verifier {
@@ -125,7 +129,8 @@ impl Verifier {
         jobs.register(VERIFY, verify);
         jobs.register(REPAIR, Arc::new(repair));
         let identities = identity::KnownIdentities::new(&jobs);
-        let verifier = Arc::new(Self { jobs, context, identities });
+        let delivered_repairs = DeliveredRepairs::default();
+        let verifier = Arc::new(Self { jobs, context, identities, delivered_repairs });
         verifier.context.feed.set_progress(Arc::<Self>::downgrade(&verifier));
         verifier
     }
@@ -241,7 +246,8 @@ impl Verifier {
         let now = self.context.clock.wall_micros();
         let postpone = |ledger: &mut RepairLedger| {
             if let Some(complete) = ledger.get_mut(id).and_then(|it| it.complete_micros.as_mut()) {
-                *complete = now.max(*complete);
+                // It must change even if the clock is behind, for `DeliveredRepairs` to notice.
+                *complete = now.max(*complete + 1);
             }
         };
         Box::pin(self.context.ledger.change(&postpone)).await?;
@@ -303,7 +309,9 @@ impl Verifier {
         let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
         // A repair on a node of an older release counts as complete without reading any copy.
         match record.complete_micros.filter(|_| !has_corrupt_copy) {
-            Some(complete) if delivered > complete => Ok(RecoveryPoint::At(delivered)),
+            Some(complete) if self.delivered_repairs.observe(id, complete, delivered) => {
+                Ok(RecoveryPoint::At(delivered))
+            }
             Some(_) => unknown("the existing objects are being copied"),
             None if has_corrupt_copy && record.job.has_ended() => unknown(
                 "a verification found corrupt or unreadable copies; run `adminctl replicate \
