@@ -147,7 +147,7 @@ fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
     };
-    // The lock that drives hold while they are open (`crates/drive/src/device/claim.rs`).
+    // The lock that drives hold while they are open (`crates/storage/drive/src/device/claim.rs`).
     match rustix::fs::flock(&claim, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => {

@@ -17,7 +17,7 @@ from typing import Any
 from harness import ROOT
 from minio_server import ACCESS_KEY, Minio, running_minio
 
-FIXTURES = ROOT / "crates/minio-drives/tests/fixtures"
+FIXTURES = ROOT / "crates/features/minio-drives/tests/fixtures"
 SETTINGS = {
     "MINIO_KMS_SECRET_KEY": "",
     "MINIO_COMPRESSION_ENABLE": "on",

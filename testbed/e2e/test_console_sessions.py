@@ -112,7 +112,7 @@ def test_address_settings_and_the_redirect(node):
 
 
 def test_every_file_is_embedded_and_all_fit_the_budget(urls):
-    web = ROOT / "crates/console/web"
+    web = ROOT / "crates/operations/console/web"
     total = 0
     for file in (path for path in web.rglob("*.*") if path.name != "types.js"):
         response = send(urls[0] + str(file.relative_to(web)), headers={"Accept-Encoding": "gzip"})

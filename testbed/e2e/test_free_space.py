@@ -16,7 +16,7 @@ def hole_bytes(drive):
 
 
 @needs_mounts
-@pytest.mark.long("crates/drive/tests/drive/free_space.rs does the same on a simulated disk")
+@pytest.mark.long("crates/storage/drive/tests/drive/free_space.rs does the same on a simulated disk")
 def test_small_objects_use_the_space_between_long_shards(node):  # noqa: F811
     """A drive that was half empty refused all writes, because each volume had a shard above 64 MiB."""
     env = {"HOLDFAST_SCALE": "1/4", "HOLDFAST_METRICS": "public", "HOLDFAST_READ_CACHE": "off"}

@@ -201,7 +201,7 @@ def test_what_is_stored_outlives_the_package(machine, start):
     browser = {"User-Agent": "Mozilla/5.0", "Accept": "text/html"}
     request = urllib.request.Request(f"http://127.0.0.1:{machine.port}/", headers=browser)
     with urllib.request.urlopen(request, timeout=TIMEOUT) as page:
-        assert page.read() == (ROOT / "crates/console/web/index.html").read_bytes()
+        assert page.read() == (ROOT / "crates/operations/console/web/index.html").read_bytes()
     version = run("dpkg-deb", "--field", first, "Version").stdout.strip()
     assert machine.run("holdfastd", "--version").stdout.split()[1] == version
 

@@ -10,7 +10,7 @@ from test_drives import needs_mounts, needs_xfs
 
 @needs_mounts
 @needs_xfs
-@pytest.mark.long("crates/drive/tests/drive/free_space.rs rewrites a simulated drive")
+@pytest.mark.long("crates/storage/drive/tests/drive/free_space.rs rewrites a simulated drive")
 def test_short_soak():
     options = ["--minutes", "1", "--rounds", "3", "--cores", "2", "--drive-mib", "640"]
     run(sys.executable, Path(__file__).with_name("soak.py"), *options, timeout=560)

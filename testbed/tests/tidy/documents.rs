@@ -209,8 +209,8 @@ fn the_checks_see_faults() {
     let broken = |text: &str| broken_links("docs/internals/protocol.md", text, &pages);
     assert_eq!(broken("[a](drive.md#checksums) [b](../s3.md) [c](https://x.org/y)"), [""; 0]);
     assert_eq!(broken("[a](drives.md) [b](drive.md#sums)"), ["drives.md", "drive.md#sums"]);
-    assert_eq!(missing_paths("see `crates/drive/src/lib.rs`, crates/drive."), [""; 0]);
-    assert_eq!(missing_paths("see `crates/drive/src/libs.rs`"), ["crates/drive/src/libs.rs"]);
+    assert_eq!(missing_paths("see `crates/storage/drive/src/lib.rs`, crates/storage/drive."), [""; 0]);
+    assert_eq!(missing_paths("see `crates/storage/drive/src/libs.rs`"), ["crates/storage/drive/src/libs.rs"]);
     assert_eq!(diary("from 10 to 20 MB, commit 2017-a, a # b"), [""; 0]);
     assert_eq!(diary("on 2026-12-18 (issue 5) and #7"), ["2026-12", "(issue 5)", "and #7"]);
     assert_eq!(

@@ -1,5 +1,5 @@
 // Types for the checker alone. This file is not a module, so its names are global, and it is not
-// embedded. The admin API's documents are defined in crates/types/src/view.rs.
+// embedded. The admin API's documents are defined in crates/base/types/src/view.rs.
 
 /**
  * @typedef {Node | string | number | false | null | undefined} Leaf

@@ -157,7 +157,7 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: Counting = Counting;
 
-    const DEFAULTS: &str = include_str!("../../../packaging/systemd/holdfast.default");
+    const DEFAULTS: &str = include_str!("../../../../packaging/systemd/holdfast.default");
 
     /// A text as it stands within double quotes.
     fn escaped(text: &str) -> String {

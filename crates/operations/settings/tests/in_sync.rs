@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, env, fs, path::Path};
 
 use holdfast_settings::{PREFIX, all, markdown, secrets};
 
-const PAGE: &str = "../../docs/settings.md";
-const BEGIN: &str = "<!-- Generated from crates/settings/src/table.rs. Edit that file. -->";
+const PAGE: &str = "../../../docs/settings.md";
+const BEGIN: &str = "<!-- Generated from crates/operations/settings/src/table.rs. Edit that file. -->";
 const END: &str = "<!-- End of the generated part. -->";
 
 /// The ways in which the code looks up a variable by name.
@@ -37,7 +37,7 @@ fn settings_page_is_current() {
     }
     assert!(
         page == current,
-        "docs/settings.md differs from crates/settings/src/table.rs; edit the table, and run \
+        "docs/settings.md differs from crates/operations/settings/src/table.rs; edit the table, and run \
          `UPDATE_DOCS=1 cargo test -p holdfast-settings`"
     );
 }
@@ -50,7 +50,7 @@ fn every_variable_in_the_code_is_in_the_table() {
             || secrets().any(|setting| name.strip_suffix("_FILE") == Some(setting.name))
             || NOT_SETTINGS.contains(&name.as_str()))
     });
-    assert!(missing.is_empty(), "add {missing:?} to crates/settings/src/table.rs");
+    assert!(missing.is_empty(), "add {missing:?} to crates/operations/settings/src/table.rs");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn every_setting_is_listed_once_and_used() {
 /// The variables that the code looks up or names in messages, except for MinIO's.
 fn variables_in(directories: &[&str]) -> BTreeSet<String> {
     let code: String =
-        directories.iter().map(|it| read_code(&Path::new("../..").join(it))).collect();
+        directories.iter().map(|it| read_code(&Path::new("../../..").join(it))).collect();
     let code =
         code.replace("either(set, \"", "OTEL_EXPORTER_OTLP_").replace("OTLP_TRACES_", "OTLP_");
     let is_boundary = |c: char| !c.is_ascii_alphanumeric() && c != '_';
@@ -83,7 +83,7 @@ fn variables_in(directories: &[&str]) -> BTreeSet<String> {
 
 /// The Rust code at `path`, without comments, tests, the fuzzer and this crate.
 fn read_code(path: &Path) -> String {
-    let skipped = ["tests", "tests.rs", "examples", "build.rs", "mutant.rs", "crates/settings"];
+    let skipped = ["tests", "tests.rs", "examples", "build.rs", "mutant.rs", "crates/operations/settings"];
     if skipped.iter().any(|name| path.ends_with(name)) {
         return String::new();
     }

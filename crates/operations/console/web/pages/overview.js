@@ -11,7 +11,7 @@ import { address, PAGES, poll } from "../router.js";
 const PROBLEMS_MAX = 30;
 
 /**
- * Defined in crates/diagnosis. An area is the name of a page, or `other`.
+ * Defined in crates/operations/diagnosis. An area is the name of a page, or `other`.
  * @typedef {{what: string, cure: string, severity: "critical" | "warning" | "risk",
  *   area: string}} Problem
  */

@@ -39,7 +39,7 @@ const REPLICATION = "/_admin/v1/replication";
 const ADD = "/minio/admin/holdfast/v1/replication/add";
 const POINT_HINT = "Every write that was acknowledged before the recovery point has arrived.";
 
-/** As in crates/diagnosis. */
+/** As in crates/operations/diagnosis. */
 const LAG_SECONDS_MAX = 300;
 
 /** @type {import("../dom.js").Column[]} */
