@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::{Feed, events::TargetBacklog};
+use holdfast_engine::Feed;
+use holdfast_engine_api::events::TargetBacklog;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_replication::site::SITE_WORKER;

@@ -21,13 +21,14 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use holdfast_engine_api::keys::KeySettings;
 use holdfast_admin::{KnownOrders, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
-use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
+use holdfast_engine::{Engine, EngineConfig};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, ProgressWitness, RemoteNode,
     wire::auth::CallKey,

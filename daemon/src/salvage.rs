@@ -9,7 +9,7 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine::keys::Key;
+use holdfast_engine_api::keys::Key;
 use holdfast_placement::notation;
 use holdfast_salvage::{SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage};
 use holdfast_types::amount::show_bytes;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::StreamExt as _;
-use holdfast_engine::{PoolGrant, StoreError, UserSlots, wait_queue::WaitQueue};
+use holdfast_engine_api::{StoreError, wait_queue::WaitQueue, fair_pool::{PoolGrant, UserSlots}};
 use holdfast_types::limits;
 use http::{Method, Response, Version, header, request::Parts};
 use hyper::body::Body as _;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::keys::KeyRing;
+use holdfast_engine_api::keys::KeyRing;
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{

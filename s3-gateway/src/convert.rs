@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use holdfast_engine::{StoreError, api::NamedChecksum, checksum::Algorithm, meta::Checksum};
+use holdfast_engine_api::{StoreError, api::NamedChecksum, checksum::Algorithm, meta::Checksum};
 use holdfast_types::{OperationId, VersionId};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{

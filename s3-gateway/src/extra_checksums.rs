@@ -9,7 +9,7 @@
 //! ([`crate::body::integrity_headers`]).
 
 use bytes::Bytes;
-use holdfast_engine::{api::NamedChecksum, checksum::Algorithm, meta::Checksum};
+use holdfast_engine_api::{api::NamedChecksum, checksum::Algorithm, meta::Checksum};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::body::integrity_headers::header_name;

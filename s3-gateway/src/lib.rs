@@ -1,4 +1,4 @@
-//! S3 over HTTP in front of [`holdfast_engine::ObjectStore`].
+//! S3 over HTTP in front of [`holdfast_engine_api::ObjectStore`].
 //!
 //! Owns signatures, S3's names, headers and XML, the verification of bodies against what clients announce, and admission. Keeps no
 //! state: any number of gateways may serve the same store. Never decides anything about drives, and nothing else in the tree imports

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine::{PoolGrant, StoreError};
+use holdfast_engine_api::{StoreError, fair_pool::PoolGrant};
 use holdfast_macros::dyn_async;
 use holdfast_services::Services;
 use holdfast_sigv4::text;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine::keys::{Key, is_key_name};
+use holdfast_engine_api::keys::{Key, is_key_name};
 use holdfast_s3_gateway::config::DefaultEncryption;
 use holdfast_types::amount::parse_duration;
 

@@ -15,7 +15,7 @@ mod vault_client;
 use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{Admin, reports::keys};
-use holdfast_engine::keys::{KeyRing, KeySettings, LocalRootKey, RootKey};
+use holdfast_engine_api::keys::{KeyRing, KeySettings, LocalRootKey, RootKey};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 

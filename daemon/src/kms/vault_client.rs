@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine::keys::RootKeyError;
+use holdfast_engine_api::keys::RootKeyError;
 use holdfast_remote::{Connector, HttpClient, HttpError, HttpResponse, OutboundGuard, TlsSettings};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use parking_lot::Mutex;

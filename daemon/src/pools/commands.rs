@@ -1,7 +1,7 @@
 //! Operators' commands. Each is planned on the current layout, and stores a new map.
 
 use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
-use holdfast_engine::{ObjectStore as _, StoreError};
+use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{
     Layout, MapReason, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState,

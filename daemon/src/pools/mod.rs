@@ -25,7 +25,8 @@ use std::{
     sync::{Arc, atomic::AtomicU32},
 };
 
-use holdfast_engine::{Engine, StoreError};
+use holdfast_engine::Engine;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{
     Layout, PlacementError, Pool, PoolSpace, PoolSpec, Scheme, parse_volumes,

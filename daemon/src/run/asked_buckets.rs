@@ -1,6 +1,6 @@
 //! Makes the buckets that folders ask for, before the node calls itself ready.
 
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 
 use super::Running;
 use crate::drives::bucket_folders;

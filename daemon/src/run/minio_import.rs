@@ -6,7 +6,7 @@
 use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
 use holdfast_admin::{import_marks, provision};
-use holdfast_engine::{ObjectStore as _, api::Document};
+use holdfast_engine_api::{ObjectStore as _, api::Document};
 use holdfast_types::OperationId;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},

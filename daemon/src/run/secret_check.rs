@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 
 use super::Running;
 

@@ -8,7 +8,7 @@ use std::{
     task::Poll,
 };
 
-use holdfast_engine::waits::DriveWaits;
+use holdfast_engine_api::waits::DriveWaits;
 use holdfast_types::{seam::Clock, view::RequestTimes};
 
 /// The waits of one request.

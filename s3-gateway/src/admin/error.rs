@@ -1,6 +1,6 @@
 //! Errors of admin requests. The gateway writes them as XML or JSON, as the path's clients expect.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use http::StatusCode;
 use s3s::S3Error;
 

@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, net::IpAddr, sync::Arc};
 
-use holdfast_engine::{StoreError, settings::BucketSettings};
+use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Ask, Dialect, Effect, ExplainedPolicy, Policies, Policy, Principal, directory::Directory,
 };

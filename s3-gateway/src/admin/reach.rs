@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use holdfast_engine::settings::BucketSettings;
+use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::{Ask, Policy, directory::Directory};
 use http::Uri;
 

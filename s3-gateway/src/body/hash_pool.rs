@@ -24,7 +24,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use holdfast_engine::checksum::Digester;
+use holdfast_engine_api::checksum::Digester;
 use parking_lot::{Mutex, MutexGuard};
 
 /// Bytes that each lane hashes between two looks at the queue: about 20 us for one lane, 50 us for all lanes.

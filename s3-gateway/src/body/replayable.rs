@@ -7,11 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::{Body, BodyDigest}};
 use futures::{Stream, StreamExt};
-use holdfast_engine::{
-    StoreError,
-    api::{Body, BodyDigest},
-};
 use parking_lot::Mutex;
 
 use super::upload_body::UploadBody;

@@ -6,12 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::{Body, BodyDigest}, meta::Checksum};
 use futures::Stream;
-use holdfast_engine::{
-    StoreError,
-    api::{Body, BodyDigest},
-    meta::Checksum,
-};
 
 use crate::{
     body::{

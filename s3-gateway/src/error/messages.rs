@@ -132,7 +132,7 @@ mod tests {
             ("Request has expired", None)
         );
         for (why, detail) in [("", None), ("nothing allows it", Some("nothing allows it"))] {
-            let refusal = holdfast_engine::StoreError::AccessDenied { message: why.to_owned() };
+            let refusal = holdfast_engine_api::StoreError::AccessDenied { message: why.to_owned() };
             let text = refusal.to_string();
             assert_eq!(message_and_detail("AccessDenied", &text), ("Access Denied", detail));
         }

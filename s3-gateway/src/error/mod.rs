@@ -1,6 +1,6 @@
 //! The table from the store's errors to S3's codes. Their messages are in [`messages`].
 
-use holdfast_engine::{StoreError, error::DeleteMarker};
+use holdfast_engine_api::{StoreError, error::DeleteMarker};
 use holdfast_types::{ErrorCause, replica};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use s3s::{S3Error, S3ErrorCode, StdError};

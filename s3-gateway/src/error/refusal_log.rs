@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_types::seam::Clock;
 use http::StatusCode;
 use parking_lot::Mutex;

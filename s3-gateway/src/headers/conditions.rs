@@ -5,10 +5,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use holdfast_engine::{
-    api::{Conditions, EtagCondition},
-    meta::ObjectMeta,
-};
+use holdfast_engine_api::{api::{Conditions, EtagCondition}, meta::ObjectMeta};
 use http::HeaderValue;
 use s3s::S3Result;
 

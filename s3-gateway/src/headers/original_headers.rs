@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 
-use holdfast_engine::meta::REDIRECT;
+use holdfast_engine_api::meta::REDIRECT;
 use holdfast_sigv4::{sent::utf8, text};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, header, request::Parts};
 use s3s::{

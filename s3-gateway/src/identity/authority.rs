@@ -12,12 +12,7 @@ mod last_allowed;
 use std::{cell::Cell, fmt, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine::{
-    StoreError,
-    api::GetObject,
-    meta::ObjectMeta,
-    settings::{BucketSettings, Terms},
-};
+use holdfast_engine_api::{StoreError, api::GetObject, meta::ObjectMeta, settings::{BucketSettings, Terms}};
 use holdfast_iam::{
     Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal,
     directory::{Directory, DirectoryCaller},

@@ -3,7 +3,7 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Reason, directory::Directory};
 
 use crate::identity::{

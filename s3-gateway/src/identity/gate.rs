@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::{StoreError, settings::BucketSettings};
+use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use http::Method;
 use s3s::{S3Error, S3Result};
 

@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-pub(crate) use holdfast_engine::attributes::Acl;
-use holdfast_engine::settings::BucketSettings;
+pub(crate) use holdfast_engine_api::attributes::Acl;
+use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::Policy;
 use holdfast_services::settings_cache::SettingsCache;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::{Effect, ExplainedPolicy, Reason};
 
 use crate::identity::{Caller, asks::AskedAction, rules::Acl};

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use holdfast_engine::{ObjectStore, StoreError, api::UploadInfo};
+use holdfast_engine_api::{ObjectStore, StoreError, api::UploadInfo};
 use holdfast_macros::dyn_async;
 use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock, view::AbandonedUploads};
 

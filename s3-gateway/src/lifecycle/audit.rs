@@ -1,6 +1,6 @@
 //! Records of what lifecycle deletes, for the audit log and for traces.
 
-use holdfast_engine::api::Deleted;
+use holdfast_engine_api::api::Deleted;
 use holdfast_types::view::RequestView;
 
 /// The value of `identity` and `user` in these records.

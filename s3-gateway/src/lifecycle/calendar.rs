@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{ObjectStore, StoreError, api::Document};
+use holdfast_engine_api::{ObjectStore, StoreError, api::Document};
 use holdfast_types::{OperationId, seam::Clock};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine::{api::UploadInfo, meta::ObjectMeta, settings::BucketSettings};
+use holdfast_engine_api::{api::UploadInfo, meta::ObjectMeta, settings::BucketSettings};
 use holdfast_services::settings_cache::SettingsCache;
 use percent_encoding::utf8_percent_encode;
 use s3s::dto::Timestamp;

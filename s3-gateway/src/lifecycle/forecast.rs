@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use holdfast_engine::{api::ListedVersion, settings::BucketSettings};
+use holdfast_engine_api::{api::ListedVersion, settings::BucketSettings};
 use holdfast_types::VersionId;
 
 use super::{planner::ExpiryPlanner, rule::VersionFacts, schedule::Schedule};
@@ -91,7 +91,7 @@ impl ExpiryForecast {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::{api::ListedObject, attributes::ObjectAttributes, meta::ListedMeta};
+    use holdfast_engine_api::{api::ListedObject, attributes::ObjectAttributes, meta::ListedMeta};
 
     use super::*;
 

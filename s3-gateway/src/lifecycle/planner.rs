@@ -4,7 +4,7 @@
 //! current version and the last one seen are kept.
 
 use bytes::Bytes;
-use holdfast_engine::api::ListedVersion;
+use holdfast_engine_api::api::ListedVersion;
 use holdfast_types::VersionId;
 
 use super::{

@@ -1,6 +1,6 @@
 //! One enabled lifecycle rule, in the form that decisions use.
 
-use holdfast_engine::{api::ListedVersion, attributes::Tags, meta::ObjectMeta};
+use holdfast_engine_api::{api::ListedVersion, attributes::Tags, meta::ObjectMeta};
 use s3s::dto::LifecycleRuleFilter;
 
 use super::configuration::{WrittenExpiration, WrittenRule};

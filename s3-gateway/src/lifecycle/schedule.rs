@@ -219,7 +219,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::attributes::Tags;
+    use holdfast_engine_api::attributes::Tags;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::{JobError, Jobs, Worker, WorkerError, bucket_names};
 use holdfast_macros::dyn_async;
 use holdfast_services::events::Notifier;

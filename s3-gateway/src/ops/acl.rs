@@ -1,7 +1,7 @@
 //! The access control lists of buckets and objects.
 
 use bytes::Bytes;
-use holdfast_engine::api::{self, Revision};
+use holdfast_engine_api::api::{self, Revision};
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

@@ -1,7 +1,7 @@
 //! Access control lists as clients write them: by a name, as headers, or as XML. What lists can say here is what S3's canned
 //! ones say; policies say everything else.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use http::HeaderMap;
 use s3s::dto::{AccessControlPolicy, Grant, Grantee, Owner, Permission, Type};
 

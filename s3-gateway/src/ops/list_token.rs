@@ -4,7 +4,7 @@
 //! deleted key, perhaps below a prefix that the caller may not list, so its token is encrypted.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
-use holdfast_engine::api::{ListObjects, ObjectPage};
+use holdfast_engine_api::api::{ListObjects, ObjectPage};
 use s3s::S3Result;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! The attributes that a request gives a new object.
 
-use holdfast_engine::api;
+use holdfast_engine_api::api;
 use http::HeaderMap;
 use s3s::{S3Result, dto::Metadata};
 

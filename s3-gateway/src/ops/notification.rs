@@ -1,6 +1,6 @@
 //! Put/GetBucketNotificationConfiguration.
 
-use holdfast_engine::settings::NOTIFICATION;
+use holdfast_engine_api::settings::NOTIFICATION;
 use holdfast_notify::{
     rules::{EventFilter, NotificationRule, RuleElement, is_event_name},
     settings::TargetName,

@@ -1,7 +1,7 @@
 //! GetObjectAttributes.
 
 use bytes::Bytes;
-use holdfast_engine::{api, meta::ObjectMeta};
+use holdfast_engine_api::{api, meta::ObjectMeta};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_engine::{api::ObjectAttributes, meta::ObjectMeta};
+use holdfast_engine_api::{api::ObjectAttributes, meta::ObjectMeta};
 use holdfast_sigv4::sent::utf8;
 use holdfast_types::limits::USER_METADATA_BYTES_MAX;
 use http::{HeaderMap, HeaderValue};

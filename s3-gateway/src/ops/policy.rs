@@ -1,6 +1,6 @@
 //! Policies of buckets, and whether a bucket is public.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::{Dialect, Policy, PolicyKind};
 use http::{HeaderValue, header};
 use s3s::{S3Request, S3Response, S3Result, dto::*};

@@ -1,7 +1,7 @@
 //! What keeps a bucket from being public: S3's "Block public access", and the ownership of objects, which turns access control
 //! lists off.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{

@@ -1,7 +1,7 @@
 //! PutObject.
 
 use bytes::Bytes;
-use holdfast_engine::{StoreError, api, checksum::Algorithm};
+use holdfast_engine_api::{StoreError, api, checksum::Algorithm};
 use holdfast_types::limits::{INLINE_SHARD_BYTES_MAX, PART_BYTES_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

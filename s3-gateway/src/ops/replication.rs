@@ -2,11 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine::{
-    StoreError,
-    replication::{BucketDestination, ReplicationConfig, ReplicationRule},
-    settings::REPLICATION,
-};
+use holdfast_engine_api::{StoreError, replication::{BucketDestination, ReplicationConfig, ReplicationRule}, settings::REPLICATION};
 use holdfast_types::ClusterLevel;
 use http::StatusCode;
 use s3s::{

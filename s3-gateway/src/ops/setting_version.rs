@@ -1,7 +1,7 @@
 //! Conditional changes of bucket settings, which S3 does not have. A client that reads, edits and
 //! writes a setting uses them so that it does not undo another client's change.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use http::{HeaderMap, HeaderValue};
 use s3s::S3Response;
 use sha2::{Digest as _, Sha256};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_types::OperationId;
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};

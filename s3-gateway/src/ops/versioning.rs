@@ -1,6 +1,6 @@
 //! A bucket's versioning state, and the version IDs in responses.
 
-use holdfast_engine::settings::{VERSIONING, Versioning};
+use holdfast_engine_api::settings::{VERSIONING, Versioning};
 use holdfast_types::{ClusterLevel, VersionId};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

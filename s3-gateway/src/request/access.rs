@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::settings::BucketSettings;
+use holdfast_engine_api::settings::BucketSettings;
 use s3s::{
     S3Result,
     access::{S3Access, S3AccessContext},

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result};

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use http::{
     HeaderMap, Method, Response,
     header::{

@@ -75,7 +75,7 @@ impl GatewayParts {
 fn of_xml(parts: &Parts, resource: &Resource) -> HeaderMap {
     let mut headers = parts.headers.clone();
     if resource.key().is_some() && parts.method == Method::POST {
-        for algorithm in holdfast_engine::checksum::Algorithm::ALL {
+        for algorithm in holdfast_engine_api::checksum::Algorithm::ALL {
             headers.remove(integrity_headers::header_name(algorithm));
         }
         headers.remove("x-amz-checksum-algorithm");

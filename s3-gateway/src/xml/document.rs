@@ -1,7 +1,7 @@
 //! XML outside of requests: settings as they are kept, and the files of archives.
 
 use bytes::Bytes;
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use s3s::{
     S3Error, S3Result,
     xml::{Deserialize, Deserializer, Serialize, Serializer},

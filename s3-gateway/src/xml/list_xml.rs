@@ -5,10 +5,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use holdfast_engine::{
-    api::{ListedObject, ListedVersion, ObjectAttributes},
-    attributes::encode_tags,
-};
+use holdfast_engine_api::{api::{ListedObject, ListedVersion, ObjectAttributes}, attributes::encode_tags};
 use http::Response;
 use s3s::dto::Owner;
 

@@ -1,7 +1,7 @@
 //! The XML of replication rules. s3s knows neither MinIO's `DeleteReplication` nor the empty
 //! elements that `mc` sends.
 
-use holdfast_engine::replication::{ReplicationConfig, ReplicationRule};
+use holdfast_engine_api::replication::{ReplicationConfig, ReplicationRule};
 use holdfast_remote::s3::XmlElement;
 use quick_xml::{Reader, escape::escape, events::Event};
 use s3s::{S3Error, S3Result};

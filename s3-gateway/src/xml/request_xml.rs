@@ -2,7 +2,7 @@
 //! announced, before s3s makes an operation's input of it.
 
 use bytes::Bytes;
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 
 use crate::{
     body::{

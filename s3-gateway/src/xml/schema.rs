@@ -1,7 +1,7 @@
 //! The elements of the XML that operations take. s3s ignores others, and what they ask for: it would compare nothing of
 //! a part that is named with `<ChecksumSHA512>`. S3 validates the XML against its schema.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use quick_xml::{Reader, events::Event};
 
 /// The names in the XML of one root.

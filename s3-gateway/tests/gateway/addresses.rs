@@ -2,7 +2,7 @@
 //! another reading would hit.
 
 use crate::support::{Answer, Call, Harness, get, put};
-use holdfast_engine::checksum::{Algorithm, Digester};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 
 async fn harness(domain: &str) -> Harness {
     let harness = Harness::with(|config| config.domains = vec![domain.to_owned()]);

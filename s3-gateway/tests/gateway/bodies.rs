@@ -3,7 +3,7 @@
 
 use crate::support::{Answer, Call, Harness, get};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use holdfast_engine::checksum::{Algorithm, Digester};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 
 const BODY: &[u8] = b"the quick brown fox";
 

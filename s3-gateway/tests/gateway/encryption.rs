@@ -1,6 +1,7 @@
 //! Encryption when it cannot work: below cluster level 2, or without a root key.
 
-use holdfast_engine::{Knobs, ObjectStore as _, testing::Cluster};
+use holdfast_engine::{Knobs, testing::Cluster};
+use holdfast_engine_api::ObjectStore as _;
 use holdfast_s3_gateway::{GatewayConfig, config::DefaultEncryption};
 use holdfast_types::{ClusterLevel, seam::ManualClock};
 

@@ -2,7 +2,7 @@
 //! changed, values that S3 keeps as they are. Method: the whole service over HTTP.
 
 use crate::support::{Call, Harness, get, put, put_in_parts};
-use holdfast_engine::checksum::{Algorithm, Digester};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 
 const GIF: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 

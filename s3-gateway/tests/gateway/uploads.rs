@@ -2,7 +2,7 @@
 //! HTTP.
 
 use crate::support::{Answer, Call, Harness, get, put_in_parts};
-use holdfast_engine::checksum::{Algorithm, Digester};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 
 const BODY: &[u8] = b"a part that is the last one, too";
 

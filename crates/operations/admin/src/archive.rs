@@ -1,7 +1,7 @@
 //! Zip archives, which are read and written away from the threads that serve requests.
 
 pub(crate) use holdfast_archive::{FILES_MAX, is_own, read, write};
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
 
 /// Does work that takes a processor for a while.

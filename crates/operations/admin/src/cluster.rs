@@ -1,6 +1,7 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
-use holdfast_engine::{Acceptance, Engine, PendingRepairs, StoreError};
+use holdfast_engine::{Acceptance, Engine, PendingRepairs};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,

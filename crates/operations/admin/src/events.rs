@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_engine::{Feed, events::TargetBacklog};
+use holdfast_engine::Feed;
+use holdfast_engine_api::events::TargetBacklog;
 use holdfast_notify::{
     event::ObjectEvent,
     settings::{TargetName, TargetSettings},

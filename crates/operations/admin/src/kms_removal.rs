@@ -1,6 +1,6 @@
 //! Removing and restoring a key, and starting a new key ring after a lost root key.
 
-use holdfast_engine::keys::removal;
+use holdfast_engine_api::keys::removal;
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::view::{KmsView, NodeKmsView};
 

@@ -1,6 +1,6 @@
 //! [`LevelControl`]: the cluster level, as operators show and raise it.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, view::LevelView};
 

@@ -1,6 +1,6 @@
 //! [`PoolControl`]: adding, emptying and rebalancing pools.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     SetIndex,

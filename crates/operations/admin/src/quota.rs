@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine::{StoreError, api::BucketReport, settings::QUOTA};
+use holdfast_engine_api::{StoreError, api::BucketReport, settings::QUOTA};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::{ClusterLevel, view::BucketUsageView};
 

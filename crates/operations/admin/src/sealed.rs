@@ -217,7 +217,7 @@ impl SealedBodies {
         });
         work.await.map_err(|error| {
             let message = format!("cannot encrypt or decrypt the body: {error}");
-            AdminError::from(holdfast_engine::StoreError::Internal { message })
+            AdminError::from(holdfast_engine_api::StoreError::Internal { message })
         })
     }
 }

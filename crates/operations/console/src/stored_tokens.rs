@@ -7,10 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
-};
+use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentCopy, DocumentOwner}};
 use holdfast_types::ClusterLevel;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
 use holdfast_macros::dyn_async;
 

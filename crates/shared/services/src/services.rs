@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::ObjectStore;
+use holdfast_engine_api::ObjectStore;
 use holdfast_jobs::{Jobs, WorkerRunner};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_engine::settings::BucketSettings;
+use holdfast_engine_api::settings::BucketSettings;
 use holdfast_types::OperationId;
 use parking_lot::RwLock;
 

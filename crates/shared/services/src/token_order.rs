@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_iam::directory::{ExternalUser, limits};
 use holdfast_jobs::JsonDocument;
 use holdfast_types::seam::Clock;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_engine::{ObjectStore, api::BucketReport};
+use holdfast_engine_api::{ObjectStore, api::BucketReport};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketUsage, seam::Clock};
 use parking_lot::Mutex;

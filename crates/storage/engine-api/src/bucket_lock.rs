@@ -99,7 +99,7 @@ pub(crate) fn check_settings(
 
 /// The lock of a version that is created at `now_micros` in a bucket with these settings, by a
 /// request that `asked` for one or not.
-pub(crate) fn lock_of_new_version(
+pub fn lock_of_new_version(
     texts: &BTreeMap<String, String>,
     asked: ObjectLock,
     now_micros: u64,

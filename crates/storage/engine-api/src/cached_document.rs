@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use crate::{api::Document, error::StoreError, object_store::ObjectStore};
 
 /// How often a change is attempted while other writers come first.
-pub(crate) const ATTEMPTS_MAX: u32 = 32;
+pub const ATTEMPTS_MAX: u32 = 32;
 
 /// The component that holds a [`CachedDocument`] and knows its format.
 pub trait DocumentOwner<T>: Sync {

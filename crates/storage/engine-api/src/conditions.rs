@@ -11,7 +11,7 @@ const SECOND_MICROS: u64 = 1_000_000;
 ///
 /// # Errors
 /// [`StoreError::NoSuchKey`] when `If-Match` meets no object, [`StoreError::PreconditionFailed`].
-pub(crate) fn check_write(
+pub fn check_write(
     conditions: &Conditions,
     current: Option<&ObjectMeta>,
 ) -> Result<(), StoreError> {
@@ -59,7 +59,7 @@ pub fn check_read(conditions: &Conditions, meta: &ObjectMeta) -> Result<(), Stor
 ///
 /// # Errors
 /// [`StoreError::PreconditionFailed`].
-pub(crate) fn check_copy_source(
+pub fn check_copy_source(
     conditions: &Conditions,
     meta: &ObjectMeta,
 ) -> Result<(), StoreError> {
@@ -68,7 +68,7 @@ pub(crate) fn check_copy_source(
 
 /// What a failed condition of a read means for a copy that read.
 #[must_use]
-pub(crate) fn as_copy_source(error: StoreError) -> StoreError {
+pub fn as_copy_source(error: StoreError) -> StoreError {
     match error {
         StoreError::NotModified { .. } => failed("x-amz-copy-source-if-none-match"),
         error => error,

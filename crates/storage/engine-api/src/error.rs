@@ -267,7 +267,7 @@ pub enum StoreError {
 }
 
 /// A register holds what cannot be read.
-pub(crate) fn damaged(register: &RegisterKey, error: &CodecError) -> StoreError {
+pub fn damaged(register: &RegisterKey, error: &CodecError) -> StoreError {
     StoreError::Internal { message: format!("cannot read {register:?}: {error}") }
 }
 

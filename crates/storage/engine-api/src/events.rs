@@ -146,24 +146,29 @@ pub struct TargetBacklog {
 /// The stored form of an [`EventNote`], with what else the entry does not say about its event.
 /// Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct StoredNote {
+pub struct StoredNote {
+    /// The event's name in S3, such as `ObjectCreated:Put`.
     #[prost(string, tag = "1")]
-    pub(crate) name: String,
+    pub name: String,
+    /// The targets that get the event.
     #[prost(message, repeated, tag = "2")]
-    pub(crate) recipients: Vec<EventRecipient>,
+    pub recipients: Vec<EventRecipient>,
+    /// What the gateway recorded about the request.
     #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) context: Bytes,
+    pub context: Bytes,
+    /// The bucket's name.
     #[prost(string, tag = "4")]
-    pub(crate) bucket: String,
+    pub bucket: String,
+    /// The time of the write, in microseconds since the Unix epoch.
     #[prost(uint64, tag = "5")]
-    pub(crate) time_micros: u64,
+    pub time_micros: u64,
     /// Whether the bucket's versioning is enabled or suspended.
     #[prost(bool, tag = "6")]
-    pub(crate) has_versions: bool,
+    pub has_versions: bool,
     /// The ID by which clients know the version that a tombstone deletes, big-endian.
     #[prost(bytes = "vec", tag = "7")]
-    pub(crate) deleted_version: Vec<u8>,
+    pub deleted_version: Vec<u8>,
     /// An encoded `ReplicationNote`.
     #[prost(bytes = "vec", optional, tag = "8")]
-    pub(crate) replication: Option<Vec<u8>>,
+    pub replication: Option<Vec<u8>>,
 }

@@ -21,7 +21,7 @@ const HELD_PER_FREE: usize = 3;
 
 /// How far a request has come. A user's started requests are served before its new ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Seniority {
+pub enum Seniority {
     /// It is in the middle of its body, and waits as long as it takes.
     Started,
     /// It is refused if the queue is full or the wait is too long.

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 pub use holdfast_crypt::{Envelope, Mode};
-use holdfast_register::Candidate;
 use holdfast_types::{
-    EntryKind, ObjectLock, PartList, VersionId, codec::CodecError,
+    ObjectLock, PartList, VersionId, codec::CodecError,
     limits::PLAIN_METADATA_BYTES_MAX, lock, part_list::SizedPart,
 };
 use prost::{Enumeration, Message};
@@ -61,19 +60,19 @@ impl SizedPart for PartMeta {
 pub struct Encryption {
     /// The object key. A part uses that of its upload.
     #[prost(message, optional, tag = "1")]
-    pub(crate) envelope: Option<Envelope>,
+    pub envelope: Option<Envelope>,
     /// The stream header of the body, or of each part in order.
     #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) headers: Bytes,
+    pub headers: Bytes,
     /// The value of the checksum, encrypted.
     #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) checksum: Bytes,
+    pub checksum: Bytes,
     /// The checksums of the parts, encrypted.
     #[prost(bytes = "bytes", tag = "4")]
-    pub(crate) part_checksums: Bytes,
+    pub part_checksums: Bytes,
     /// Whether the completion key encrypts those two, instead of the object key.
     #[prost(bool, tag = "5")]
-    pub(crate) uses_completion_key: bool,
+    pub uses_completion_key: bool,
 }
 
 /// What marks a version as a replica. No copy inherits it.
@@ -81,13 +80,13 @@ pub struct Encryption {
 pub struct ReplicaOrigin {
     /// The version ID that clients see, big-endian; empty if it is that of the register.
     #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) foreign_id: Bytes,
+    pub foreign_id: Bytes,
     /// The time of its order, in microseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub order_micros: u64,
     /// Whether it was split into parts only for its transfer.
     #[prost(bool, tag = "3")]
-    pub(crate) hides_parts: bool,
+    pub hides_parts: bool,
     /// See [`Replica::source`](crate::api::Replica::source).
     #[prost(fixed64, tag = "4")]
     pub source: u64,
@@ -109,10 +108,10 @@ pub enum ReplicationStatus {
 pub struct ReplicationState {
     /// Counts the changes that made it pending, so that a sender completes only what it has read.
     #[prost(uint64, tag = "1")]
-    pub(crate) generation: u64,
+    pub generation: u64,
     /// By destination ID.
     #[prost(btree_map = "string, enumeration(ReplicationStatus)", tag = "2")]
-    pub(crate) statuses: BTreeMap<String, i32>,
+    pub statuses: BTreeMap<String, i32>,
 }
 
 fn shown_id(origin: Option<&ReplicaOrigin>, register: VersionId) -> VersionId {
@@ -249,7 +248,7 @@ pub struct ListedMeta {
 
 impl ListedMeta {
     /// As [`ObjectMeta::version_id`].
-    pub(crate) fn version_id(&self, register: VersionId) -> VersionId {
+    pub fn version_id(&self, register: VersionId) -> VersionId {
         shown_id(self.origin.as_deref(), register)
     }
 
@@ -270,15 +269,6 @@ impl From<ObjectMeta> for ListedMeta {
 }
 
 impl ObjectMeta {
-    /// The record of an object that is there: nothing when its key holds nothing, or a tombstone.
-    pub(crate) fn of(candidate: Option<&Candidate>) -> Result<Option<Self>, StoreError> {
-        let live = candidate.filter(|found| found.entry.kind == EntryKind::Put);
-        let damaged = |error: CodecError| StoreError::Internal {
-            message: format!("cannot read the object's metadata: {error}"),
-        };
-        live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
-    }
-
     /// The ID that clients know this version by, given the register that it is stored in.
     #[must_use]
     pub fn version_id(&self, register: VersionId) -> VersionId {
@@ -286,7 +276,7 @@ impl ObjectMeta {
     }
 
     /// The record without the parts that clients do not see, if it has such parts.
-    pub(crate) fn with_parts_hidden(&self) -> Option<Self> {
+    pub fn with_parts_hidden(&self) -> Option<Self> {
         let hides_parts = self.origin.as_ref().is_some_and(|origin| origin.hides_parts);
         hides_parts.then(|| Self { parts: PartList::EMPTY, ..self.clone() })
     }
@@ -304,7 +294,7 @@ impl ObjectMeta {
     }
 
     /// Fails if the object was overwritten since `old` was read: `new` would not decrypt it.
-    pub(crate) fn replace_envelope(
+    pub fn replace_envelope(
         &mut self,
         old: &Envelope,
         new: &Envelope,
@@ -315,7 +305,7 @@ impl ObjectMeta {
     }
 
     /// The same record without what grows with the number of parts.
-    pub(crate) fn without_parts(mut self) -> Self {
+    pub fn without_parts(mut self) -> Self {
         if let Some(encryption) = &mut self.encryption {
             encryption.headers = Bytes::new();
             encryption.part_checksums = Bytes::new();

@@ -102,7 +102,7 @@ impl BucketSettings {
     }
 
     /// Whether a write that was decided under these settings is the same under `other`.
-    pub(crate) fn writes_like(&self, other: &Self) -> bool {
+    pub fn writes_like(&self, other: &Self) -> bool {
         WRITE_SETTINGS.iter().all(|name| self.get(name) == other.get(name))
     }
 

@@ -82,7 +82,7 @@ impl WaitQueue {
 }
 
 /// One of those that are counted, for as long as this lives.
-pub(crate) struct CountGuard<'a> {
+pub struct CountGuard<'a> {
     count: &'a AtomicUsize,
     /// How many there were before.
     ahead: usize,
@@ -90,7 +90,7 @@ pub(crate) struct CountGuard<'a> {
 
 impl<'a> CountGuard<'a> {
     /// One more.
-    pub(crate) fn of(count: &'a AtomicUsize) -> Self {
+    pub fn of(count: &'a AtomicUsize) -> Self {
         let ahead = count.fetch_add(1, Ordering::Relaxed);
         Self { count, ahead }
     }

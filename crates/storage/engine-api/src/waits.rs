@@ -23,15 +23,16 @@ tokio::task_local! {
 
 /// Identifies a user for admission without an allocation. The default is the node's own work.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct UserHash(u64);
+pub struct UserHash(u64);
 
 impl UserHash {
-    pub(crate) fn of(name: &str) -> Self {
+    /// The hash of a user's name.
+    pub fn of(name: &str) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
     }
 
     /// The user of the request that this task answers.
-    pub(crate) fn current() -> Self {
+    pub fn current() -> Self {
         WAITS.try_with(|waits| waits.user()).unwrap_or_default()
     }
 }
@@ -56,7 +57,8 @@ impl DriveWaits {
         self.user.store(UserHash::of(name).0, Relaxed);
     }
 
-    pub(crate) fn user(&self) -> UserHash {
+    /// The user who sent the request.
+    pub fn user(&self) -> UserHash {
         UserHash(self.user.load(Relaxed))
     }
 
@@ -74,13 +76,13 @@ impl DriveWaits {
 }
 
 /// Makes the waits of `work` count for the current request, whichever task runs it.
-pub(crate) fn for_this_request<F: Future>(work: F) -> impl Future<Output = F::Output> {
+pub fn for_this_request<F: Future>(work: F) -> impl Future<Output = F::Output> {
     WAITS.scope(WAITS.try_with(Arc::clone).unwrap_or_default(), work)
 }
 
 /// Counts a wait for the request that this task answers, if it is one. `late` names the drives that were heard last, or
 /// not at all.
-pub(crate) fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {
+pub fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {
     let _ = WAITS.try_with(|waits| {
         waits.micros.fetch_add(micros, Relaxed);
         if micros >= NAMED_MICROS {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::node::Node;
+use holdfast_engine_api::{StoreError, keys::KeyRing};
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_types::{
@@ -10,24 +11,7 @@ use holdfast_types::{
     seam::{Clock, Random},
 };
 
-use crate::{
-    body::{admission::Admission, cache::ReadCacheStats},
-    bucket::{Buckets, cleanup},
-    error::StoreError,
-    feed::Feed,
-    keys::KeyRing,
-    knobs::Knobs,
-    moves::{Moves, lost_sets::LostSets},
-    multipart::Uploads,
-    object::{Objects, entry_cache::EntryCache, store::Store},
-    overview::Overview,
-    repair::{
-        accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons,
-        reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers,
-    },
-    seams::{Connect, NodeTable, Seams},
-    set::{documents::LayoutChange, membership::Membership, sets::Sets},
-};
+use crate::{body::{admission::Admission, cache::ReadCacheStats}, bucket::{Buckets, cleanup}, feed::Feed, knobs::Knobs, moves::{Moves, lost_sets::LostSets}, multipart::Uploads, object::{Objects, entry_cache::EntryCache, store::Store}, overview::Overview, repair::{accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers}, seams::{Connect, NodeTable, Seams}, set::{documents::LayoutChange, membership::Membership, sets::Sets}};
 
 /// What an engine is made of.
 pub struct EngineConfig {

@@ -1,14 +1,10 @@
 //! The set primitives on the memory double.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{EntryKind, Keyspace, RegisterKey, VersionId};
 
-use crate::{
-    StoreError,
-    body::data::Data,
-    set::draft::{Draft, DraftDecision},
-    testing::{bucket_stamp, cluster, pattern},
-};
+use crate::{body::data::Data, set::draft::{Draft, DraftDecision}, testing::{bucket_stamp, cluster, pattern}};
 
 fn key(name: &str) -> RegisterKey {
     RegisterKey::object(bucket_stamp().id, name.as_bytes().to_vec())

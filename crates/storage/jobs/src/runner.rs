@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     seam::{Clock, Random},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use holdfast_drive::offline::ScratchSpace;
-use holdfast_engine::{ObjectMeta, meta::Mode};
+use holdfast_engine_api::{ObjectMeta, meta::Mode};
 use serde_json::{Value, json};
 
 use crate::{buckets::BucketCatalog, target::TargetDirectory};

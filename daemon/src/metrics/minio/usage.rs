@@ -90,7 +90,7 @@ pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_engine::api::BucketReport;
+    use holdfast_engine_api::api::BucketReport;
 
     use super::*;
     use crate::metrics::exposition::text;

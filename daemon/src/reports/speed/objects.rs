@@ -10,14 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject}, shared_settings::local_bucket_settings};
 use futures::{Stream, StreamExt as _, future::try_join_all, stream};
 use holdfast_admin::reports::ReportStream;
 use holdfast_admin::reports::documents::one;
-use holdfast_engine::{
-    ObjectStore, StoreError,
-    api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject},
-    shared_settings::local_bucket_settings,
-};
 use holdfast_preflight::nodes::median;
 use holdfast_types::{
     amount::show_bytes,
@@ -252,7 +248,7 @@ impl Test {
             if page.objects.is_empty() {
                 return Ok(true);
             }
-            let key = |object: holdfast_engine::api::ListedObject| DeleteKey {
+            let key = |object: holdfast_engine_api::api::ListedObject| DeleteKey {
                 key: object.key,
                 ..DeleteKey::default()
             };

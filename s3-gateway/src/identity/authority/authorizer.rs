@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use holdfast_engine::ObjectStore;
+use holdfast_engine_api::ObjectStore;
 
 use crate::identity::{
     Users,

@@ -6,7 +6,7 @@
 //! Whom nothing but the bucket lets write, by its policy or its list, is a guest: he owns what he writes, and may read it (S3
 //! user guide, "Controlling ownership of objects"). Whoever writes by a policy of his own reads by one.
 
-use holdfast_engine::{StoreError, meta::INITIATOR, settings::BucketSettings};
+use holdfast_engine_api::{StoreError, meta::INITIATOR, settings::BucketSettings};
 
 use super::Authority;
 use crate::{identity::asks::AskedAction, query};

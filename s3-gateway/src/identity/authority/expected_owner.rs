@@ -1,7 +1,7 @@
 //! Clients say whose a bucket should be, so that they do nothing in one that another has made under its name (S3 user guide,
 //! "Verifying bucket ownership").
 
-use holdfast_engine::{StoreError, settings::BucketSettings};
+use holdfast_engine_api::{StoreError, settings::BucketSettings};
 
 use super::{Authority, Authorizer};
 use crate::identity::asks::{self, AskedAction};

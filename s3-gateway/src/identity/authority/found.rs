@@ -1,6 +1,6 @@
 //! [`FoundObject`]: what an object has to say about who may do what.
 
-use holdfast_engine::meta::ObjectMeta;
+use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_iam::Principal;
 
 use super::authorship::lasting_name;

@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine::{
-    api::{ListedObject, ObjectAttributes},
-    attributes::Tags,
-    meta::ListedMeta,
-};
+use holdfast_engine_api::{api::{ListedObject, ObjectAttributes}, attributes::Tags, meta::ListedMeta};
 
 use super::*;
 

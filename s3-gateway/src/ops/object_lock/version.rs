@@ -1,7 +1,7 @@
 //! Put/GetObjectRetention and Put/GetObjectLegalHold.
 
 use bytes::Bytes;
-use holdfast_engine::api::{self, Revision};
+use holdfast_engine_api::api::{self, Revision};
 use holdfast_types::{ObjectLock, RetentionMode};
 use http::StatusCode;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};

@@ -1,7 +1,7 @@
 //! One delivery of a change: its locks and limits, a few attempts, and the version's status.
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use holdfast_engine::replication::{ChangeKind, ChangeQueue, ReplicationStatus};
+use holdfast_engine_api::replication::{ChangeKind, ChangeQueue, ReplicationStatus};
 use holdfast_services::destinations::DestinationKind;
 use http::Method;
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::replication::ChangeQueue;
+use holdfast_engine_api::replication::ChangeQueue;
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 

@@ -1,6 +1,6 @@
 //! The statistics of one destination at one node.
 
-use holdfast_engine::replication::VersionChange;
+use holdfast_engine_api::replication::VersionChange;
 use holdfast_types::view::FailingKeyView;
 
 /// Enough to show what failing keys have in common.

@@ -1,6 +1,6 @@
 //! Why a change was not sent.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::replica;

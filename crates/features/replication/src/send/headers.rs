@@ -3,11 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use holdfast_engine::{
-    ObjectMeta,
-    attributes::Tags,
-    meta::{Checksum, Mode},
-};
+use holdfast_engine_api::{ObjectMeta, attributes::Tags, meta::{Checksum, Mode}};
 use holdfast_remote::s3::XmlElement;
 use http::HeaderMap;
 

@@ -38,10 +38,8 @@ mod upload;
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt as _;
-use holdfast_engine::{
-    ChangeFeed, ObjectStore,
-    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
-};
+use holdfast_engine_api::{ObjectStore, replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange}};
+use holdfast_engine::ChangeFeed;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};

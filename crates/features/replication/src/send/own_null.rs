@@ -2,7 +2,7 @@
 //!
 //! If both buckets had a key before versioning was enabled, two objects have the same version ID.
 
-use holdfast_engine::replication::ChangeKind;
+use holdfast_engine_api::replication::ChangeKind;
 use holdfast_services::destinations::DestinationKind;
 use http::Method;
 

@@ -2,10 +2,7 @@
 
 use std::ops::Range;
 
-use holdfast_engine::{
-    ObjectMeta,
-    meta::{Checksum, PartMeta},
-};
+use holdfast_engine_api::{ObjectMeta, meta::{Checksum, PartMeta}};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::PARTS_MAX;
 

@@ -5,7 +5,7 @@
 //! before the copy is sent, and like any delete it waits for the earlier writes (INV-FEED-5).
 
 use bytes::Bytes;
-use holdfast_engine::replication::{ChangeKind, LocalVersion, VersionChange};
+use holdfast_engine_api::replication::{ChangeKind, LocalVersion, VersionChange};
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::{HybridTime, limits::KEY_BYTES_MAX};
 

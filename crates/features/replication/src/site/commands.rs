@@ -1,6 +1,6 @@
 //! The commands that show and change the role of a paired cluster. Each can be repeated.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;
 use holdfast_types::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_services::{
     destinations::{DestinationKind, RemoteDestination},
     site::{SiteState, link_access_key},

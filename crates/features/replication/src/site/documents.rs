@@ -2,7 +2,7 @@
 //! encrypted again with the standby's cluster secret.
 
 use bytes::Bytes;
-use holdfast_engine::{StoreError, api::Document};
+use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_iam::directory::{Directory, SealingKeys};
 use holdfast_services::{
     events::targets,

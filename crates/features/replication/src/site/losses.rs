@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;
 

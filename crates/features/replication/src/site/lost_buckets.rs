@@ -1,6 +1,6 @@
 //! Creates the buckets that a primary has lost, so that a repair can fetch their objects.
 
-use holdfast_engine::{StoreError, shared_settings::SITE_BUCKET};
+use holdfast_engine_api::{StoreError, shared_settings::SITE_BUCKET};
 use holdfast_macros::dyn_async;
 use holdfast_types::view::ClusterRole;
 

@@ -50,7 +50,7 @@ mod wakeup;
 mod watch;
 mod worker;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_services::site::SiteState;
 use sha2::{Digest as _, Sha256};
 

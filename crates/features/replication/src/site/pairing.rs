@@ -3,7 +3,7 @@
 //! The standby stores the pair first. If the command is interrupted, it can be repeated, because a
 //! standby accepts a new link key from the cluster that it is paired with.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::{

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_jobs::JsonDocument;
 use holdfast_services::site::SiteState;
 use holdfast_types::{

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine::{StoreError, replication::IgnoredWrites, shared_settings::SITE_BUCKET};
+use holdfast_engine_api::{StoreError, replication::IgnoredWrites, shared_settings::SITE_BUCKET};
 use holdfast_services::site::SiteState;
 use holdfast_types::ClusterLevel;
 

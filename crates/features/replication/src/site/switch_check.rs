@@ -2,7 +2,7 @@
 //! it was sent, so a repair job lists both sites while clients keep writing (INV-SITE-3).
 
 use bytes::Bytes;
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::{ClusterRole, JobProgress, JobState, NodeConditionView, NodeQuestion};
 

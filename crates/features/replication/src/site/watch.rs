@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;

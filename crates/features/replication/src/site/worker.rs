@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;

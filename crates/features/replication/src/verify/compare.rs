@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine::{
-    api::ListedVersion,
-    attributes::{AttributeTimes, ObjectAttributes},
-};
+use holdfast_engine_api::{api::ListedVersion, attributes::{AttributeTimes, ObjectAttributes}};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::VersionId;
 
@@ -248,7 +245,7 @@ fn check_order(compared: &mut [ComparedVersion], copies: &[VersionSummary]) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::{api::ListedObject, meta::ListedMeta};
+    use holdfast_engine_api::{api::ListedObject, meta::ListedMeta};
 
     use super::{VersionVerdict::*, *};
 

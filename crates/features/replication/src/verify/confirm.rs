@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_engine::{StoreError, replication::VersionChange};
+use holdfast_engine_api::{StoreError, replication::VersionChange};
 use holdfast_jobs::{JobError, JobRun, retry_outages};
 use holdfast_services::destinations::DestinationKind;
 use tokio::time::sleep;

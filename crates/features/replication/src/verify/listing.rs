@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::UNIX_EPOCH};
 
-use holdfast_engine::api::{ListObjects, ListVersions, ListedVersion};
+use holdfast_engine_api::api::{ListObjects, ListVersions, ListedVersion};
 use holdfast_jobs::{JobError, retry_outages};
 use holdfast_remote::s3::{
     CallError, ListedPage, ListingCursor, PageMarker, PagedLister, XmlElement,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_engine::{api::ListObjects, replication::VersionChange};
+use holdfast_engine_api::{api::ListObjects, replication::VersionChange};
 use holdfast_jobs::{JobError, JobRun};
 
 use super::{

@@ -45,7 +45,8 @@ mod verify_job;
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::{ChangeFeed, StoreError, replication::UNDATED_MICROS};
+use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::{StoreError, replication::UNDATED_MICROS};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_engine::replication::{ChangeKind, VersionChange};
+use holdfast_engine_api::replication::{ChangeKind, VersionChange};
 use holdfast_jobs::JobError;
 use holdfast_services::destinations::DestinationKind;
 use holdfast_sigv4::sign::sha256_hex;

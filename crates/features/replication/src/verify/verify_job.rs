@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::{JobError, JobRun, JobWork};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::DestinationKind;

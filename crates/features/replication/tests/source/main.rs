@@ -15,14 +15,8 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine::{
-    Engine, Knobs, ObjectStore,
-    api::{ObjectInfo, PutObject},
-    replication::{
-        ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange,
-    },
-    testing::{Cluster, body},
-};
+use holdfast_engine::{Engine, Knobs, testing::{Cluster, body}};
+use holdfast_engine_api::{ObjectStore, api::{ObjectInfo, PutObject}, replication::{ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange}};
 use holdfast_macros::dyn_async;
 use holdfast_types::NodeIndex;
 use parking_lot::Mutex;
@@ -98,7 +92,7 @@ impl ReplicaProgress for ScriptedSink {
         *self.complete_micros.lock()
     }
 
-    async fn repair_horizon(&self, _: &str) -> Result<u64, holdfast_engine::StoreError> {
+    async fn repair_horizon(&self, _: &str) -> Result<u64, holdfast_engine_api::StoreError> {
         Ok(*self.repair_micros.lock())
     }
 }

@@ -1,6 +1,6 @@
 //! Deletes wait for earlier writes (INV-FEED-5), also if clocks are wrong.
 
-use holdfast_engine::api::DeleteKey;
+use holdfast_engine_api::api::DeleteKey;
 use holdfast_types::seam::ManualClock;
 
 use super::*;

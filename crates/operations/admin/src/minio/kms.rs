@@ -2,7 +2,7 @@
 //!
 //! Policies can name single keys only for the former, whose routes pass `by_key`.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::{AdminRequest, Permissions, error::AdminResult};
 use serde_json::{Value, json};
 

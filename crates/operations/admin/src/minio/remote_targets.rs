@@ -1,7 +1,7 @@
 //! The destinations of `mc replicate`, which MinIO calls remote targets.
 
 use bytes::Bytes;
-use holdfast_engine::replication::ReplicationConfig;
+use holdfast_engine_api::replication::ReplicationConfig;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},

@@ -1,6 +1,6 @@
 //! `mc replicate status`, `resync` and `backlog`.
 
-use holdfast_engine::replication::{ChangeKind, VersionChange};
+use holdfast_engine_api::replication::{ChangeKind, VersionChange};
 use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
 use holdfast_types::view::{DestinationView, JobState};
 use http::Response;

@@ -1,6 +1,6 @@
 //! What is in the buckets, in MinIO's words.
 
-use holdfast_engine::api::BucketReport;
+use holdfast_engine_api::api::BucketReport;
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::usage::Usage;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! The two reasons why provisioning fails.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_provision::LineError;
 use holdfast_s3_gateway::admin::error::AdminError;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine::{StoreError, api::Document};
+use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_provision::{ProvisionHistory, StartupFile};
 use holdfast_replication::site::SealedDocument;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};

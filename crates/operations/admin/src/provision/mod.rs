@@ -20,7 +20,7 @@ mod ledger;
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
 use holdfast_macros::dyn_async;
 use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest, StartupFile};

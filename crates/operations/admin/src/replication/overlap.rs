@@ -1,6 +1,6 @@
 //! Refuses a destination that would write the same remote keys as a mirror, or the reverse.
 
-use holdfast_engine::{StoreError, replication::ReplicationConfig};
+use holdfast_engine_api::{StoreError, replication::ReplicationConfig};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine::settings::REPLICA_WRITERS;
+use holdfast_engine_api::settings::REPLICA_WRITERS;
 use holdfast_s3_gateway::{
     CredentialSource as _,
     admin::error::{AdminResult, invalid},

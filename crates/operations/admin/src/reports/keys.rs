@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::keys::{KeyRing, LocalRootKey, RingStatus};
+use holdfast_engine_api::keys::{KeyRing, LocalRootKey, RingStatus};
 use holdfast_macros::dyn_async;
 use holdfast_types::view::{NodeKmsView, RootKeyProbe};
 
@@ -124,7 +124,7 @@ fn root_warning(status: &RingStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::keys::KeyStatus;
+    use holdfast_engine_api::keys::KeyStatus;
 
     use super::*;
 

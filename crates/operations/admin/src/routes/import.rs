@@ -1,7 +1,7 @@
 //! The requests of `adminctl import`.
 
 use bytes::Bytes;
-use holdfast_engine::api::{ListObjects, ListVersions};
+use holdfast_engine_api::api::{ListObjects, ListVersions};
 use holdfast_iam::Dialect;
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,

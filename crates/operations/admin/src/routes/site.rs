@@ -1,6 +1,6 @@
 //! The standby site.
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_replication::site::commands;
 use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
 use holdfast_types::view::ClusterRole;

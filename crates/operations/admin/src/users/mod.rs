@@ -27,7 +27,7 @@ pub(crate) mod views;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use holdfast_engine::{ObjectStore, StoreError, settings::BucketSettings};
+use holdfast_engine_api::{ObjectStore, StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Dialect,
     directory::{

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::{Permissions, UserReach, error::AdminResult};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use serde::Serialize;

@@ -1,6 +1,6 @@
 //! `adminctl user reset`: new secret keys for all users after the cluster secret was lost.
 
-use holdfast_engine::{StoreError, api::Document};
+use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_iam::directory::{Directory, DirectoryError};
 use holdfast_s3_gateway::admin::{
     AdminRequest,

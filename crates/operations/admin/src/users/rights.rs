@@ -7,7 +7,7 @@
 //! key, a user or a policy that is not limited. SSO and LDAP users have no password here, so their
 //! temporary credentials count as their own unless they have a session policy.
 
-use holdfast_engine::settings::BucketSettings;
+use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::{
     Effect,
     directory::{Change, ChangeError, Directory, ExternalUser, KeyUpdate, NewKey, Parent},

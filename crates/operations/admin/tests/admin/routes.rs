@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::support::{Call, Harness, get};
 use holdfast_admin::{AdminAction, AdminView};
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveState, VersionId,

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_engine::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;

@@ -14,12 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore, StoreError,
-    api::{ListObjects, ListVersions},
-    cached_document::{CachedDocument, DocumentOwner},
-    shared_settings::SITE_BUCKET,
-};
+use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListVersions}, cached_document::{CachedDocument, DocumentOwner}, shared_settings::SITE_BUCKET};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine::replication::{SiteRole, SiteSetting};
+use holdfast_engine_api::replication::{SiteRole, SiteSetting};
 use holdfast_iam::directory::{SealingKeys, sealing::FillRandom};
 use holdfast_types::view::ClusterRole;
 use serde::{Deserialize, Serialize};

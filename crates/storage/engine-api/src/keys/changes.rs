@@ -32,7 +32,7 @@ impl KeyRing {
     }
 
     /// Fails while a node may run a release that would serve ciphertext as the body.
-    pub(crate) async fn require_level(&self) -> Result<(), StoreError> {
+    pub async fn require_level(&self) -> Result<(), StoreError> {
         self.store()?.require_level(ClusterLevel::VERSIONS, "encryption").await
     }
 
@@ -52,7 +52,7 @@ impl KeyRing {
     }
 
     /// The version of a key that new objects use. The default key is created on its first use.
-    pub(crate) async fn for_writing(&self, name: &str) -> Result<(KeyVersionId, Key), StoreError> {
+    pub async fn for_writing(&self, name: &str) -> Result<(KeyVersionId, Key), StoreError> {
         let mut id = self.current(name).await?;
         if id.is_none() {
             self.require_level().await?;

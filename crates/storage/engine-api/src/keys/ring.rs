@@ -96,7 +96,8 @@ struct Unwrapped {
 }
 
 impl KeyRing {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+    /// A ring without a store or root keys.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             store: OnceLock::new(),
             document: CachedDocument::new(DOCUMENT, clock.clone()),
@@ -110,7 +111,7 @@ impl KeyRing {
     }
 
     /// Names the store that holds the document.
-    pub(crate) fn attach(&self, store: Arc<dyn ObjectStore>) {
+    pub fn attach(&self, store: Arc<dyn ObjectStore>) {
         self.store.get_or_init(|| Arc::downgrade(&store));
     }
 
@@ -170,7 +171,7 @@ impl KeyRing {
     }
 
     /// One version of a key, for reading an object.
-    pub(crate) async fn key(&self, name: &str, id: KeyVersionId) -> Result<Key, StoreError> {
+    pub async fn key(&self, name: &str, id: KeyVersionId) -> Result<Key, StoreError> {
         match self.cached(id) {
             Some(outcome) => outcome,
             None => Box::pin(self.load(name, id)).await,

@@ -146,33 +146,35 @@ impl VersionChange {
     }
 
     /// The bytes that probably have to be sent.
-    pub(crate) fn body_bytes(&self) -> u64 {
+    pub fn body_bytes(&self) -> u64 {
         if self.kind == ChangeKind::Revised { 0 } else { self.size }
     }
 
-    pub(crate) fn queue(&self) -> ChangeQueue {
+    /// The queue in which the change waits.
+    pub fn queue(&self) -> ChangeQueue {
         if self.body_bytes() > LARGE_BODY_BYTES { ChangeQueue::Large } else { ChangeQueue::Small }
     }
 }
 
 /// The order of a version. The entry of a replica has a local one, unless it is `null`.
-pub(crate) fn order_of(register: VersionId, entry: &Entry) -> HybridTime {
+pub fn order_of(register: VersionId, entry: &Entry) -> HybridTime {
     register.order().unwrap_or(entry.order).time
 }
 
 /// The part of an entry's note that is for replication.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct ReplicationNote {
+pub struct ReplicationNote {
+    /// The IDs of the destinations that get the change.
     #[prost(string, repeated, tag = "1")]
-    pub(crate) destinations: Vec<String>,
+    pub destinations: Vec<String>,
     /// Without what the entry itself says.
     #[prost(message, required, tag = "2")]
-    pub(crate) change: StoredChange,
+    pub change: StoredChange,
 }
 
 /// The stored form of a [`VersionChange`] (`docs/internals/format/feed.md`). Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct StoredChange {
+pub struct StoredChange {
     #[prost(string, tag = "1")]
     bucket: String,
     #[prost(bytes = "vec", tag = "2")]

@@ -39,9 +39,10 @@ pub trait ReplicaProgress: Send + Sync + 'static {
 /// The result of [`ReplicaProgress::complete_before`] for each destination of a bucket, in order.
 type ProgressTimes = Arc<[Option<u64>]>;
 
-pub(crate) struct ExpiryGuard {
+/// Keeps lifecycle rules from deleting versions that a destination still lacks.
+pub struct ExpiryGuard {
     /// Until it is set, no destination is known to be complete.
-    pub(crate) progress: OnceLock<Weak<dyn ReplicaProgress>>,
+    pub progress: OnceLock<Weak<dyn ReplicaProgress>>,
     clock: Arc<dyn Clock>,
     /// By the ID of the bucket's settings, with the monotonic time of the reading.
     cached: tokio::sync::Mutex<BTreeMap<OperationId, (ProgressTimes, u64)>>,
@@ -49,27 +50,29 @@ pub(crate) struct ExpiryGuard {
 }
 
 /// Decides for the versions of one bucket.
-pub(crate) struct ExpiryCheck<'a> {
+pub struct ExpiryCheck<'a> {
     guard: &'a ExpiryGuard,
     bucket: &'a str,
     destinations: Option<(&'a ReplicationPolicy, ProgressTimes)>,
 }
 
 impl ExpiryGuard {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+    /// A guard that has no source of progress yet.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
         let cached = tokio::sync::Mutex::default();
         Self { progress: OnceLock::new(), clock, cached, logged_period: AtomicU64::new(0) }
     }
 
     /// See [`ReplicaProgress::repair_horizon`].
-    pub(crate) async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
+    pub async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
         match self.progress.get().and_then(Weak::upgrade) {
             Some(progress) => progress.repair_horizon(destination).await,
             None => Ok(0),
         }
     }
 
-    pub(crate) async fn check<'a>(
+    /// Reads how far the destinations of a bucket have come.
+    pub async fn check<'a>(
         &'a self,
         bucket: &'a str,
         settings: OperationId,
@@ -104,7 +107,7 @@ impl ExpiryGuard {
 
 impl ExpiryCheck<'_> {
     /// Whether an expired version must stay.
-    pub(crate) fn spares(&self, key: &[u8], entry: &Entry, meta: &ObjectMeta) -> bool {
+    pub fn spares(&self, key: &[u8], entry: &Entry, meta: &ObjectMeta) -> bool {
         let Some((policy, times)) = &self.destinations else { return false };
         let mut all = policy.destinations().zip(times.iter());
         let lacking = all.find(|(it, time)| policy.may_lack(it, **time, key, entry, meta));

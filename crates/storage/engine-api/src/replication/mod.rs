@@ -29,7 +29,7 @@ pub use self::{
     expiry_guard::ReplicaProgress,
     policy::check_sse_c,
 };
-pub(crate) use self::{
+pub use self::{
     change::{ReplicationNote, StoredChange, order_of},
     expiry_guard::{ExpiryCheck, ExpiryGuard},
     policy::{ReplicatedWrite, ReplicationPolicy, WriteCause},

@@ -29,7 +29,7 @@ use super::{
 
 /// Why an entry is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteCause {
+pub enum WriteCause {
     Client,
     Lifecycle,
     /// MinIO's deletion of a whole prefix or bucket.
@@ -39,7 +39,7 @@ pub(crate) enum WriteCause {
 
 /// The parsed settings of a bucket that has destinations.
 #[derive(Debug)]
-pub(crate) struct ReplicationPolicy {
+pub struct ReplicationPolicy {
     config: ReplicationConfig,
     site: Option<SiteSetting>,
     has_versions: bool,
@@ -47,12 +47,17 @@ pub(crate) struct ReplicationPolicy {
 }
 
 /// A write to a bucket that has destinations.
-pub(crate) struct ReplicatedWrite<'a> {
-    pub(crate) policy: &'a ReplicationPolicy,
-    pub(crate) bucket: &'a str,
-    pub(crate) bucket_id: BucketId,
-    pub(crate) time_micros: u64,
-    pub(crate) cause: WriteCause,
+pub struct ReplicatedWrite<'a> {
+    /// The bucket's policy.
+    pub policy: &'a ReplicationPolicy,
+    /// The bucket's name.
+    pub bucket: &'a str,
+    /// The bucket's incarnation.
+    pub bucket_id: BucketId,
+    /// The time of the write, in microseconds since the Unix epoch.
+    pub time_micros: u64,
+    /// The origin of the write.
+    pub cause: WriteCause,
 }
 
 /// Checks that a key may be written with SSE-C, which no sender can decrypt.
@@ -73,7 +78,7 @@ pub fn check_sse_c(settings: &BucketSettings, key: &[u8]) -> Result<(), StoreErr
 
 impl ReplicationPolicy {
     /// `None` if the bucket sends nothing.
-    pub(crate) fn of(settings: &BucketSettings) -> Option<Self> {
+    pub fn of(settings: &BucketSettings) -> Option<Self> {
         let site = SiteSetting::of(&settings.texts);
         if site.as_ref().is_some_and(|site| site.role == SiteRole::Standby) {
             return None;
@@ -89,7 +94,7 @@ impl ReplicationPolicy {
     }
 
     /// Drops a version's statuses for destinations that the bucket no longer has.
-    pub(crate) fn forget_removed(&self, meta: &mut ObjectMeta) {
+    pub fn forget_removed(&self, meta: &mut ObjectMeta) {
         meta.retain_statuses(|id| self.config.destination(id).is_some());
     }
 
@@ -144,7 +149,7 @@ impl ReplicationPolicy {
 impl ReplicatedWrite<'_> {
     /// The note for this change to a version, which it marks as pending for the rules that get it.
     /// `removal` has the facts of a deleted version, which its tombstone lacks.
-    pub(crate) fn note(
+    pub fn note(
         &self,
         key: &[u8],
         change: ObjectChange,

@@ -34,7 +34,7 @@ impl ObjectMeta {
 
     /// The record with the outcome of sending it in the state `sent`. `None` if it stays as it is,
     /// as it does if it has changed since, or if another sender has completed it.
-    pub(crate) fn with_status(
+    pub fn with_status(
         &self,
         destination: &str,
         sent: &Self,

@@ -15,17 +15,12 @@ use std::sync::{
 };
 
 use holdfast_types::limits;
+use holdfast_engine_api::{StoreError, wait_queue::{CountGuard, Crowded, WaitQueue}, waits::UserHash, fair_pool::{FairPool, PoolGrant, Seniority}};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{
-    error::StoreError,
-    knobs::Knobs,
-    wait_queue::{CountGuard, Crowded, WaitQueue},
-    waits::UserHash,
-};
+use crate::knobs::Knobs;
 
-use super::fair_pool::{FairPool, PoolGrant, Seniority};
 
 /// A node has one slot for a streamed upload for this much of its memory for bodies. Slots bound
 /// what the pools do not count: streams to other nodes, and the buffers of decoders and hashes.

@@ -10,11 +10,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use futures::Stream;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::error::StoreError;
 
 /// The reader's side.
 pub(super) struct Buffer(Arc<BufferShared>);

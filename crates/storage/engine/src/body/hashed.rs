@@ -6,13 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody, ByteStream}, StoreError};
 use futures::{Stream, StreamExt};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{
-    api::{Body, BodyDigest, BoxBody, ByteStream},
-    error::StoreError,
-};
 
 /// A body whose digest has the XXH3-128 of its bytes in the place of an ETag.
 pub(crate) fn hashed(chunks: ByteStream) -> BoxBody {

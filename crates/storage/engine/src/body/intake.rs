@@ -7,16 +7,11 @@
 //! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::BoxBody, StoreError, waits::UserHash, fair_pool::{PoolGrant, Seniority}};
 use futures::StreamExt;
 
-use crate::{api::BoxBody, error::StoreError, waits::UserHash};
 
-use super::{
-    Bodies,
-    admission::{MemoryUse, Permit},
-    data::KeptBody,
-    fair_pool::{PoolGrant, Seniority},
-};
+use super::{Bodies, admission::{MemoryUse, Permit}, data::KeptBody};
 
 /// Memory is charged in steps of one connection buffer. A body that fits into one is charged only
 /// when it is complete.

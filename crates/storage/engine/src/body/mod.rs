@@ -12,13 +12,11 @@
 //! uploads that no entry names.
 //! `hashed` carries stored bytes to another set.
 //! `restore` makes lost shards anew from the others. `admission` bounds the memory of all of it.
-//! `fair_pool` divides that memory among users.
 
 pub(crate) mod admission;
 mod buffer;
 pub(crate) mod cache;
 pub(crate) mod data;
-pub(crate) mod fair_pool;
 pub(crate) mod hashed;
 mod hedge_budget;
 mod incoming;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_engine_api::{api::BoxBody, StoreError};
 use holdfast_types::{BucketStamp, Geometry, Keyspace, OperationId, RegisterKey, limits};
 
-use crate::{api::BoxBody, error::StoreError};
 
 use super::{
     Bodies, DOCUMENT_WIDTH,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use holdfast_engine_api::StoreError;
 use futures::future::join_all;
 use holdfast_drive_api::{
     DriveError, ShardSource, UploadTarget,
@@ -14,11 +15,7 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::{
-    drives::{describe, health::Wait},
-    error::StoreError,
-    task,
-};
+use crate::{drives::{describe, health::Wait}, task};
 
 use super::{
     Bodies, rides_inline,

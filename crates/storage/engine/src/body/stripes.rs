@@ -25,6 +25,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use futures::{
     FutureExt, StreamExt,
     future::{BoxFuture, try_join_all},
@@ -36,15 +37,7 @@ use holdfast_register::Candidate;
 use holdfast_types::{Geometry, OperationId};
 use tokio::sync::oneshot;
 
-use crate::{
-    drives::{
-        describe,
-        health::{AnswerKind, Wait},
-        preference,
-    },
-    error::StoreError,
-    task::{self, ReusedTimer},
-};
+use crate::{drives::{describe, health::{AnswerKind, Wait}, preference}, task::{self, ReusedTimer}};
 
 use super::{
     buffer::Buffer,

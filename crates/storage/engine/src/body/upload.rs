@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, slice::Chunks, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, waits};
 use futures::{
     StreamExt,
     future::{join_all, select_all},
@@ -17,11 +18,7 @@ use holdfast_erasure::Salt;
 use holdfast_types::{BucketStamp, ErrorClass, Geometry, OperationId, ShardIndex};
 use tokio::sync::Notify;
 
-use crate::{
-    drives::{SetDrives, describe, health::Wait, placement::Route, reasons::Reasons},
-    error::StoreError,
-    waits,
-};
+use crate::drives::{SetDrives, describe, health::Wait, placement::Route, reasons::Reasons};
 
 use super::{
     Bodies,

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{BucketInfo, BucketPage}, StoreError, settings::{Edit, VERSIONING}, settings_check::check_change};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_register::{
     Candidate,
@@ -16,17 +17,7 @@ use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, limits,
 };
 
-use crate::{
-    api::{BucketInfo, BucketPage},
-    error::StoreError,
-    set::{
-        Set,
-        draft::{Draft, DraftDecision},
-        scan::prefix_end,
-    },
-    settings::{Edit, VERSIONING},
-    settings_check::check_change,
-};
+use crate::set::{Set, draft::{Draft, DraftDecision}, scan::prefix_end};
 
 use super::{
     Buckets,

@@ -6,13 +6,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_register::{Candidate, bucket::KeyRange};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError, legacy_messages};
 use prost::Message;
 
-use crate::{
-    error::{StoreError, damaged},
-    set::draft::{Draft, DraftDecision},
-};
+use crate::set::draft::{Draft, DraftDecision};
 
 use super::Buckets;
 

@@ -10,9 +10,9 @@ use std::{
 };
 
 use holdfast_types::BucketId;
+use holdfast_engine_api::StoreError;
 use parking_lot::Mutex;
 
-use crate::error::StoreError;
 
 use super::{Buckets, LiveBucket, usage::bytes_of};
 

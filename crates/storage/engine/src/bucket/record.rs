@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::BucketInfo, StoreError, settings::{BucketSettings, Versioning}};
 use holdfast_register::{
     Candidate,
     bucket::{Ownership, Registration},
@@ -12,11 +13,6 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use crate::{
-    api::BucketInfo,
-    error::StoreError,
-    settings::{BucketSettings, Versioning},
-};
 
 /// The registry's record of a bucket, the metadata of its registry entry. Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::GetObject, error, StoreError, events::{EventNote, ObjectChange, StoredNote}, ObjectMeta, replication::{ReplicatedWrite, ReplicationPolicy, WriteCause}, settings::{BucketSettings, NOTIFICATION, Terms, Versioning}};
 use holdfast_drive_api::{DriveError, DriveRequest};
 use holdfast_macros::dyn_async;
 use holdfast_register::{
@@ -15,16 +16,7 @@ use holdfast_register::{
 };
 use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, limits};
 
-use crate::{
-    api::GetObject,
-    drives::{SetDrives, describe, messages::Calls},
-    error::{self, StoreError},
-    events::{EventNote, ObjectChange, StoredNote},
-    meta::ObjectMeta,
-    replication::{ReplicatedWrite, ReplicationPolicy, WriteCause},
-    set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
-    settings::{BucketSettings, NOTIFICATION, Terms, Versioning},
-};
+use crate::{drives::{SetDrives, describe, messages::Calls}, set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets}};
 
 use super::{
     life::RegistryWrites,

@@ -45,6 +45,7 @@ use std::{
 };
 
 use actix::Recipient;
+use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveError, Scope, node::Node};
 use holdfast_erasure::Salt;
 use holdfast_placement::{Layout, SetLayout};
@@ -56,12 +57,7 @@ use holdfast_types::{
     view::ACCEPT_COMMAND,
 };
 
-use crate::{
-    error::StoreError,
-    knobs::Knobs,
-    seams::{NodeTable, Seams},
-    task,
-};
+use crate::{knobs::Knobs, seams::{NodeTable, Seams}, task};
 
 use self::{
     health::{SetHealth, Wait},

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::Guard;
+use holdfast_engine_api::StoreError;
 use holdfast_placement::Layout;
 use holdfast_register::{HolderMask, upload::UploadPhase};
 use holdfast_types::{Keyspace, OperationId, RegisterKey, SetIndex, codec::CodecError};
 
-use crate::error::StoreError;
 
 /// Places the keys of one set.
 pub(super) struct Placement {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, Read};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Answer, Basis, Judgement, KeyExtent, KeyView, Refusal, Target, judge, judge_latest,
 };
 use holdfast_types::{BucketStamp, VersionId};
 
-use crate::error::StoreError;
 
 use super::{SetDrives, messages::Calls, placement::Route};
 

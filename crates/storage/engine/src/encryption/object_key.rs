@@ -4,9 +4,9 @@ use holdfast_crypt::{
     CryptError, Envelope, Key, Mode, ObjectName,
     key_ring::{KeyVersionId, key_name},
 };
+use holdfast_engine_api::{api::Sse, StoreError, keys::KeyRing};
 use holdfast_types::BucketId;
 
-use crate::{api::Sse, error::StoreError, keys::KeyRing};
 
 /// The part number of an object that was not uploaded in parts.
 pub(crate) const WHOLE_OBJECT: u32 = 0;

@@ -4,6 +4,7 @@
 use std::{collections::VecDeque, ops::Range, sync::OnceLock};
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{ByteStream, GetObject}, StoreError, keys::KeyRing, ObjectMeta, meta::PartMeta};
 use futures::{StreamExt, stream};
 use holdfast_crypt::{
     CryptError, Key, Mode,
@@ -12,12 +13,6 @@ use holdfast_crypt::{
 };
 use holdfast_types::{BucketId, PartList};
 
-use crate::{
-    api::{ByteStream, GetObject},
-    error::StoreError,
-    keys::KeyRing,
-    meta::{ObjectMeta, PartMeta},
-};
 
 use super::{
     checksums::reveal_cached,

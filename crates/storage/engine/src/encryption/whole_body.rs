@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use holdfast_engine_api::ObjectMeta;
 use holdfast_crypt::{CryptError, Key, segments::HEADER_BYTES, stream::Decryptor};
 
 use super::{
     checksums::reveal,
     object_key::{ObjectKey, WHOLE_OBJECT, body_binding},
 };
-use crate::meta::ObjectMeta;
 
 /// Turns the stored bytes of an object into authenticated plaintext (INV-CRYPT-2).
 pub struct BodyDecryptor {

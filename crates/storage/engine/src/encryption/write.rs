@@ -6,16 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody}, StoreError, meta::Encryption};
 use futures::Stream;
 use holdfast_crypt::{Mode, segments, stream::Encryptor};
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits::PART_BYTES_MAX};
 
-use crate::{
-    api::{Body, BodyDigest, BoxBody},
-    body::{Bodies, data::Received},
-    error::StoreError,
-    meta::Encryption,
-};
+use crate::body::{Bodies, data::Received};
 
 use super::{
     checksums,

@@ -1,12 +1,10 @@
 //! What operators see.
 
 use holdfast_types::{DriveState, view::ShardState};
+use holdfast_engine_api::ObjectStore;
 
 use super::World;
-use crate::{
-    Holdings, ObjectStore,
-    testing::{body, pattern},
-};
+use crate::{Holdings, testing::{body, pattern}};
 
 /// Goal: the view of a cluster counts what is away, and an object's shards are found where they lie.
 /// Method: 4 x 1, one node away, one shard lost.
@@ -14,7 +12,7 @@ use crate::{
 async fn the_view_says_what_is_away_and_where_an_object_lies() {
     let world = World::new(4, 1);
     world.engine.store.buckets.create("b", "").await.unwrap();
-    let put = crate::api::PutObject {
+    let put = holdfast_engine_api::api::PutObject {
         bucket: "b".to_owned(),
         key: bytes::Bytes::from_static(b"k"),
         ..Default::default()

@@ -1,13 +1,11 @@
 //! Clocks that were wrong once.
 
 use bytes::Bytes;
+use holdfast_engine_api::api::{Conditions, EtagCondition, PutObject};
 use holdfast_types::{Ballot, HybridTime};
 
 use super::World;
-use crate::{
-    api::{Conditions, EtagCondition, PutObject},
-    testing::{body, bucket_stamp},
-};
+use crate::testing::{body, bucket_stamp};
 
 /// Goal: drives that promised hours ahead of time, each another hour, go on taking writes once the clocks are
 /// right again. Until this test the ballot that outbid the highest of them was too far ahead for all others:

@@ -3,14 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::{Conditions, EtagCondition, ObjectInfo, PutObject}};
 use futures::future::join_all;
 
 use super::World;
-use crate::{
-    Engine, Knobs, StoreError,
-    api::{Conditions, EtagCondition, ObjectInfo, PutObject},
-    testing::{Cluster, body, bucket_stamp},
-};
+use crate::{Engine, Knobs, testing::{Cluster, body, bucket_stamp}};
 
 async fn put_if(
     engine: &Engine,
@@ -53,7 +50,7 @@ async fn of_concurrent_creations_exactly_one_wins() {
         );
         assert!(lost, "{outcome:?}");
     }
-    let read = super::get(&engines[0], "k", crate::api::Wanted::Whole).await.unwrap();
+    let read = super::get(&engines[0], "k", holdfast_engine_api::api::Wanted::Whole).await.unwrap();
     assert_eq!(read.len() as u64, won[0].meta.size);
 }
 
@@ -146,7 +143,7 @@ async fn a_crowd_of_writers_is_told_that_it_wrote() {
         let refused: Vec<_> =
             outcomes.iter().filter_map(|reported| reported.as_ref().err()).collect();
         assert!(refused.is_empty(), "{len}: {refused:?}");
-        let read = super::get(&engine, "k", crate::api::Wanted::Whole).await.unwrap();
+        let read = super::get(&engine, "k", holdfast_engine_api::api::Wanted::Whole).await.unwrap();
         assert!(bodies.contains(&read), "{len}: a mixture");
     }
 }

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{DriveId, Keyspace};
 
 use super::{World, register};
-use crate::{
-    StoreError,
-    testing::{MemoryNode, bucket_stamp, pattern},
-};
+use crate::testing::{MemoryNode, bucket_stamp, pattern};
 
 fn name(at: usize) -> String {
     format!("k{at:02}")

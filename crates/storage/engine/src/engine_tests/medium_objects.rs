@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::api::Wanted;
 
 use super::{World, get};
-use crate::{api::Wanted, task, testing::pattern};
+use crate::{task, testing::pattern};
 
 /// A 4 x 4 cluster that has served enough GETs of the object `medium` to expect more.
 async fn world_expecting_medium(size: usize) -> (World, Bytes) {

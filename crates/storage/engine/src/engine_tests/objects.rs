@@ -1,14 +1,11 @@
 //! What is put is got, whole and in ranges, at every size class and set size.
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::{PutObject, Wanted}};
 use futures::stream;
 
 use super::{World, get, open, register};
-use crate::{
-    StoreError,
-    api::{PutObject, Wanted},
-    testing::{body_from, bucket_stamp, pattern},
-};
+use crate::testing::{body_from, bucket_stamp, pattern};
 
 /// Bytes of each size class: none, tiny, around the tiny bound, inline, streamed, several stripes.
 const SIZES: [usize; 9] =

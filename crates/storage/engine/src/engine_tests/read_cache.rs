@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::Wanted};
 use futures::{StreamExt as _, future::join_all};
 use holdfast_types::NodeIndex;
 
-use crate::{
-    Knobs, StoreError,
-    api::Wanted,
-    testing::{Cluster, pattern},
-};
+use crate::{Knobs, testing::{Cluster, pattern}};
 
 use super::{World, get, open, put};
 

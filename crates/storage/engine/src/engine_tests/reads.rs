@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, api::Wanted};
 use futures::{StreamExt, future::join_all};
 
 use super::{World, open};
-use crate::{
-    StoreError,
-    api::Wanted,
-    testing::{MemoryNode, pattern},
-};
+use crate::testing::{MemoryNode, pattern};
 
 const SIZES: [usize; 3] = [10_240, 200_000, 3 << 20];
 

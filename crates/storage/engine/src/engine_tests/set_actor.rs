@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, NodeIndex};
 
-use crate::{
-    Knobs, StoreError, task,
-    testing::{Cluster, pattern},
-};
+use crate::{Knobs, task, testing::{Cluster, pattern}};
 
 use super::World;
 

@@ -4,13 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::api::Wanted;
 
-use crate::{
-    Knobs,
-    api::Wanted,
-    task,
-    testing::{cluster_with, pattern},
-};
+use crate::{Knobs, task, testing::{cluster_with, pattern}};
 
 use super::{World, get, register};
 

@@ -11,13 +11,11 @@ use std::{
 };
 
 use futures::future::{join, join_all};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{
-    error::StoreError,
-    set::{Set, sets::Sets},
-};
+use crate::set::{Set, sets::Sets};
 
 use super::{
     format::{CLAIM_TIME_BASE, RecordName},

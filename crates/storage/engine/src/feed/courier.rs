@@ -7,13 +7,9 @@ use std::{
 };
 
 use holdfast_types::SetIndex;
+use holdfast_engine_api::{StoreError, events::{Event, EventSink}};
 
-use crate::{
-    error::StoreError,
-    events::{Event, EventSink},
-    set::sets::Sets,
-    task,
-};
+use crate::{set::sets::Sets, task};
 
 use super::{
     claims::while_claimed,

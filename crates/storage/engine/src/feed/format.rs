@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::{events::{Event, EventRecipient, StoredNote, event_headers}, ObjectMeta};
 use holdfast_types::{
     Ballot, BucketStamp, Entry, Keyspace, RegisterKey, VersionId,
     codec::{CodecError, Reader, Writer},
@@ -11,10 +12,6 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use crate::{
-    events::{Event, EventRecipient, StoredNote, event_headers},
-    meta::ObjectMeta,
-};
 
 use super::changes::format::changes_of;
 

@@ -35,16 +35,12 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use holdfast_engine_api::{StoreError, events::{EventSink, TargetBacklog}, replication::ExpiryGuard};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel};
 use tokio::sync::Notify;
 
-use crate::{
-    error::StoreError,
-    events::{EventSink, TargetBacklog},
-    replication::ExpiryGuard,
-    set::{Set, sets::Sets},
-};
+use crate::set::{Set, sets::Sets};
 
 pub use self::changes::ChangeFeed;
 pub(crate) use self::records::evacuate;

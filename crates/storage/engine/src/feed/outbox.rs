@@ -13,6 +13,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use holdfast_engine_api::{StoreError, error::damaged, replication::ChangeQueue};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     Entry, RegisterKey, SetIndex, VersionId, limits,
@@ -20,15 +21,7 @@ use holdfast_types::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{
-    error::{StoreError, damaged},
-    replication::ChangeQueue,
-    set::{
-        owed::{EventRecorder, ExpectedEvents},
-        sets::Sets,
-    },
-    task,
-};
+use crate::{set::{owed::{EventRecorder, ExpectedEvents}, sets::Sets}, task};
 
 use super::{
     changes::LanesSlot,

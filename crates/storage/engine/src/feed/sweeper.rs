@@ -9,21 +9,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, events::EventSink, replication::ChangeQueue};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::sync::Mutex;
 
-use crate::{
-    error::StoreError,
-    events::EventSink,
-    replication::ChangeQueue,
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        sets::Sets,
-    },
-    task,
-};
+use crate::{set::{Set, actor::repairs::{NextPass, RepairJob}, sets::Sets}, task};
 
 use super::{
     claims::{CLAIMED_MICROS, read_claims},

@@ -6,13 +6,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_macros::dyn_async;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, limits};
 
-use crate::{
-    bucket::progress::{Progress, edit_progress, read_progress},
-    error::StoreError,
-    task,
-};
+use crate::{bucket::progress::{Progress, edit_progress, read_progress}, task};
 
 use super::Moves;
 

@@ -81,10 +81,10 @@ fn separator(lower: &[u8], higher: &Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use holdfast_types::OperationId;
+    use holdfast_engine_api::StoreError;
     use xxhash_rust::xxh3::xxh3_128;
 
     use super::*;
-    use crate::error::StoreError;
 
     /// Hands over `count` random keys. Returns the record, and the intact keys that stayed behind.
     fn handed(count: u32, fails: fn(usize) -> bool, may_compress: bool) -> (Ownership, usize) {

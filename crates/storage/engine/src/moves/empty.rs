@@ -4,18 +4,11 @@
 //! copy or clear. A node that dies here leaves an ordinary frozen window.
 
 use futures::future::try_join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership};
 use holdfast_types::BucketStamp;
 
-use crate::{
-    bucket::progress::read_progress,
-    error::StoreError,
-    set::{
-        registry::{FREEZE_POLL, freeze_limit},
-        scan::ScanPosition,
-    },
-    task,
-};
+use crate::{bucket::progress::read_progress, set::{registry::{FREEZE_POLL, freeze_limit}, scan::ScanPosition}, task};
 
 use super::{
     Moves,

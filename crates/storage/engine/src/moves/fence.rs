@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::{MoveWindow, WindowState};
 use holdfast_types::BucketStamp;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::{bucket::install, error::StoreError};
+use crate::bucket::install;
 
 use super::{Moves, subject::MoveSubject};
 

@@ -7,20 +7,13 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_placement::MOVE_FREE_PERCENT;
 use holdfast_types::SetIndex;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{
-    error::StoreError,
-    set::{
-        Set,
-        sets::Sets,
-        space::{DriveBytes, SetSpace},
-    },
-    task,
-};
+use crate::{set::{Set, sets::Sets, space::{DriveBytes, SetSpace}}, task};
 
 /// A measurement is used for this long at most.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);

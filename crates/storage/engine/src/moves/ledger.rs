@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{
     OperationId, RegisterKey, VersionId,
@@ -10,7 +11,6 @@ use holdfast_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::error::StoreError;
 
 use super::loss::LossRecord;
 

@@ -10,6 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId};
 use holdfast_register::{Candidate, Verdict, bucket::MoveWindow};
@@ -17,15 +18,7 @@ use holdfast_types::{
     BucketId, BucketPhase, EntryKind, Keyspace, RegisterKey, SetIndex, view::BucketLoss,
 };
 
-use crate::{
-    bucket::{Buckets, record::BucketRecord},
-    error::{StoreError, damaged},
-    set::{
-        Set,
-        draft::{Draft, DraftDecision, Original},
-        sets::Sets,
-    },
-};
+use crate::{bucket::{Buckets, record::BucketRecord}, set::{Set, draft::{Draft, DraftDecision, Original}, sets::Sets}};
 
 use super::subject::{BUCKET_SPACES, bounds_in};
 

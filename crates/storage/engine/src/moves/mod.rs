@@ -54,6 +54,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId, PoolState};
 use holdfast_register::bucket::Ownership;
@@ -63,17 +64,7 @@ use holdfast_types::{
 };
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::{
-    bucket::{
-        Buckets,
-        progress::{Blocker, MoverLease, Progress, edit_progress, read_progress},
-    },
-    error::StoreError,
-    multipart::Uploads,
-    repair::throttle::Throttle,
-    set::sets::Sets,
-    task,
-};
+use crate::{bucket::{Buckets, progress::{Blocker, MoverLease, Progress, edit_progress, read_progress}}, multipart::Uploads, repair::throttle::Throttle, set::sets::Sets, task};
 
 use self::{
     claim::MoveClaim, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::{KeyRange, Ownership, WindowState};
 use holdfast_types::{
     HybridTime, OperationId,
@@ -15,7 +16,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{error::StoreError, set::registry::freeze_limit, task};
+use crate::{set::registry::freeze_limit, task};
 
 use super::{
     Moves, behind,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, error::damaged};
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_register::{
     Candidate, Verdict,
@@ -19,12 +20,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::{
-    drives::cork,
-    error::{StoreError, damaged},
-    multipart::UploadAt,
-    set::{Set, read::FoundValue, transfer::scanned_bytes},
-};
+use crate::{drives::cork, multipart::UploadAt, set::{Set, read::FoundValue, transfer::scanned_bytes}};
 
 use super::{
     Moves,

@@ -4,14 +4,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, error::damaged};
 use futures::future::try_join_all;
 use holdfast_register::bucket::KeyRange;
 use holdfast_types::{BucketStamp, EntryKind, HybridTime, Keyspace};
 
-use crate::{
-    error::{StoreError, damaged},
-    set::{Set, transfer::scanned_bytes},
-};
+use crate::set::{Set, transfer::scanned_bytes};
 
 use super::{
     Moves,

@@ -2,6 +2,7 @@
 //! finds nothing live.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_register::{Candidate, Verdict};
@@ -9,12 +10,7 @@ use holdfast_types::{
     BucketPhase, BucketStamp, EntryKind, Keyspace, RegisterKey, moves::PoolProof,
 };
 
-use crate::{
-    bucket::progress::{Progress, Proof, edit_progress},
-    error::StoreError,
-    feed::evacuate,
-    set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
-};
+use crate::{bucket::progress::{Progress, Proof, edit_progress}, feed::evacuate, set::{Set, registry::PINNED_PREFIX, scan::ScanPosition}};
 
 use super::{Moves, subject::MoveSubject};
 

@@ -7,11 +7,12 @@
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::{KeyRange, MoveWindow, WindowState};
 use holdfast_types::{Keyspace, RegisterKey};
 use parking_lot::Mutex;
 
-use crate::{bucket::progress::read_progress, drives::cork, error::StoreError, task};
+use crate::{bucket::progress::read_progress, drives::cork, task};
 
 use super::{
     Moves,

@@ -4,16 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_placement::MapId;
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey, SetIndex,
 };
 
-use crate::{
-    error::StoreError,
-    set::{Set, registry::PINNED_PREFIX, scan::ScanPosition, sets::RegistryHome},
-};
+use crate::set::{Set, registry::PINNED_PREFIX, scan::ScanPosition, sets::RegistryHome};
 
 use super::Moves;
 

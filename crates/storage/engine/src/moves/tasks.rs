@@ -8,11 +8,12 @@
 //! works on it (INV-MOVE-8). The documents' names are reused by the bucket's next window.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use futures::future::try_join_all;
 use holdfast_types::RegisterKey;
 use prost::Message;
 
-use crate::{drives::cork, error::StoreError, set::task_documents};
+use crate::{drives::cork, set::task_documents};
 
 use super::Moves;
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{CompleteUpload, ObjectInfo}, bucket_lock::lock_of_new_version, conditions::check_write, StoreError, error::damaged, events::ObjectChange, ObjectMeta};
 use holdfast_register::{
     Candidate, HolderMask, Judgement,
     upload::{
@@ -12,21 +13,7 @@ use holdfast_register::{
 };
 use holdfast_types::{OperationId, VersionId, limits};
 
-use crate::{
-    api::{CompleteUpload, ObjectInfo},
-    bucket::{LiveBucket, Reservation, reserve_quota},
-    bucket_lock::lock_of_new_version,
-    conditions::check_write,
-    drives::placement::FrozenUpload,
-    error::{StoreError, damaged},
-    events::ObjectChange,
-    meta::ObjectMeta,
-    set::{
-        draft::{Draft, DraftDecision, Reconsider},
-        owed::ensure_event,
-        scan::OpenOnes,
-    },
-};
+use crate::{live_meta::live_meta, bucket::{LiveBucket, Reservation, reserve_quota}, drives::placement::FrozenUpload, set::{draft::{Draft, DraftDecision, Reconsider}, owed::ensure_event, scan::OpenOnes}};
 
 use super::{
     Uploads,
@@ -220,7 +207,7 @@ impl Uploads {
         let current = self.sets.at(at.set)?.seal(at.stamp, &object, version).await?;
         // Any object in a version's own register is this one, even if its metadata has changed.
         let written = if version.is_null() { written_by(current, operation) } else { current };
-        Ok(ObjectMeta::of(written.as_ref())?.map(|meta| without_parts(version, meta)))
+        Ok(live_meta(written.as_ref())?.map(|meta| without_parts(version, meta)))
     }
 
     /// Writes to an upload's register what a transition allows.
@@ -369,7 +356,7 @@ impl Uploads {
             if let Some(own) = latest.filter(|found| found.entry.operation == operation) {
                 return Ok(DraftDecision::Keep(Some(own.clone())));
             }
-            check_write(&complete.conditions, ObjectMeta::of(latest)?.as_ref())?;
+            check_write(&complete.conditions, live_meta(latest)?.as_ref())?;
             Ok(DraftDecision::Write(draft.clone(), None))
         };
         let (found, written) = set.update_latest(at.stamp, at.object(), to, decide).await?;

@@ -8,18 +8,11 @@
 use std::{fmt, sync::Arc};
 
 use holdfast_macros::dyn_async;
+use holdfast_engine_api::{StoreError, error::damaged, events::{ObjectChange, StoredNote}, replication::{ReplicatedWrite, WriteCause}};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId};
 
-use crate::{
-    error::{StoreError, damaged},
-    events::{ObjectChange, StoredNote},
-    replication::{ReplicatedWrite, WriteCause},
-    set::{
-        Set,
-        draft::{Draft, DraftDecision, Reconsider},
-    },
-};
+use crate::set::{Set, draft::{Draft, DraftDecision, Reconsider}};
 
 use super::{
     parts::UploadAt,

@@ -3,17 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_engine_api::{api::{CompleteUpload, PartInfo}, cached_document::DocumentOwner as _, StoreError, keys::KeyRing, ObjectMeta};
 use holdfast_crypt::{Envelope, Key, Mode};
 use holdfast_types::ClusterLevel;
 
-use crate::{
-    api::{CompleteUpload, PartInfo},
-    cached_document::DocumentOwner as _,
-    encryption::{self, ObjectKey, RecordKey},
-    error::StoreError,
-    keys::KeyRing,
-    meta::ObjectMeta,
-};
+use crate::encryption::{self, ObjectKey, RecordKey};
 
 use super::{
     judge::{self, Assembled, FrozenPart, PartRecord},

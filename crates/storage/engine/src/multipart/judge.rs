@@ -7,18 +7,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo}, checksum::{Algorithm, PartSum, of_parts}, StoreError, meta::{Checksum, Encryption, INITIATOR, PartMeta}, ObjectMeta};
 use holdfast_hashes::Md5;
 use holdfast_register::upload::{Misnamed, choose, distinct};
 use holdfast_types::{Geometry, OperationId, PartRef, codec::CodecError, limits};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use crate::{
-    api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo},
-    checksum::{Algorithm, PartSum, of_parts},
-    error::StoreError,
-    meta::{Checksum, Encryption, INITIATOR, ObjectMeta, PartMeta},
-};
 
 use super::record::UploadRecord;
 
@@ -261,8 +256,9 @@ fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_engine_api::checksum::Digester;
+
     use super::*;
-    use crate::checksum::Digester;
 
     const MIB: u64 = 1 << 20;
 

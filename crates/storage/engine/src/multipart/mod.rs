@@ -24,7 +24,9 @@ mod uploads;
 
 use std::sync::Arc;
 
-use crate::{bucket::Buckets, keys::KeyRing, set::sets::Sets};
+use holdfast_engine_api::keys::KeyRing;
+
+use crate::{bucket::Buckets, set::sets::Sets};
 
 pub(crate) use self::{
     cleanup::uploads_with_parts,

@@ -1,18 +1,13 @@
 //! The registers of one upload: they lie in the set of its object, so that drives can hold each against the others.
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{Candidate, upload::RemainingPart};
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, codec::CodecError, limits,
 };
 
-use crate::{
-    error::{StoreError, damaged},
-    set::{
-        Set,
-        scan::{OpenOnes, prefix_end},
-    },
-};
+use crate::set::{Set, scan::{OpenOnes, prefix_end}};
 
 use super::judge::PartRecord;
 

@@ -8,12 +8,10 @@
 //! soon a sweep interrupts the work.
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_types::{EntryKind, OperationId, VersionId, codec::CodecError, limits};
 
-use crate::{
-    error::{StoreError, damaged},
-    set::{scan::OpenOnes, sets::Sets},
-};
+use crate::set::{scan::OpenOnes, sets::Sets};
 
 use super::parts::UploadParts;
 

@@ -2,19 +2,12 @@
 //! [`UploadChange`].
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo}, checksum::Algorithm, StoreError, error::damaged, meta::PartMeta};
 use holdfast_crypt::{Envelope, Key};
 use holdfast_register::upload::{UploadChange, UploadOutcome};
 use holdfast_types::{OperationId, VersionId, limits};
 
-use crate::{
-    api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
-    bucket::{LiveBucket, check_quota},
-    checksum::Algorithm,
-    encryption::{self, BodyTarget, ObjectKey},
-    error::{StoreError, damaged},
-    meta::PartMeta,
-    set::{draft::Draft, scan::OpenOnes},
-};
+use crate::{bucket::{LiveBucket, check_quota}, encryption::{self, BodyTarget, ObjectKey}, set::{draft::Draft, scan::OpenOnes}};
 
 use super::{
     Uploads,

@@ -12,27 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion}, conditions::check_write, StoreError, events::ObjectChange, ObjectMeta, replication::{ExpiryCheck, WriteCause, order_of}};
 use futures::future::join_all;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId, limits};
 use parking_lot::Mutex;
 
-use crate::{
-    api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion},
-    bucket::LiveBucket,
-    conditions::check_write,
-    drives::cork,
-    error::StoreError,
-    events::ObjectChange,
-    meta::ObjectMeta,
-    replica::register_of,
-    replication::{ExpiryCheck, WriteCause, order_of},
-    set::{
-        Set,
-        draft::{Draft, DraftDecision, Reconsider},
-        owed::ensure_event,
-    },
-};
+use crate::{live_meta::live_meta, bucket::LiveBucket, drives::cork, replica::register_of, set::{Set, draft::{Draft, DraftDecision, Reconsider}, owed::ensure_event}};
 
 use super::{Objects, check_key, key_version};
 
@@ -72,7 +58,7 @@ impl Objects {
             let name = key.name.clone();
             let check = self.expiry_check(bucket, &live).await;
             let decide = |latest: Option<&Candidate>| {
-                let due = latest.zip(ObjectMeta::of(latest)?).filter(|(found, meta)| {
+                let due = latest.zip(live_meta(latest)?).filter(|(found, meta)| {
                     is_due(meta) && !check.spares(&name, &found.entry, meta)
                 });
                 Ok(match due.map(|(found, _)| order_of(found.version, &found.entry)) {
@@ -244,7 +230,7 @@ impl Objects {
                 if is_marker && delete.conditions.if_match.is_some() {
                     return Err(StoreError::PreconditionFailed { condition: "If-Match" });
                 }
-                check_write(&delete.conditions, ObjectMeta::of(latest)?.as_ref())?;
+                check_write(&delete.conditions, live_meta(latest)?.as_ref())?;
                 Ok(DraftDecision::Write(draft.clone(), ()))
             };
             // Boxed: a thousand deletes are under way for one request, and few have conditions.

@@ -7,19 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody, ByteStream}, checksum::{Algorithm, Digester}, StoreError, ObjectMeta};
 use futures::{
     Stream, StreamExt,
     stream::{self, BoxStream},
 };
 use parking_lot::Mutex;
 
-use crate::{
-    api::{Body, BodyDigest, BoxBody, ByteStream},
-    checksum::{Algorithm, Digester},
-    error::StoreError,
-    meta::ObjectMeta,
-    task,
-};
+use crate::task;
 
 /// From this size on hashing a chunk takes longer than a task may hold a worker (about 500 us at
 /// 0.67 GB/s).

@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use holdfast_engine_api::{api::Document, StoreError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_register::Candidate;
 use holdfast_types::{
@@ -24,17 +25,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{
-    api::Document,
-    body::DOCUMENT_WIDTH,
-    drives::question::Question,
-    error::StoreError,
-    set::{
-        Set,
-        draft::{Draft, DraftDecision, Fenced},
-    },
-    task,
-};
+use crate::{body::DOCUMENT_WIDTH, drives::question::Question, set::{Set, draft::{Draft, DraftDecision, Fenced}}, task};
 
 use super::{Objects, digested::digested};
 

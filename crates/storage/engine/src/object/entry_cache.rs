@@ -8,17 +8,13 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, ObjectMeta, meta::PartMeta};
 use holdfast_register::Candidate;
 use holdfast_types::{Entry, PartList, RegisterKey, VersionId, fifo_cache::FifoCache};
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    drives::question::Question,
-    error::StoreError,
-    knobs::Knobs,
-    meta::{ObjectMeta, PartMeta},
-};
+use crate::{live_meta::live_meta, drives::question::Question, knobs::Knobs};
 
 /// Shorter part lists cost less to send than the rest of a reply.
 const PARTS_MIN: usize = 4;
@@ -79,7 +75,7 @@ impl EntryCache {
         if let Some(cached) = cached {
             return Ok(cached.meta.clone());
         }
-        let meta = ObjectMeta::of(Some(found))?.expect("a live object has a record");
+        let meta = live_meta(Some(found))?.expect("a live object has a record");
         if meta.parts.len() >= PARTS_MIN {
             // A copy, so that the request's buffer is not kept.
             let name = Bytes::copy_from_slice(&question.route.key.name);

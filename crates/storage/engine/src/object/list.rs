@@ -4,6 +4,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage, UploadPage, VersionPage}, StoreError, meta::ListedMeta, ObjectMeta, settings::Versioning};
 use futures::future::{Either, ready};
 use holdfast_register::Candidate;
 use holdfast_types::{
@@ -11,23 +12,7 @@ use holdfast_types::{
     VersionId, limits,
 };
 
-use crate::{
-    api::{
-        ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage,
-        UploadPage, VersionPage,
-    },
-    bucket::{Buckets, LiveBucket},
-    error::StoreError,
-    meta::{ListedMeta, ObjectMeta},
-    multipart::record::UploadState,
-    replica::register_of,
-    set::{
-        Set,
-        scan::OpenOnes,
-        version_scan::{ScannedVersion, rank_of},
-    },
-    settings::Versioning,
-};
+use crate::{bucket::{Buckets, LiveBucket}, multipart::record::UploadState, replica::register_of, set::{Set, scan::OpenOnes, version_scan::{ScannedVersion, rank_of}}};
 
 use super::list_merge::{
     MARKERS_MAX, MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch, split_name,

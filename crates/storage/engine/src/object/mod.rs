@@ -2,7 +2,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `store` | the [`ObjectStore`](crate::ObjectStore) of an engine: admission, then one component |
+//! | `store` | the [`ObjectStore`](holdfast_engine_api::ObjectStore) of an engine: admission, then one component |
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
 //! | `entry_cache` | the entries of multipart objects that were read recently |
 //! | `incoming` | the received body of a PUT, until its entry is written |
@@ -37,12 +37,10 @@ pub mod store;
 use std::sync::Arc;
 
 use holdfast_register::Candidate;
+use holdfast_engine_api::{api::KeyVersion, StoreError, keys::KeyRing, ObjectMeta, replication::ExpiryGuard};
 use holdfast_types::{EntryKind, limits};
 
-use crate::{
-    api::KeyVersion, bucket::Buckets, error::StoreError, keys::KeyRing, meta::ObjectMeta,
-    replication::ExpiryGuard, set::sets::Sets,
-};
+use crate::{bucket::Buckets, set::sets::Sets};
 
 use self::entry_cache::EntryCache;
 

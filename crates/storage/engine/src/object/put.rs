@@ -2,17 +2,9 @@
 //! byte came.
 
 use holdfast_register::Candidate;
+use holdfast_engine_api::{api::{BoxBody, ObjectInfo, PutObject}, bucket_lock::lock_of_new_version, conditions::check_write, StoreError, events::ObjectChange, ObjectMeta};
 
-use crate::{
-    api::{BoxBody, ObjectInfo, PutObject},
-    bucket::{LiveBucket, check_quota, reserve_quota},
-    bucket_lock::lock_of_new_version,
-    conditions::check_write,
-    error::StoreError,
-    events::ObjectChange,
-    meta::ObjectMeta,
-    set::draft::DraftDecision,
-};
+use crate::{live_meta::live_meta, bucket::{LiveBucket, check_quota, reserve_quota}, set::draft::DraftDecision};
 
 use super::{Objects, check_key, incoming::IncomingObject};
 
@@ -61,7 +53,7 @@ impl Objects {
                     return Ok(ObjectInfo { version, meta });
                 }
                 let decide = |latest: Option<&Candidate>| {
-                    check_write(conditions, ObjectMeta::of(latest)?.as_ref())?;
+                    check_write(conditions, live_meta(latest)?.as_ref())?;
                     Ok(DraftDecision::Write(draft.clone(), ()))
                 };
                 let ((), version) = set.update_latest(current.stamp, key, to, decide).await?;

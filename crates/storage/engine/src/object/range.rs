@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::{api::Wanted, error::StoreError, meta::ObjectMeta};
+use holdfast_engine_api::{api::Wanted, StoreError, ObjectMeta};
+
 
 /// The bytes wanted of an object.
 ///
@@ -33,8 +34,9 @@ pub(crate) fn resolve_range(wanted: Wanted, meta: &ObjectMeta) -> Result<Range<u
 
 #[cfg(test)]
 mod tests {
+    use holdfast_engine_api::meta::PartMeta;
+
     use super::*;
-    use crate::meta::PartMeta;
 
     /// Goal: ranges as RFC 9110 and S3 have them. Method: the table.
     #[test]

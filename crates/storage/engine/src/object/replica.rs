@@ -1,16 +1,10 @@
 //! Replica writes of objects in one piece, and of delete markers.
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{BoxBody, ObjectAttributes, ObjectInfo, PutObject, Replica, Revision}, StoreError, ObjectMeta};
 use holdfast_types::{EntryKind, RegisterKey};
 
-use crate::{
-    api::{BoxBody, ObjectAttributes, ObjectInfo, PutObject, Replica, Revision},
-    bucket::LiveBucket,
-    error::StoreError,
-    meta::ObjectMeta,
-    replica::{IS_THERE, stale},
-    set::draft::Draft,
-};
+use crate::{bucket::LiveBucket, replica::{IS_THERE, stale}, set::draft::Draft};
 
 use super::{Objects, check_key, incoming::IncomingObject, rewrite::revise};
 

@@ -1,13 +1,10 @@
 //! Gives an object a new envelope after its ring key was rotated. Its body is not touched.
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{GetObject, Revision}, StoreError};
 use holdfast_types::VersionId;
 
-use crate::{
-    api::{GetObject, Revision},
-    encryption,
-    error::StoreError,
-};
+use crate::encryption;
 
 use super::{Objects, rewrite::revise};
 

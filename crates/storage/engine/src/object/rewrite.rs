@@ -13,6 +13,7 @@
 use std::future::ready;
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::{ObjectInfo, Revision}, bucket_lock::BucketLock, checksum::Algorithm, StoreError, events::ObjectChange, ObjectMeta, replication::WriteCause};
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
@@ -21,33 +22,7 @@ use holdfast_types::{
     limits,
 };
 
-use crate::{
-    api::{ObjectInfo, Revision},
-    body::{
-        data::Data,
-        rides_inline,
-        stored::{RegisterAt, StoredBody},
-    },
-    bucket::LiveBucket,
-    bucket_lock::BucketLock,
-    checksum::Algorithm,
-    drives::{cork, question::Question},
-    error::StoreError,
-    events::ObjectChange,
-    meta::ObjectMeta,
-    replica::{
-        IS_THERE, check_named,
-        merge::{merged, raise_times},
-        register_of,
-    },
-    replication::WriteCause,
-    set::{
-        Set,
-        draft::{Draft, DraftDecision},
-        owed::ensure_event,
-        read::FoundValue,
-    },
-};
+use crate::{live_meta::live_meta, body::{data::Data, rides_inline, stored::{RegisterAt, StoredBody}}, bucket::LiveBucket, drives::{cork, question::Question}, replica::{IS_THERE, check_named, merge::{merged, raise_times}, register_of}, set::{Set, draft::{Draft, DraftDecision}, owed::ensure_event, read::FoundValue}};
 
 use super::{
     Objects, check_key,
@@ -185,7 +160,7 @@ impl Rewriting<'_> {
             let found = live(set.look_for_client(&question, false, None).await?, self.version)?;
             let version = found.candidate.version;
             let read = found.candidate.entry.operation;
-            let old = ObjectMeta::of(Some(&found.candidate))?.expect("what is live has a record");
+            let old = live_meta(Some(&found.candidate))?.expect("what is live has a record");
             check_named(self.version, old.version_id(version))?;
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == Sums::Stay;

@@ -3,23 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::{api::KeyVersion, StoreError, ObjectMeta, replication::{LocalVersion, ReplicationStatus, VersionChange, order_of}};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketId, EntryKind, RegisterKey, VersionId};
 
-use crate::{
-    api::KeyVersion,
-    bucket::LiveBucket,
-    drives::question::Question,
-    error::StoreError,
-    meta::ObjectMeta,
-    replica::register_of,
-    replication::{LocalVersion, ReplicationStatus, VersionChange, order_of},
-    set::{
-        Set,
-        draft::{Draft, DraftDecision},
-        owed::ensure_event,
-    },
-};
+use crate::{bucket::LiveBucket, drives::question::Question, replica::register_of, set::{Set, draft::{Draft, DraftDecision}, owed::ensure_event}};
 
 use super::{
     Objects, key_version,

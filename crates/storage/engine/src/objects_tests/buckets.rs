@@ -3,15 +3,10 @@
 use std::time::Duration;
 
 use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId};
+use holdfast_engine_api::{ObjectStore, StoreError, api::BucketInfo};
 
 use super::{down, exists, put, quiet, remove, two_engines, with_bucket};
-use crate::{
-    Engine, ObjectStore, StoreError,
-    api::BucketInfo,
-    bucket::{life::is_gone, record::BucketRecord},
-    set::draft::{Draft, DraftDecision},
-    testing::Cluster,
-};
+use crate::{Engine, bucket::{life::is_gone, record::BucketRecord}, set::draft::{Draft, DraftDecision}, testing::Cluster};
 
 fn no_such_bucket<T>() -> Result<T, StoreError> {
     Err(StoreError::NoSuchBucket { bucket: "b".to_owned() })
@@ -221,10 +216,9 @@ async fn buckets_are_listed_in_pages() {
 /// an aborted one's remains; a node goes; the bucket is emptied and deleted; the node is back.
 #[tokio::test(start_paused = true)]
 async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
-    use crate::{
-        api::{CreateUpload, PutPart},
-        testing::{body, pattern},
-    };
+    use holdfast_engine_api::api::{CreateUpload, PutPart};
+
+    use crate::testing::{body, pattern};
     let cluster = Cluster::new(4, 1);
     let engine = cluster.engine(Some(holdfast_types::NodeIndex(0)), 1, quiet());
     let keep = cluster.engine(Some(holdfast_types::NodeIndex(3)), 2, quiet());

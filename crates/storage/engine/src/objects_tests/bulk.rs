@@ -1,13 +1,10 @@
 //! Deletes in bulk.
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{Conditions, DeleteKey, Deleted, EtagCondition}};
 use holdfast_types::VersionId;
 
 use super::{down, exists, put, with_bucket};
-use crate::{
-    ObjectStore, StoreError,
-    api::{Conditions, DeleteKey, Deleted, EtagCondition},
-};
 
 fn key(name: &str) -> DeleteKey {
     DeleteKey { key: Bytes::copy_from_slice(name.as_bytes()), ..DeleteKey::default() }

@@ -6,14 +6,12 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentOwner}};
 use futures::future::join_all;
 use holdfast_types::seam::ManualClock;
 
 use super::{down, with_bucket};
-use crate::{
-    Engine, ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentOwner},
-};
+use crate::Engine;
 
 struct Counter {
     store: Arc<dyn ObjectStore>,

@@ -1,19 +1,13 @@
 //! Copies on drives.
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition, GetObject, NamedChecksum, ObjectAttributes, PutPart, Wanted}, checksum::Algorithm};
 
 use super::{
     multipart::{completion, create, part},
     pattern, put_object, read_whole, with_bucket,
 };
-use crate::{
-    Engine, ObjectStore, StoreError,
-    api::{
-        CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition,
-        GetObject, NamedChecksum, ObjectAttributes, PutPart, Wanted,
-    },
-    checksum::Algorithm,
-};
+use crate::Engine;
 
 fn source(key: &str) -> GetObject {
     GetObject {
@@ -57,14 +51,14 @@ async fn copies_are_objects_of_their_own() {
         let request =
             CopyObject { checksum_algorithm: Some("CRC32".to_owned()), ..copy("from", "to") };
         let copied = engine.store.copy_object(request).await.unwrap().target;
-        let mut digester = crate::checksum::Digester::new(Some(crate::checksum::Algorithm::Crc32));
+        let mut digester = holdfast_engine_api::checksum::Digester::new(Some(holdfast_engine_api::checksum::Algorithm::Crc32));
         digester.update(&bytes);
         let digest = digester.finish();
         assert_eq!((copied.meta.etag, copied.meta.checksum), (digest.etag, digest.checksum));
         assert_eq!(user_name(&engine, "to").await.as_deref(), Some("old"));
         let replaced = renaming("new", copy("to", "to2"));
         engine.store.copy_object(replaced).await.unwrap();
-        let delete = crate::api::DeleteKey { key: "from".into(), ..Default::default() };
+        let delete = holdfast_engine_api::api::DeleteKey { key: "from".into(), ..Default::default() };
         engine.store.delete_object("b", delete).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         assert!(read_whole(&engine, "to").await == bytes);
@@ -208,7 +202,7 @@ async fn parts_are_copied_in_ranges() {
     assert_eq!((one.part.size, two.part.size), (5 << 20, 6 << 20));
     let beyond = engine.store.copy_part(range(0, Some(6 << 20)), put(3)).await;
     assert_eq!(beyond.map(|_| ()), Err(StoreError::InvalidRange { size: 6 << 20 }));
-    let name = |part: &crate::api::PartInfo| CompletedPart {
+    let name = |part: &holdfast_engine_api::api::PartInfo| CompletedPart {
         number: part.part.number as u16,
         etag: part.part.etag.clone(),
         checksum: part
@@ -226,7 +220,7 @@ async fn parts_are_copied_in_ranges() {
     };
     let made = engine.store.complete_upload(complete).await.unwrap();
     let whole = [&bytes[3..(5 << 20) + 3], &bytes[..]].concat();
-    let mut digester = crate::checksum::Digester::new(Some(crate::checksum::Algorithm::Crc64Nvme));
+    let mut digester = holdfast_engine_api::checksum::Digester::new(Some(holdfast_engine_api::checksum::Algorithm::Crc64Nvme));
     digester.update(&whole);
     assert_eq!(made.meta.checksum, digester.finish().checksum);
     assert!(read_whole(&engine, "to").await == whole);

@@ -3,16 +3,13 @@
 use std::time::Duration;
 
 use holdfast_types::{ErrorClass, NodeIndex};
+use holdfast_engine_api::{ObjectStore, StoreError, api::ObjectInfo};
 
 use super::{
     multipart::{completion, create, part},
     pattern, quiet, read_whole,
 };
-use crate::{
-    ObjectStore, StoreError,
-    api::ObjectInfo,
-    testing::{Cluster, Fuse},
-};
+use crate::testing::{Cluster, Fuse};
 
 /// A client asks again after this long, so often: past the deadline after which anybody settles a completion.
 const ASKS_AGAIN: (Duration, u32) = (Duration::from_secs(20), 4);

@@ -3,17 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, api::Document, settings::SETTINGS_BYTES_MAX};
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
 
 use super::{pattern, quiet};
-use crate::{
-    ObjectStore,
-    api::Document,
-    body::{data::Data, reupload::Uploader},
-    set::draft::Draft,
-    settings::SETTINGS_BYTES_MAX,
-    testing::Cluster,
-};
+use crate::{body::{data::Data, reupload::Uploader}, set::draft::Draft, testing::Cluster};
 
 /// Leaves five drives of 4 x 4 up: those of the last node, and one of the first.
 fn leave_a_read_quorum(cluster: &Cluster) {

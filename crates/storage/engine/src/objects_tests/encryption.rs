@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{BoxBody, CompleteUpload, CompletedPart, CopyObject, CreateUpload, DeleteKey, GetObject, KeyAccess, ListObjects, NamedChecksum, PartInfo, PutObject, PutPart, Revision, Sse, UploadInfo, Wanted}, checksum::{Algorithm, BodyDigest, Digester}, keys::Key, meta::PartMeta};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_crypt::segments::stored_len;
 use holdfast_types::{
@@ -11,21 +12,7 @@ use holdfast_types::{
 };
 
 use super::{Sent, down, key_ring::use_roots, pattern, with_bucket, write};
-use crate::{
-    Engine, ObjectMeta, ObjectStore, StoreError,
-    api::{
-        BoxBody, CompleteUpload, CompletedPart, CopyObject, CreateUpload, DeleteKey, GetObject,
-        KeyAccess, ListObjects, NamedChecksum, PartInfo, PutObject, PutPart, Revision, Sse,
-        UploadInfo, Wanted,
-    },
-    body::data::Data,
-    checksum::{Algorithm, BodyDigest, Digester},
-    encryption::{self, ObjectKey, RecordKey},
-    keys::Key,
-    meta::PartMeta,
-    set::draft::Draft,
-    testing::MemoryNode,
-};
+use crate::{Engine, body::data::Data, encryption::{self, ObjectKey, RecordKey}, set::draft::Draft, testing::MemoryNode};
 
 /// The plaintext in a stream's first segment, and in each later one.
 const FIRST: usize = 65_480;

@@ -1,12 +1,12 @@
 //! Repeated reads of a multipart object, whose entry the drives only confirm (INV-CACHE-2).
 
 use futures::TryStreamExt;
+use holdfast_engine_api::api::{Revision, Wanted};
 
 use super::{
     multipart::{completion, create, part},
     *,
 };
-use crate::api::{Revision, Wanted};
 
 const PART: usize = 5 << 20;
 

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, settings::{BucketSettings, Terms}};
 use holdfast_macros::dyn_async;
 
 use super::{pattern, put_object, read_whole, two_engines};
-use crate::{
-    ObjectMeta, ObjectStore, StoreError,
-    settings::{BucketSettings, Terms},
-};
 
 /// Goal: what is deleted is what was judged, not what has taken its place: a key that was written anew stays, and one that is empty is
 /// no fault. Method: the judgement is asked at one node after another one has written; what it sees is looked at.
@@ -23,7 +20,7 @@ async fn what_was_written_anew_stays() {
     assert_eq!(one.store.expire_object("b", &key, &old).await, Ok(None));
     assert!(read_whole(&one, "k").await == pattern(2, 200));
     let expired = one.store.expire_object("b", &key, &|meta| meta.size == 200).await;
-    assert_eq!(expired, Ok(Some(crate::api::Deleted::default())));
+    assert_eq!(expired, Ok(Some(holdfast_engine_api::api::Deleted::default())));
     for engine in [&one, &two] {
         let gone = engine.store.expire_object("b", &key, &|_| panic!("nothing is there")).await;
         assert_eq!(gone, Ok(None));

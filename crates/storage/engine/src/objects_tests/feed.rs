@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
+use holdfast_engine_api::{api::{CopyObject, DeleteKey, Revision}, events::{Event, EventNote, EventRecipient, EventSink, ObjectChange}, settings::{BucketSettings, IMPORTING, NOTIFICATION, Terms}};
 use holdfast_macros::dyn_async;
 use holdfast_register::upload::status::SETTLE_AFTER_MICROS;
 use holdfast_types::{DriveId, NodeIndex, SetIndex};
@@ -15,12 +16,7 @@ use super::{
     versions::{if_absent, set_versioning},
     *,
 };
-use crate::{
-    api::{CopyObject, DeleteKey, Revision},
-    events::{Event, EventNote, EventRecipient, EventSink, ObjectChange},
-    settings::{BucketSettings, IMPORTING, NOTIFICATION, Terms},
-    testing::Fuse,
-};
+use crate::testing::Fuse;
 
 /// Every node of four has had its turn at a backlog after this time.
 const SWEPT: Duration = Duration::from_secs(150);

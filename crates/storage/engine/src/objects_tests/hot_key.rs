@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, api::{DeleteKey, ListObjects}};
 use futures::{StreamExt, future::join_all, stream};
 use holdfast_types::{
     NodeIndex,
@@ -13,11 +14,7 @@ use super::{
     multipart::{completion, create, part},
     pattern, put, put_object, quiet, read_whole,
 };
-use crate::{
-    Engine, ObjectStore,
-    api::{DeleteKey, ListObjects},
-    testing::Cluster,
-};
+use crate::{Engine, testing::Cluster};
 
 /// A 4 x 4 cluster with an engine at each node and a bucket `b`.
 async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {

@@ -9,15 +9,12 @@ use std::{
 };
 
 use holdfast_macros::dyn_async;
+use holdfast_engine_api::{ObjectStore, StoreError, keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal}};
 use holdfast_types::{ClusterLevel, NodeIndex, OperationId};
 use parking_lot::Mutex;
 
 use super::{quiet, two_engines, with_bucket};
-use crate::{
-    Engine, ObjectStore, StoreError,
-    keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal},
-    testing::{Cluster, Fuse},
-};
+use crate::{Engine, testing::{Cluster, Fuse}};
 
 pub(super) fn root(byte: u8) -> Arc<dyn RootKey> {
     Arc::new(LocalRootKey::of_cluster_secret(&[byte]))
@@ -217,7 +214,7 @@ async fn no_ring_is_created_below_level_2() {
         assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
     }
     let document = engine.store.document("key-ring", OperationId::NIL).await;
-    assert_eq!(document, Ok(crate::api::Document::Absent));
+    assert_eq!(document, Ok(holdfast_engine_api::api::Document::Absent));
 }
 
 fn use_unprotected(engine: &Engine, preferred: Option<u8>) {
@@ -315,7 +312,7 @@ async fn an_import_replaces_a_version_that_no_longer_unwraps() {
     engine.keys.create("a").await.unwrap();
     let key = current(&engine, "default").await.unwrap();
     let stored = engine.store.document("key-ring", OperationId::NIL).await;
-    let Ok(crate::api::Document::Changed(version, backup)) = stored else { panic!("no ring") };
+    let Ok(holdfast_engine_api::api::Document::Changed(version, backup)) = stored else { panic!("no ring") };
     let mut ring = holdfast_crypt::key_ring::RingDocument::from_bytes(&backup).unwrap();
     let foreign = root(2).generate("default").await.unwrap();
     ring.keys.get_mut("default").unwrap().versions[0].wrapped = foreign;

@@ -1,8 +1,9 @@
 //! The stored cluster level.
 
 use holdfast_types::{ClusterLevel, NodeIndex};
+use holdfast_engine_api::{ObjectStore, StoreError};
 
-use crate::{ObjectStore, StoreError, testing::Cluster};
+use crate::testing::Cluster;
 
 use super::quiet;
 

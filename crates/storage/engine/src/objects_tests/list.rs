@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::ListObjects};
 
 use super::{down, put, remove, with_bucket};
-use crate::{Engine, ObjectStore, StoreError, api::ListObjects};
+use crate::Engine;
 
 async fn keys(engine: &Engine, list: ListObjects) -> Result<Vec<String>, StoreError> {
     let mut list = ListObjects { bucket: "b".to_owned(), ..list };

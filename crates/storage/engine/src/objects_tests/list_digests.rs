@@ -3,13 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_types::NodeIndex;
+use holdfast_engine_api::{ObjectStore, api::ListObjects};
 
 use super::{down, put, quiet, remove};
-use crate::{
-    Engine, ObjectStore,
-    api::ListObjects,
-    testing::{Cluster, MemoryNode},
-};
+use crate::{Engine, testing::{Cluster, MemoryNode}};
 
 const KEYS: u64 = 20;
 

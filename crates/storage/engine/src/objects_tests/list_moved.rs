@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use holdfast_engine_api::api::{ListObjects, ListVersions};
 
 use super::{
     moves::{Pools, check, fill, finish},
     versions::set_versioning,
     *,
 };
-use crate::api::{ListObjects, ListVersions};
 
 /// Drives do not skip the tombstones of versions, so every page once read all that a move had left.
 #[tokio::test(start_paused = true)]

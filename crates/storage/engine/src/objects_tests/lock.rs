@@ -3,22 +3,20 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_register::Candidate;
+use holdfast_engine_api::{api::{DeleteKey, Revision}, attributes::AttributeTimes, settings::{OBJECT_LOCK, VERSIONING}};
 use holdfast_types::{
     ObjectLock, Retention,
     RetentionMode::{self, Compliance, Governance},
 };
 use tokio::time::sleep;
 
+use crate::live_meta::live_meta;
+
 use super::{
     multipart::{completion, create, part},
     *,
 };
-use crate::{
-    api::{DeleteKey, Revision},
-    attributes::AttributeTimes,
-    settings::{OBJECT_LOCK, VERSIONING},
-    testing::cluster_with,
-};
+use crate::testing::cluster_with;
 
 const DAY_MICROS: u64 = 86_400_000_000;
 const HOLD: ObjectLock = ObjectLock { retention: None, legal_hold: Some(true) };
@@ -106,7 +104,7 @@ async fn nothing_removes_a_locked_version() {
         let not_empty = StoreError::BucketNotEmpty { bucket: "b".to_owned() };
         assert_eq!(engine.store.delete_bucket("b").await, Err(not_empty));
         let found = stored(&engine, version).await;
-        assert_eq!(ObjectMeta::of(found.as_ref()).unwrap().unwrap().lock, lock);
+        assert_eq!(live_meta(found.as_ref()).unwrap().unwrap().lock, lock);
     }
 }
 
@@ -169,7 +167,7 @@ async fn revisions_copy_no_bytes_with_a_drive_offline_and_are_healed() {
         let streams = node.streams();
         let revised = revise(&engine, version, Revision::LegalHold(true)).await;
         assert_eq!(node.streams(), streams, "no shard was read or written");
-        let meta = with_hold(ObjectMeta::of(Some(&before)).unwrap().unwrap(), &revised);
+        let meta = with_hold(live_meta(Some(&before)).unwrap().unwrap(), &revised);
         assert_eq!(revised, ObjectInfo { version, meta });
         let after = stored(&engine, version).await.unwrap().entry;
         assert_eq!(after.order, before.entry.order);
@@ -208,7 +206,7 @@ async fn an_object_above_5_gib_is_revised_with_a_drive_offline() {
     let small = stored(&engine, small).await.unwrap();
     let numbered = |number| holdfast_types::PartRef { number, ..small.entry.parts[0].clone() };
     let size = 1_100 * (5 << 20);
-    let meta = ObjectMeta { size, ..ObjectMeta::of(Some(&small)).unwrap().unwrap() };
+    let meta = ObjectMeta { size, ..live_meta(Some(&small)).unwrap().unwrap() };
     let draft = crate::set::draft::Draft::record(engine.sets().draw_operation(), meta.to_bytes());
     let draft = draft.with_parts((1..=1_100).map(numbered).collect());
     let (stamp, key) = register(&engine).await;

@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
+use holdfast_engine_api::ObjectStore as _;
 use holdfast_drive_api::{
     DriveError, DriveRequest, ShardRead, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
@@ -10,10 +11,7 @@ use holdfast_drive_api::{
 use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, seam::SeededRandom};
 
-use crate::{
-    Engine, EngineConfig, ObjectStore as _, task,
-    testing::{Cluster, MemoryNode, pattern},
-};
+use crate::{Engine, EngineConfig, task, testing::{Cluster, MemoryNode, pattern}};
 
 use super::{
     multipart::{completion, create, part},

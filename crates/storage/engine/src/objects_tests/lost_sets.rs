@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use holdfast_types::{NodeIndex, SetIndex};
+use holdfast_engine_api::api::DeleteKey;
 use tokio::time::{sleep, timeout};
 
 use super::{
     moves::{Pools, check, fill, finish, small_windows},
     *,
 };
-use crate::api::DeleteKey;
 
 /// Two pools of four drives, each of which takes 2 ms for a request.
 async fn slow_pools() -> Pools {

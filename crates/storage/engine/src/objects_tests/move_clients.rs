@@ -3,6 +3,7 @@
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use futures::{TryStreamExt, stream};
+use holdfast_engine_api::{api::{CopyObject, CreateUpload, Replica}, settings::QUOTA};
 use holdfast_placement::{Layout, PoolMap};
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{HybridTime, NodeIndex, OperationId, SetIndex, limits};
@@ -13,12 +14,7 @@ use super::{
     multipart::{at, completion, create, part},
     *,
 };
-use crate::{
-    api::{CopyObject, CreateUpload, Replica},
-    multipart::UploadParts,
-    settings::QUOTA,
-    testing::body_from,
-};
+use crate::{multipart::UploadParts, testing::body_from};
 
 pub(super) fn delay_calls(nodes: &[Arc<MemoryNode>], millis: u64) {
     nodes.iter().for_each(|node| node.set_delay(node.drives()[0], Duration::from_millis(millis)));

@@ -3,6 +3,7 @@
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use holdfast_placement::PoolMap;
+use holdfast_engine_api::api::DeleteKey;
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{
     DriveId, NodeIndex, OperationId, SetIndex,
@@ -15,7 +16,7 @@ use super::{
     multipart::{at, completion, create, part},
     *,
 };
-use crate::{api::DeleteKey, multipart::judge::request_digest, testing::Fuse};
+use crate::{multipart::judge::request_digest, testing::Fuse};
 
 /// Gives every drive another latency, so that requests and the mover's steps interleave.
 pub(super) fn slow_down(pools: &Pools, seed: u64) {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{TryStreamExt, stream};
+use holdfast_engine_api::{api::{DeleteKey, Document, KeyAccess, ListObjects, ListUploads, ListVersions, Revision, Sse}, keys::Key, settings::OBJECT_LOCK};
 use holdfast_placement::{Layout, NodeSpec, Pool, PoolMap};
 use holdfast_types::{NodeIndex, ObjectLock, OperationId, SetIndex};
 use tokio::time::{Instant, sleep};
@@ -12,12 +13,7 @@ use super::{
     versions::{self, set_versioning},
     *,
 };
-use crate::{
-    api::{DeleteKey, Document, KeyAccess, ListObjects, ListUploads, ListVersions, Revision, Sse},
-    keys::Key,
-    settings::OBJECT_LOCK,
-    testing::body_from,
-};
+use crate::testing::body_from;
 
 /// A cluster of 4 x 1 with a bucket `b`, and the nodes of a second pool.
 pub(super) struct Pools {

@@ -3,13 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
+use holdfast_engine_api::{ObjectStore, StoreError};
 
 use super::{
     down,
     multipart::{at, completion, create, part},
     pattern, put_object, read_whole, with_bucket,
 };
-use crate::{Engine, ObjectStore, StoreError, set::draft::Draft, testing::MemoryNode};
+use crate::{Engine, set::draft::Draft, testing::MemoryNode};
 
 async fn upload(engine: &Engine, key: &str, seed: u8) {
     let upload = create(engine, key).await;

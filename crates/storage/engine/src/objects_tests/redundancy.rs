@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_drive::drive::sim::SimDrive;
+use holdfast_engine_api::ObjectStore;
 use holdfast_types::{
     DriveId, Keyspace, NodeIndex, RegisterKey, ScrubOrder, SetIndex, VersionId,
     view::{ComparisonView, RedundancyState, RedundancyView, ShardState},
@@ -13,7 +14,7 @@ use super::{
     multipart::{completion, create, part},
     pattern, put_object, quiet, read_whole, remove,
 };
-use crate::{Engine, Knobs, ObjectStore, testing::Cluster};
+use crate::{Engine, Knobs, testing::Cluster};
 
 /// Nodes with one drive each and a bucket `b`. Only comparisons and read repair run by themselves.
 struct Scene {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, TryStreamExt};
+use holdfast_engine_api::{api::{DeleteKey, ListObjects, ListVersions, Revision}, settings::OBJECT_LOCK};
 use holdfast_types::{ClusterLevel, Entry, NodeIndex, ObjectLock, view::ReencodingView};
 use tokio::time::{sleep, timeout};
 
@@ -12,12 +13,7 @@ use super::{
     versions::{self, set_versioning},
     *,
 };
-use crate::{
-    api::{DeleteKey, ListObjects, ListVersions, Revision},
-    multipart::{UploadParts, judge::request_digest, record::UploadPhase, uploads_with_parts},
-    settings::OBJECT_LOCK,
-    testing::{Fuse, MemoryDrive},
-};
+use crate::{multipart::{UploadParts, judge::request_digest, record::UploadPhase, uploads_with_parts}, testing::{Fuse, MemoryDrive}};
 
 /// A cluster of 3 x 1, which has one data shard instead of two while its last node is offline.
 struct Outage {

@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{CreateUpload, DeleteKey, ListObjects, ListUploads}};
 use holdfast_types::RegisterKey;
 
 use super::{put, quiet};
-use crate::{
-    ObjectStore, StoreError,
-    api::{CreateUpload, DeleteKey, ListObjects, ListUploads},
-    testing::Cluster,
-};
+use crate::testing::Cluster;
 
 /// Goal: a bucket over several sets is one list, is emptied with one message a node, and is deleted
 /// only when every set is empty. Method: 4 nodes, 3 sets, keys on each of them.

@@ -3,19 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{CompleteUpload, CreateUpload, DeleteKey, Document, GetObject, ListObjects, PutObject, PutPart}, settings::{BucketSettings, SETTINGS_BYTES_MAX, Terms}};
 use holdfast_macros::dyn_async;
 use holdfast_types::{SetIndex, limits};
 
 use super::{body, pattern, put, quiet, with_bucket};
-use crate::{
-    Engine, ObjectMeta, ObjectStore, StoreError,
-    api::{
-        CompleteUpload, CreateUpload, DeleteKey, Document, GetObject, ListObjects, PutObject,
-        PutPart,
-    },
-    settings::{BucketSettings, SETTINGS_BYTES_MAX, Terms},
-    testing::Cluster,
-};
+use crate::{Engine, testing::Cluster};
 
 /// Terms of somebody who may do everything in a bucket that is not closed.
 pub(super) struct OpenOnly;

@@ -3,18 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, api::{DeleteKey, ListObjects, ListVersions, VersionPage}, settings::VERSIONING};
 use holdfast_types::{
     NodeIndex, VersionId,
     seam::{Random, SeededRandom},
 };
 
 use super::{down, put_object, quiet};
-use crate::{
-    Engine, ObjectStore,
-    api::{DeleteKey, ListObjects, ListVersions, VersionPage},
-    settings::VERSIONING,
-    testing::Cluster,
-};
+use crate::{Engine, testing::Cluster};
 
 const KEYS: [&str; 7] = ["a", "a\0", "a/b", "a/c", "d/e/f", "d/g", "h"];
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{Conditions, CopyObject, DeleteKey, Deleted, EtagCondition, GetObject, KeyVersion, ListObjects, ListVersions, PutObject}, settings::VERSIONING};
 use futures::TryStreamExt;
 use holdfast_types::{ClusterLevel, NodeIndex, VersionId};
 use tokio::time::sleep;
@@ -12,16 +13,7 @@ use super::{
     multipart::{at, completion, create, part},
     pattern, put_object, quiet, two_engines, with_bucket,
 };
-use crate::{
-    Engine, ObjectStore, StoreError,
-    api::{
-        Conditions, CopyObject, DeleteKey, Deleted, EtagCondition, GetObject, KeyVersion,
-        ListObjects, ListVersions, PutObject,
-    },
-    multipart::judge::request_digest,
-    settings::VERSIONING,
-    testing::{Cluster, MemoryNode},
-};
+use crate::{Engine, multipart::judge::request_digest, testing::{Cluster, MemoryNode}};
 
 const NULL: VersionId = VersionId::NULL;
 pub(super) const KEY: Bytes = Bytes::from_static(b"k");

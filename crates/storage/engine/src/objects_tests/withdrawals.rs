@@ -3,6 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject, Replica, Revision}, settings::{OBJECT_LOCK, QUOTA, VERSIONING}};
 use holdfast_drive_api::DriveRequest;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, HybridTime, RegisterKey, VersionId};
@@ -13,16 +14,7 @@ use super::{
     settings::OpenOnly,
     versions::{KEY, delete, get, listed, put, put_if, set_versioning},
 };
-use crate::{
-    Engine, ObjectStore, StoreError,
-    api::{
-        CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject,
-        Replica, Revision,
-    },
-    set::draft::{Draft, DraftDecision},
-    settings::{OBJECT_LOCK, QUOTA, VERSIONING},
-    testing::{Cluster, MemoryNode},
-};
+use crate::{Engine, set::draft::{Draft, DraftDecision}, testing::{Cluster, MemoryNode}};
 
 /// Large enough to be encoded at full width.
 const OLD_BYTES: usize = 20_000;

@@ -3,17 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_types::{Ballot, DriveId, HybridTime, SetIndex};
+use holdfast_engine_api::{ObjectStore, api::{Conditions, PutObject}};
 use tokio::time::sleep;
 
 use super::{
     body, multipart, pattern, quiet, read_whole,
     versions::{KEY, if_absent, listed, set_versioning},
 };
-use crate::{
-    Engine, ObjectStore,
-    api::{Conditions, PutObject},
-    testing::Cluster,
-};
+use crate::{Engine, testing::Cluster};
 
 /// A cluster with a bucket `b`, an engine that changes things, and one that has cached the bucket.
 async fn start(nodes: usize, drives: usize) -> (Cluster, Arc<Engine>, Arc<Engine>) {

@@ -10,6 +10,7 @@ mod shares;
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_drive_api::DriveRequest;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     Footprint, VersionId,
@@ -17,18 +18,7 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{
-    bucket::{Buckets, LiveBucket},
-    error::StoreError,
-    object::check_key,
-    repair::{
-        rebuild::Rebuilds,
-        redundancy::Comparisons,
-        reencode::Reencoder,
-        workers::{WorkerStatus, Workers},
-    },
-    set::sets::Sets,
-};
+use crate::{bucket::{Buckets, LiveBucket}, object::check_key, repair::{rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder, workers::{WorkerStatus, Workers}}, set::sets::Sets};
 
 /// What operators see.
 pub struct Overview {

@@ -18,6 +18,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_macros::dyn_async;
+use holdfast_engine_api::StoreError;
 use holdfast_register::HolderMask;
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
@@ -25,12 +26,7 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{
-    body::stored::RegisterAt,
-    bucket::Buckets,
-    error::StoreError,
-    set::{Set, sets::Sets},
-};
+use crate::{body::stored::RegisterAt, bucket::Buckets, set::{Set, sets::Sets}};
 
 use super::{
     census::Census,

@@ -3,18 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_drive_api::{DriveRequest, PendingItem, Purge};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, KeyView, Reach, Target};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, OperationId, VersionId};
 
-use crate::{
-    body::stored::RegisterAt,
-    drives::{messages::Calls, question::Question},
-    error::StoreError,
-    set::{
-        Set,
-        settler::{Chosen, settle},
-    },
-};
+use crate::{body::stored::RegisterAt, drives::{messages::Calls, question::Question}, set::{Set, settler::{Chosen, settle}}};
 
 use super::{
     copies::EntryCopies,

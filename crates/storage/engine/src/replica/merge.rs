@@ -4,13 +4,8 @@
 //! Both sides therefore end with the same value, in whatever order requests arrive (INV-REPLICA-4).
 
 use holdfast_types::{Retention, RetentionMode};
+use holdfast_engine_api::{api::{ObjectAttributes, Replica, ReplicaSender, ReplicaState, Revision}, attributes::AttributeTimes, StoreError, ObjectMeta};
 
-use crate::{
-    api::{ObjectAttributes, Replica, ReplicaSender, ReplicaState, Revision},
-    attributes::AttributeTimes,
-    error::StoreError,
-    meta::ObjectMeta,
-};
 
 use super::IS_THERE;
 
@@ -125,9 +120,9 @@ fn retention_rank(retention: Option<Retention>, time: u64, wins_tie: bool) -> im
 #[cfg(test)]
 mod tests {
     use holdfast_types::ObjectLock;
+    use holdfast_engine_api::attributes::Acl;
 
     use super::*;
-    use crate::attributes::Acl;
 
     /// Three values of each attribute, at three times.
     fn copies() -> Vec<ObjectMeta> {

@@ -15,6 +15,7 @@ use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, DriveResult, InlineShard, Prepare, Read, Scope,
     ShardSource,
 };
+use holdfast_engine_api::{StoreError, waits};
 use holdfast_register::{
     Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, ShardStatus, Source, Step,
     bucket::FollowedBucket,
@@ -26,15 +27,7 @@ use holdfast_types::{
 };
 use tokio::time::Instant;
 
-use crate::{
-    body::{data::Data, restore::Restored, stored::RegisterAt},
-    drives::{
-        SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route,
-        reasons::Reasons,
-    },
-    error::StoreError,
-    task, waits,
-};
+use crate::{body::{data::Data, restore::Restored, stored::RegisterAt}, drives::{SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route, reasons::Reasons}, task};
 
 use super::{
     Set, copy_batch::BatchedWrite, draft::Reconsider, settler::Chosen, spare_shards::SpareShards,

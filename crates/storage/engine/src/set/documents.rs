@@ -5,11 +5,11 @@
 //! cached value that is high enough needs no check.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_placement::Layout;
 use holdfast_register::Candidate;
 use holdfast_types::{ClusterLevel, EntryKind, RegisterKey, limits};
 
-use crate::error::StoreError;
 
 use super::{
     draft::{Draft, DraftDecision},

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, events::{ObjectChange, StoredNote}, replication::{ReplicatedWrite, WriteCause}};
 use holdfast_drive_api::Guard;
 use holdfast_macros::dyn_async;
 use holdfast_register::{
@@ -14,12 +15,7 @@ use holdfast_types::{
     SetIndex, VersionId,
 };
 
-use crate::{
-    body::data::Data,
-    error::StoreError,
-    events::{ObjectChange, StoredNote},
-    replication::{ReplicatedWrite, WriteCause},
-};
+use crate::body::data::Data;
 
 /// An entry to be: everything but its ballots.
 #[derive(Clone, Debug)]

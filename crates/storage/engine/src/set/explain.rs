@@ -1,9 +1,9 @@
 //! What a machine's failure means to a client, and whether a write is retried.
 
 use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{BucketPhase, BucketStamp, Keyspace, VersionId, note::without_note};
 
-use crate::error::StoreError;
 
 use super::coordinator::QuorumCoordinator;
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use holdfast_drive_api::{
     Begin, DriveReply, DriveRequest, Issue, Issued, MemberReply, MemberRequest, Standing,
 };
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::Candidate;
@@ -23,10 +24,7 @@ use holdfast_types::{
     BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, SetEpoch, SetIndex, VersionId,
 };
 
-use crate::{
-    drives::{SetDrives, describe, members::Places, messages::outdated},
-    error::StoreError,
-};
+use crate::drives::{SetDrives, describe, members::Places, messages::outdated};
 
 use super::{
     Set,

@@ -56,6 +56,7 @@ mod write;
 use std::{ops::Range, sync::Arc};
 
 use actix::Addr;
+use holdfast_engine_api::{api::ByteStream, StoreError};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_placement::SetLayout;
@@ -65,18 +66,7 @@ use holdfast_types::{
     OperationId, Quorum, RegisterKey, SetIndex, VersionId,
 };
 
-use crate::{
-    api::ByteStream,
-    body::{
-        Bodies,
-        admission::{Admission, RestorePurpose},
-        cache::ReadCache,
-        inline::InlineBody,
-        rides_inline,
-    },
-    drives::{SetDrives, cork, placement::Route, question::Question},
-    error::StoreError,
-};
+use crate::{body::{Bodies, admission::{Admission, RestorePurpose}, cache::ReadCache, inline::InlineBody, rides_inline}, drives::{SetDrives, cork, placement::Route, question::Question}};
 
 use self::{
     actor::{

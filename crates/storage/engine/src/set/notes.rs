@@ -1,14 +1,10 @@
 //! Gives a draft the note that has its event and its change stored in the feed.
 
 use holdfast_register::Candidate;
+use holdfast_engine_api::{events::{ObjectChange, StoredNote}, ObjectMeta, replication::{ReplicationNote, VersionChange, WriteCause, order_of}};
 use holdfast_types::{EntryKind, HybridTime, OperationId, note::with_note};
 use prost::Message;
 
-use crate::{
-    events::{ObjectChange, StoredNote},
-    meta::ObjectMeta,
-    replication::{ReplicationNote, VersionChange, WriteCause, order_of},
-};
 
 use super::draft::Draft;
 

@@ -13,13 +13,14 @@ use std::sync::{
 };
 
 use holdfast_macros::dyn_async;
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Machine};
 use holdfast_types::{
     BucketStamp, Entry, Keyspace, RegisterKey, SetIndex, VersionId, note::note_in,
 };
 use tokio::sync::Notify;
 
-use crate::{drives::question::Question, error::StoreError};
+use crate::drives::question::Question;
 
 use super::{Set, coordinator::QuorumCoordinator};
 

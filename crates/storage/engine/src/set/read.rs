@@ -12,18 +12,11 @@
 use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, Reach, Seen};
 use holdfast_types::{Entry, EntryKind, Keyspace};
 
-use crate::{
-    body::rides_inline,
-    drives::{
-        health::{AnswerKind, Wait},
-        preference,
-        question::Question,
-    },
-    error::StoreError,
-};
+use crate::{body::rides_inline, drives::{health::{AnswerKind, Wait}, preference, question::Question}};
 
 use super::{
     Set,

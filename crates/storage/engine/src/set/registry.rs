@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, error::damaged};
 use futures::future::join_all;
 use holdfast_register::{
     Candidate,
@@ -16,10 +17,7 @@ use holdfast_types::{
     codec::{CodecError, Reader, Writer},
 };
 
-use crate::{
-    error::{StoreError, damaged},
-    task,
-};
+use crate::task;
 
 use super::{
     Set,

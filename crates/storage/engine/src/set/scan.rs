@@ -8,6 +8,7 @@
 use std::{collections::BTreeSet, mem, vec};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
 use holdfast_register::{
@@ -15,17 +16,7 @@ use holdfast_register::{
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, Quorum, RegisterKey, VersionId};
 
-use crate::{
-    drives::{
-        HIDDEN, SetDrives, cork, describe,
-        health::{AnswerKind, Wait},
-        messages::Calls,
-        placement::{FrozenUpload, shard_in},
-        preference,
-        question::{Question, check_scope},
-    },
-    error::StoreError,
-};
+use crate::drives::{HIDDEN, SetDrives, cork, describe, health::{AnswerKind, Wait}, messages::Calls, placement::{FrozenUpload, shard_in}, preference, question::{Question, check_scope}};
 
 use super::{Set, digests::HeardPages, draft::ScanResult};
 

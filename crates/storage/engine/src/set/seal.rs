@@ -2,9 +2,9 @@
 //! up any more.
 
 use holdfast_register::{Candidate, Conditional, Decided, Decision, Machine, Subject};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
 
-use crate::error::StoreError;
 
 use super::{
     Set,

@@ -1,9 +1,10 @@
 //! [`SetSpace`]: the free space that background work may use in a set.
 
 use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{Footprint, Geometry};
 
-use crate::{body::rides_inline, error::StoreError};
+use crate::body::rides_inline;
 
 use super::Set;
 

@@ -2,11 +2,11 @@
 //! and finishes with conditional writes. Pool moves and rebuilds use them.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, OperationId};
 use prost::Message;
 
-use crate::error::StoreError;
 
 use super::{
     Set,

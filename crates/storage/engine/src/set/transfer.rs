@@ -3,6 +3,7 @@
 use std::{mem, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::{StoreError, meta::ListedMeta};
 use holdfast_register::{
     Basis, Candidate, Judgement, Subject, judge, judge::versions_held, lock::marked_over,
 };
@@ -10,7 +11,6 @@ use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
 };
 
-use crate::{error::StoreError, meta::ListedMeta};
 
 use super::{
     Set,

@@ -2,12 +2,12 @@
 //! a key. Drives store `null` before all other versions, so it is put in its place by its order.
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Basis, Candidate, Judgement, KeyView, judge, judge::versions_held, judge_plain,
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId};
 
-use crate::error::StoreError;
 
 use super::{
     Set,

@@ -19,15 +19,9 @@ use holdfast_types::{
 pub use node::{Fuse, MemoryNode};
 pub use observed::MemoryDrive;
 
-use crate::{
-    api::{Body, BodyDigest, BoxBody},
-    engine::{Engine, EngineConfig},
-    error::StoreError,
-    knobs::Knobs,
-    object_store::ObjectStore,
-    seams::Connect,
-    task,
-};
+use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody}, StoreError, ObjectStore};
+
+use crate::{engine::{Engine, EngineConfig}, knobs::Knobs, seams::Connect, task};
 
 /// A clock that follows tokio's, paused or not, from a fixed date on.
 pub(crate) struct TokioClock {

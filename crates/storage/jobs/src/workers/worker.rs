@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine::StoreError;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 
 /// Background work that is done in rounds.

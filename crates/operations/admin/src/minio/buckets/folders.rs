@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine::settings::SETTINGS_BYTES_MAX;
+use holdfast_engine_api::settings::SETTINGS_BYTES_MAX;
 use holdfast_s3_gateway::is_bucket_name;
 
 use crate::archive;

@@ -1,7 +1,7 @@
 //! Users.
 
 use bytes::Bytes;
-use holdfast_engine::settings::BucketSettings;
+use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::directory::{Change, ChangeError, Directory, Secret, User};
 use holdfast_s3_gateway::{
     admin::{AdminRequest, error::AdminResult},

@@ -1,13 +1,10 @@
 //! The targets and the records of replication (`docs/internals/format/feed.md`). Pure.
 
 use bytes::Bytes;
+use holdfast_engine_api::{meta::ListedMeta, replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of}};
 use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
 use prost::Message;
 
-use crate::{
-    meta::ListedMeta,
-    replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of},
-};
 
 /// In the order in which a change can pass through them.
 pub(super) const QUEUES: [ChangeQueue; 2] = [ChangeQueue::Small, ChangeQueue::Large];
@@ -79,9 +76,9 @@ pub(in crate::feed) fn changes_of(
 #[cfg(test)]
 mod tests {
     use proptest::{prelude::*, sample::Index, test_runner::TestRunner};
+    use holdfast_engine_api::replication::ChangeKind;
 
     use super::*;
-    use crate::replication::ChangeKind;
 
     #[test]
     fn records_round_trip_and_damaged_ones_are_read_or_refused() {

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use holdfast_engine_api::replication::ChangeSink;
 
-use crate::{replication::ChangeSink, set::sets::Sets};
+use crate::set::sets::Sets;
 
 /// All sets share the result of a probe for this long.
 const REUSE_MICROS: u64 = 3_000_000;

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_drive_api::{DriveRequest, Issued};
+use holdfast_engine_api::{StoreError, error::damaged, settings::VERSIONING};
 use holdfast_register::{Candidate, bucket::Ownership};
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, ClusterLevel, RegisterKey, VersionId,
@@ -16,15 +17,7 @@ use holdfast_types::{
 };
 
 use super::drives::tables;
-use crate::{
-    bucket::{Buckets, record::BucketRecord},
-    error::{StoreError, damaged},
-    set::{
-        draft::{Draft, DraftDecision},
-        sets::Sets,
-    },
-    settings::VERSIONING,
-};
+use crate::{bucket::{Buckets, record::BucketRecord}, set::{draft::{Draft, DraftDecision}, sets::Sets}};
 
 /// Stamps that are sent to a drive in one message.
 const STAMPS_AT_ONCE: usize = 256;

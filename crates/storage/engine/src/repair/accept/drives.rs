@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use holdfast_drive_api::{
     DriveReply, DriveRequest, DriveResult, Issue, Issued, MemberReply, MemberRequest, RotRange,
 };
+use holdfast_engine_api::StoreError;
 use holdfast_placement::SetLayout;
 use holdfast_register::HolderMask;
 
-use crate::{drives::describe, error::StoreError, set::Set};
+use crate::{drives::describe, set::Set};
 
 /// Builds the request for the drive in a slot.
 pub(super) type RequestFor<'a> = &'a (dyn Fn(usize) -> DriveRequest + Sync);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_drive_api::{Gap, RotRange};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::SetLayout;
 use holdfast_register::HolderMask;
 use holdfast_types::{
@@ -11,15 +12,7 @@ use holdfast_types::{
 };
 
 use super::{buckets, drives::unfilled_ranges};
-use crate::{
-    bucket::Buckets,
-    error::StoreError,
-    repair::compare::{Compared, Comparison},
-    set::{
-        Set,
-        membership::{Holdings, Membership},
-    },
-};
+use crate::{bucket::Buckets, repair::compare::{Compared, Comparison}, set::{Set, membership::{Holdings, Membership}}};
 
 /// The inputs of a plan.
 pub(super) struct Planner<'a> {

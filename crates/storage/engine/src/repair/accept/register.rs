@@ -6,6 +6,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, Issued, Prepare, Scope, Settle, ShardSource,
 };
@@ -17,12 +18,7 @@ use holdfast_types::{
 };
 
 use super::{buckets::was_deleted, drives::AllDrives};
-use crate::{
-    drives::placement::Route,
-    error::StoreError,
-    repair::{census::Census, compare::Compared},
-    set::owed::ensure_event,
-};
+use crate::{drives::placement::Route, repair::{census::Census, compare::Compared}, set::owed::ensure_event};
 
 /// Attempts for one register. The first is often refused by the floors of reopened drives.
 const ATTEMPTS: u32 = 8;

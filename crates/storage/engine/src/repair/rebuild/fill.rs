@@ -12,9 +12,10 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::{DriveReply, Filled, Gap, Issue, MemberReply, MemberRequest, RotRange};
+use holdfast_engine_api::StoreError;
 use holdfast_types::SetEpoch;
 
-use crate::{error::StoreError, set::membership::MembersOf};
+use crate::set::membership::MembersOf;
 
 use super::{Rebuild, plan::RebuildPass};
 

@@ -2,22 +2,11 @@
 //! shards of its parts.
 
 use holdfast_drive_api::{DriveReply, DriveRequest, Settle};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{Candidate, Held, HolderMask, Judgement, Reach, Target, Verdict};
 use holdfast_types::{BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey};
 
-use crate::{
-    body::stored::RegisterAt,
-    drives::{
-        placement::Route,
-        question::{Question, check_scope},
-    },
-    error::{StoreError, damaged},
-    multipart::{UploadAt, UploadParts, record::UploadPhase},
-    repair::{
-        census::Census, compare::Compared, comparison_record::ComparisonRecord,
-        copies::EntryCopies, healer::EntryRepair,
-    },
-};
+use crate::{body::stored::RegisterAt, drives::{placement::Route, question::{Question, check_scope}}, multipart::{UploadAt, UploadParts, record::UploadPhase}, repair::{census::Census, compare::Compared, comparison_record::ComparisonRecord, copies::EntryCopies, healer::EntryRepair}};
 
 use super::Rebuild;
 

@@ -26,6 +26,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, MemberRequest, Standing};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -33,17 +34,7 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{
-    drives::{describe, messages::outdated},
-    error::StoreError,
-    multipart::Uploads,
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        membership::{Membership, Stands},
-    },
-    task::{self, TaskGroup},
-};
+use crate::{drives::{describe, messages::outdated}, multipart::Uploads, set::{Set, actor::repairs::{NextPass, RepairJob}, membership::{Membership, Stands}}, task::{self, TaskGroup}};
 
 use self::{
     plan::{RangeTally, RebuildPass, RebuildPlan},

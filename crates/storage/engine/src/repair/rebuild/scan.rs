@@ -4,18 +4,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_drive_api::Gap;
 use holdfast_types::view::ShortView;
 use parking_lot::Mutex;
 
-use crate::{
-    error::StoreError,
-    repair::{
-        compare::{Compared, Comparison},
-        quarantine::QuarantinedVersion,
-    },
-    task::TaskGroup,
-};
+use crate::{repair::{compare::{Compared, Comparison}, quarantine::QuarantinedVersion}, task::TaskGroup};
 
 use super::{
     Rebuild, display_name,

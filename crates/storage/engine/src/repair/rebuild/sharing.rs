@@ -7,14 +7,11 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use holdfast_drive_api::{Gap, Standing};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, DriveId, NodeIndex, error::limit_message};
 use tokio::time::Instant;
 
-use crate::{
-    error::StoreError,
-    set::{Set, membership::Membership},
-    task::{self, TaskGroup},
-};
+use crate::{set::{Set, membership::Membership}, task::{self, TaskGroup}};
 
 use super::{
     Rebuild, Rebuilds,

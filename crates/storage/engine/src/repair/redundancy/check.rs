@@ -3,26 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
     Ballot, BucketPhase, Entry, EntryKind, Geometry, OperationId, PartList, RegisterKey, VersionId,
     WriterId,
 };
 
-use crate::{
-    body::stored::RegisterAt,
-    error::StoreError,
-    repair::{
-        census::Census,
-        comparison_record::Shortfall,
-        copies::{DISPUTED, EntryCopies, EntryFate},
-        healer::EntryRepair,
-        quarantine::{Quarantine, QuarantinedVersion},
-        stamps::Stamps,
-        throttle::Throttle,
-    },
-    set::Set,
-};
+use crate::{body::stored::RegisterAt, repair::{census::Census, comparison_record::Shortfall, copies::{DISPUTED, EntryCopies, EntryFate}, healer::EntryRepair, quarantine::{Quarantine, QuarantinedVersion}, stamps::Stamps, throttle::Throttle}, set::Set};
 
 /// Attempts for one register. The first one often only learns the bucket's stamp.
 const ATTEMPTS_MAX: u32 = 4;

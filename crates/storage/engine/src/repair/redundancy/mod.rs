@@ -29,6 +29,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     RegisterKey, SetIndex, VersionId,
@@ -36,12 +37,7 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{
-    bucket::{Buckets, LiveBucket},
-    error::StoreError,
-    replica::register_of,
-    set::{Set, sets::Sets},
-};
+use crate::{bucket::{Buckets, LiveBucket}, replica::register_of, set::{Set, sets::Sets}};
 
 use self::{
     check::{Outcome, RegisterCheck, Trigger},

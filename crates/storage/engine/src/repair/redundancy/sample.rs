@@ -2,15 +2,11 @@
 //! that the bytes behind it are gone.
 
 use futures::future::join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_register::HolderMask;
 use holdfast_types::{limits::INLINE_SHARD_BYTES_MAX, view::ShardState};
 
-use crate::{
-    body::stored::RegisterAt,
-    error::StoreError,
-    repair::{compare::Compared, copies::EntryCopies, stamps::Stamps},
-    set::Set,
-};
+use crate::{body::stored::RegisterAt, repair::{compare::Compared, copies::EntryCopies, stamps::Stamps}, set::Set};
 
 use super::check::with_register;
 

@@ -9,14 +9,11 @@ use holdfast_drive_api::{
     DriveReply, DriveRequest,
     scrub::{ScrubPhase, ScrubStatus},
 };
+use holdfast_engine_api::StoreError;
 use holdfast_register::HolderMask;
 use holdfast_types::ScrubOrder;
 
-use crate::{
-    error::StoreError,
-    repair::comparison_record::{ComparisonRecord, Shortfall, SuspectDrive},
-    set::Set,
-};
+use crate::{repair::comparison_record::{ComparisonRecord, Shortfall, SuspectDrive}, set::Set};
 
 /// A running scrub makes its drive suspect if it has found this many corrupt shards,
 const FOUND_MIN: u64 = 8;

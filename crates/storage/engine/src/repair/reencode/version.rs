@@ -6,36 +6,14 @@
 use std::{ops::Range, time::Duration};
 
 use holdfast_drive_api::{DriveRequest, Pin};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, Judgement};
 use holdfast_types::{
     BucketStamp, ClusterLevel, Entry, Footprint, PartRef, RegisterKey, VersionId, limits,
     note::without_note,
 };
 
-use crate::{
-    body::{
-        admission::Permit,
-        data::Data,
-        hashed::{hash_of, hashed},
-        reupload::Uploader,
-    },
-    bucket::LiveBucket,
-    drives::question::Question,
-    error::StoreError,
-    moves::backup,
-    multipart::{
-        UploadAt, UploadParts,
-        staging::{draw_staging_id, staged_metadata},
-        uploads_with_parts,
-    },
-    set::{
-        Set,
-        draft::{Draft, DraftDecision},
-        read::FoundValue,
-        space::{DriveBytes, SetSpace},
-    },
-    task,
-};
+use crate::{body::{admission::Permit, data::Data, hashed::{hash_of, hashed}, reupload::Uploader}, bucket::LiveBucket, drives::question::Question, moves::backup, multipart::{UploadAt, UploadParts, staging::{draw_staging_id, staged_metadata}, uploads_with_parts}, set::{Set, draft::{Draft, DraftDecision}, read::FoundValue, space::{DriveBytes, SetSpace}}, task};
 
 use super::Reencoder;
 

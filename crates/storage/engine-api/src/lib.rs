@@ -1,0 +1,45 @@
+//! The interface of the engine: [`ObjectStore`], its requests and replies, and the values that the
+//! engine and its callers both use.
+//!
+//! The gateway, the services and the background jobs depend on this crate and not on the engine, so
+//! they compile beside it, and the engine can use the worker runner. Nothing here knows of drives,
+//! erasure sets or HTTP.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `object_store` | [`ObjectStore`], the operations on buckets, objects and uploads |
+//! | [`api`], `conditions`, [`error`] | their requests, preconditions, replies and errors |
+//! | [`meta`], [`attributes`], [`checksum`] | the stored metadata of an object |
+//! | [`settings`], [`settings_check`] | bucket settings, and the rules for changing them |
+//! | [`bucket_lock`], `site_setting` | two of those: object lock, and the role in a pair of sites |
+//! | [`shared_settings`] | the settings that two sites share |
+//! | [`events`] | the events of writes, and the interface of their targets |
+//! | [`replication`] | which destinations get a write, and the interface of their sender |
+//! | [`cached_document`] | a node's copy of a cluster document |
+//! | [`keys`] | the key ring and its root keys |
+//! | [`wait_queue`], [`fair_pool`] | limits on requests and memory, and their queues |
+//! | [`waits`] | how long a request has waited for drives |
+
+pub mod api;
+pub mod attributes;
+pub mod bucket_lock;
+pub mod cached_document;
+pub mod checksum;
+mod conditions;
+pub mod error;
+pub mod events;
+pub mod fair_pool;
+pub mod keys;
+pub mod meta;
+mod object_store;
+pub mod replication;
+pub mod settings;
+pub mod settings_check;
+pub mod shared_settings;
+mod site_setting;
+pub mod wait_queue;
+pub mod waits;
+
+pub use error::StoreError;
+pub use meta::ObjectMeta;
+pub use object_store::ObjectStore;
