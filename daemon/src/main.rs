@@ -202,9 +202,14 @@ fn translate(
 }
 
 /// Plants the bug that the environment names. Only test builds have bugs to plant.
-#[cfg(feature = "sabotage")]
 fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     let Some(name) = env.get("HOLDFAST_SABOTAGE") else { return Ok(()) };
+    if !holdfast_types::sabotage::IS_AVAILABLE {
+        return Err(FatalError::new(
+            format!("cannot plant {name}: this build does not have the sabotage feature"),
+            "use a development build, or build holdfastd with `--features sabotage`",
+        ));
+    }
     let bug = holdfast_types::sabotage::named(name).ok_or_else(|| {
         FatalError::new(
             format!("cannot plant {name}: there is no such bug"),
@@ -214,18 +219,6 @@ fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     tracing::warn!(?bug, "a bug is planted in this process");
     holdfast_types::sabotage::plant(bug);
     Ok(())
-}
-
-/// Refuses to start when a bug is asked for, because this build has none to plant.
-#[cfg(not(feature = "sabotage"))]
-fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
-    match env.get("HOLDFAST_SABOTAGE") {
-        None => Ok(()),
-        Some(name) => Err(FatalError::new(
-            format!("cannot plant {name}: this build does not have the sabotage feature"),
-            "build holdfastd with `--features sabotage`",
-        )),
-    }
 }
 
 /// Resolves with the first SIGTERM or SIGINT.

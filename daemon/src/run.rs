@@ -21,7 +21,6 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine_api::keys::KeySettings;
 use holdfast_admin::{KnownOrders, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
@@ -29,6 +28,7 @@ use holdfast_drive_api::{
     traced::{Side, Traced},
 };
 use holdfast_engine::{Engine, EngineConfig};
+use holdfast_engine_api::keys::KeySettings;
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, ProgressWitness, RemoteNode,
     wire::auth::CallKey,
@@ -578,6 +578,7 @@ impl Process {
         let connect = move |index: NodeIndex, spec: &NodeSpec| members.connect(index, spec);
         let nodes = (0..).zip(&document.layout.nodes);
         Engine::new(EngineConfig {
+            workers: self.workers.clone(),
             layout: document.layout.clone(),
             nodes: nodes.map(|(index, spec)| connect(NodeIndex(index), spec)).collect(),
             connect: Arc::new(connect),

@@ -16,7 +16,7 @@ pub mod value;
 /// The messages of the fabric, package version 1.
 #[allow(missing_docs, clippy::all, clippy::pedantic, rust_2018_idioms)]
 pub mod v1 {
-    tonic::include_proto!("holdfast.fabric.v1");
+    include!("../generated/holdfast.fabric.v1.rs");
 }
 
 /// The oldest protocol version this build speaks.

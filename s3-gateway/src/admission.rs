@@ -13,7 +13,11 @@ use std::{
 };
 
 use futures::StreamExt as _;
-use holdfast_engine_api::{StoreError, wait_queue::WaitQueue, fair_pool::{PoolGrant, UserSlots}};
+use holdfast_engine_api::{
+    StoreError,
+    fair_pool::{PoolGrant, UserSlots},
+    wait_queue::WaitQueue,
+};
 use holdfast_types::limits;
 use http::{Method, Response, Version, header, request::Parts};
 use hyper::body::Body as _;

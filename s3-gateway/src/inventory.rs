@@ -1,7 +1,10 @@
 //! The uploads of a bucket, for work in the background.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListUploads, UploadInfo}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListUploads, UploadInfo},
+};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 
 /// The incomplete multipart uploads of a bucket, page by page.

@@ -3,7 +3,13 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{StoreError, api::{KeyAccess, Sse}, keys::{Key, is_key_name, key_name}, meta::{Envelope, Mode}, settings::BucketSettings};
+use holdfast_engine_api::{
+    StoreError,
+    api::{KeyAccess, Sse},
+    keys::{Key, is_key_name, key_name},
+    meta::{Envelope, Mode},
+    settings::BucketSettings,
+};
 use holdfast_hashes::Md5;
 use holdfast_types::ClusterLevel;
 use http::{HeaderMap, HeaderValue};

@@ -6,10 +6,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_tls::{
-    certs::{AUTHORITIES, CERTIFICATE},
-    testing::Authority,
-};
+use holdfast_test_certificates::Authority;
+use holdfast_tls::certs::{AUTHORITIES, CERTIFICATE};
 
 /// Where the nodes of `testbed up` are. (No client believes `*.localhost`: a wildcard needs a domain of two labels.)
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];

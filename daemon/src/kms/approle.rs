@@ -7,7 +7,11 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use holdfast_engine_api::{ObjectStore, StoreError, api::Document, keys::{Key, RootKeyError}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::Document,
+    keys::{Key, RootKeyError},
+};
 use holdfast_types::OperationId;
 use http::StatusCode;
 use serde_json::{Value, json};

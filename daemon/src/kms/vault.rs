@@ -7,7 +7,10 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{ObjectStore, keys::{Key, RootKey, RootKeyError}};
+use holdfast_engine_api::{
+    ObjectStore,
+    keys::{Key, RootKey, RootKeyError},
+};
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
 use http::StatusCode;

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::StoreError;
 use holdfast_admin::{CommandOptions, LevelControl as _};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::{DriveSlot, Layout, PoolState, SetLayout};
 use holdfast_types::{
     ClusterLevel, DriveId, Quorum, SetIndex,

@@ -11,9 +11,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::StoreError;
 use holdfast_admin::CommandOptions;
 use holdfast_drive_api::{DriveRequest, MemberRequest};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::{
     DriveSlot, Layout, NamedVolumes, Pool, PoolChange, PoolSpace, PoolSpec, PoolState, Scheme,
     parse_volumes,

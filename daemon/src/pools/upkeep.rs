@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::StoreError;
 use holdfast_admin::CommandOptions;
 use holdfast_drive_api::node::Node as _;
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};

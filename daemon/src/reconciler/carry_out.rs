@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use holdfast_drive::host::supervisor::{SeatReport, Trouble};
-use holdfast_engine_api::StoreError;
 use holdfast_engine::Holdings;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{DriveCause, DriveId, DriveState, SetIndex};
 
 use crate::{

@@ -10,10 +10,10 @@ use holdfast_admin::{
         first_documents,
     },
 };
-use holdfast_engine_api::ObjectStore;
 use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::Engine;
+use holdfast_engine_api::ObjectStore;
 use holdfast_hub::{Hub, PullConfig};
 use holdfast_notify::event::EventSite;
 use holdfast_placement::endpoint::authority_of;

@@ -7,7 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use holdfast_tls::{H2, HTTP_1, roots::client_config, testing::Authority};
+use holdfast_test_certificates::Authority;
+use holdfast_tls::{H2, HTTP_1, roots::client_config};
 use rustix::process::Signal;
 use rustls::ClientConfig;
 

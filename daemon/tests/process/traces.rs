@@ -8,6 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    service::TowerToHyperService,
+};
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -57,12 +61,20 @@ impl TraceService for Collector {
 fn collector() -> (SocketAddr, Spans) {
     let spans = Spans::default();
     let kept = spans.clone();
-    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    listener.set_nonblocking(true).expect("a socket");
+    let address = listener.local_addr().expect("it is bound");
+    let service = TowerToHyperService::new(TraceServiceServer::new(Collector(kept)));
+    let serving = async move {
+        let listener = tokio::net::TcpListener::from_std(listener).expect("a socket");
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), service.clone()));
+        }
+    };
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let service = TraceServiceServer::new(Collector(kept));
-        let serving = tonic::transport::Server::builder().add_service(service).serve(address);
-        runtime.expect("a runtime").block_on(serving).expect("serves");
+        runtime.expect("a runtime").block_on(serving);
     });
     (address, spans)
 }

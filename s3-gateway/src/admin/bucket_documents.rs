@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, settings::{NOTIFICATION, OBJECT_LOCK, VERSIONING}};
+use holdfast_engine_api::{
+    StoreError,
+    settings::{NOTIFICATION, OBJECT_LOCK, VERSIONING},
+};
 use holdfast_iam::Dialect;
 use holdfast_macros::dyn_async;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};

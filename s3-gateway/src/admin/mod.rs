@@ -18,8 +18,8 @@ pub mod settings_editor;
 use std::{borrow::Cow, sync::atomic::AtomicBool};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt as _, stream::BoxStream};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use http::{HeaderMap, Method, Response};
 use http_body::Frame;

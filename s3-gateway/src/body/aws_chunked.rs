@@ -24,8 +24,8 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use holdfast_engine_api::StoreError;
 use futures::Stream;
+use holdfast_engine_api::StoreError;
 use holdfast_hashes::{Sha256, Sha256Function, digests, streams_at_once};
 use holdfast_sigv4::Chain;
 use tokio::time::Sleep;

@@ -12,7 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::BodyDigest, checksum::{Algorithm, Digester}};
+use holdfast_engine_api::{
+    StoreError,
+    api::BodyDigest,
+    checksum::{Algorithm, Digester},
+};
 use tokio::task::JoinHandle;
 
 use crate::body::hash_pool::PooledBody;

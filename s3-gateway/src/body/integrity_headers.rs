@@ -1,7 +1,10 @@
 //! What a client announces of its body: its length, Content-MD5, and an additional checksum in a header or a trailer.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use holdfast_engine_api::{api::NamedChecksum, checksum::{Algorithm, Digester}};
+use holdfast_engine_api::{
+    api::NamedChecksum,
+    checksum::{Algorithm, Digester},
+};
 use http::HeaderMap;
 use s3s::S3Result;
 

@@ -8,8 +8,8 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::StoreError;
 use futures::{Stream, StreamExt as _};
+use holdfast_engine_api::StoreError;
 use parking_lot::Mutex;
 
 /// The account of all who have no key.

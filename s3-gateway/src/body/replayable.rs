@@ -7,8 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{Body, BodyDigest}};
 use futures::{Stream, StreamExt};
+use holdfast_engine_api::{
+    StoreError,
+    api::{Body, BodyDigest},
+};
 use parking_lot::Mutex;
 
 use super::upload_body::UploadBody;

@@ -15,8 +15,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::Stream;
+use holdfast_engine_api::StoreError;
 use holdfast_hashes::Sha256;
 use holdfast_sigv4::Chain;
 use parking_lot::Mutex;

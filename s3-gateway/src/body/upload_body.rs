@@ -6,8 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{Body, BodyDigest}, meta::Checksum};
 use futures::Stream;
+use holdfast_engine_api::{
+    StoreError,
+    api::{Body, BodyDigest},
+    meta::Checksum,
+};
 
 use crate::{
     body::{

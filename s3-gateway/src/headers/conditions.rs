@@ -5,7 +5,10 @@
 
 use std::time::UNIX_EPOCH;
 
-use holdfast_engine_api::{api::{Conditions, EtagCondition}, meta::ObjectMeta};
+use holdfast_engine_api::{
+    api::{Conditions, EtagCondition},
+    meta::ObjectMeta,
+};
 use http::HeaderValue;
 use s3s::S3Result;
 

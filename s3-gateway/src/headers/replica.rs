@@ -1,7 +1,12 @@
 //! Parses the sender of a replica write, and the ID, times and ETag of its version.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{api::{Replica, ReplicaSender, SinglePart}, attributes::AttributeTimes, checksum::Algorithm, meta::Checksum};
+use holdfast_engine_api::{
+    api::{Replica, ReplicaSender, SinglePart},
+    attributes::AttributeTimes,
+    checksum::Algorithm,
+    meta::Checksum,
+};
 use holdfast_types::{
     HybridTime, VersionId,
     replica::{

@@ -12,7 +12,12 @@ mod last_allowed;
 use std::{cell::Cell, fmt, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::GetObject, meta::ObjectMeta, settings::{BucketSettings, Terms}};
+use holdfast_engine_api::{
+    StoreError,
+    api::GetObject,
+    meta::ObjectMeta,
+    settings::{BucketSettings, Terms},
+};
 use holdfast_iam::{
     Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal,
     directory::{Directory, DirectoryCaller},

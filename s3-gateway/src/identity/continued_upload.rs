@@ -5,7 +5,10 @@
 
 use std::sync::OnceLock;
 
-use holdfast_engine_api::{ObjectStore, StoreError, meta::{Envelope, Mode}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    meta::{Envelope, Mode},
+};
 use holdfast_types::OperationId;
 
 /// The condition keys whose values come from the upload.

@@ -3,8 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{KeyVersion, ListObjects, UploadInfo}, events::{EventNote, ObjectChange}, meta::ObjectMeta, settings::{BucketSettings, Terms, Versioning}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{KeyVersion, ListObjects, UploadInfo},
+    events::{EventNote, ObjectChange},
+    meta::ObjectMeta,
+    settings::{BucketSettings, Terms, Versioning},
+};
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
 use holdfast_notify::event::EventOrigin;
@@ -334,8 +340,8 @@ impl Terms for Unchanged {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::testing::memory_store;
     use holdfast_engine_api::{api::DeleteKey, settings::VERSIONING};
+    use holdfast_memory_cluster::memory_store;
     use holdfast_types::{
         ClusterLevel,
         seam::{Clock, ManualClock},

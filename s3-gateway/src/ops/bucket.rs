@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::BucketPage, bucket_lock::BucketLock, settings::OBJECT_LOCK};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    StoreError, api::BucketPage, bucket_lock::BucketLock, settings::OBJECT_LOCK,
+};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};

@@ -1,7 +1,11 @@
 //! CopyObject.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{self, TagsOfCopy}, meta::REDIRECT};
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, TagsOfCopy},
+    meta::REDIRECT,
+};
 use holdfast_types::limits::PART_BYTES_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

@@ -1,8 +1,8 @@
 //! DeleteObject and DeleteObjects.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api, settings::BucketSettings};
 use futures::future::{join_all, try_join_all};
+use holdfast_engine_api::{StoreError, api, settings::BucketSettings};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
 

@@ -1,6 +1,11 @@
 //! A bucket's default encryption, and what the operations on objects need for encryption.
 
-use holdfast_engine_api::{StoreError, api::{KeyAccess, Sse}, keys::{Key, key_name}, meta::Envelope};
+use holdfast_engine_api::{
+    StoreError,
+    api::{KeyAccess, Sse},
+    keys::{Key, key_name},
+    meta::Envelope,
+};
 use holdfast_types::{ClusterLevel, limits::INLINE_SHARD_BYTES_MAX};
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};

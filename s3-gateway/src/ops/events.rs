@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_engine_api::{api::{Deleted, ObjectInfo}, events::{EventNote, ObjectChange, event_headers, sequencer_at}, settings::{BucketSettings, Versioning}};
+use holdfast_engine_api::{
+    api::{Deleted, ObjectInfo},
+    events::{EventNote, ObjectChange, event_headers, sequencer_at},
+    settings::{BucketSettings, Versioning},
+};
 use holdfast_notify::event::{EventOrigin, ObjectEvent};
 use holdfast_services::events::Notifier;
 use http::{Method, header};

@@ -1,8 +1,12 @@
 //! ListObjects, ListObjectsV2, ListObjectVersions.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{self, ListedObject, ObjectPage}, meta::ObjectMeta};
 use futures::future::try_join_all;
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, ListedObject, ObjectPage},
+    meta::ObjectMeta,
+};
 use holdfast_types::{ClusterLevel, VersionId, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

@@ -40,7 +40,12 @@ mod write_gate;
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use holdfast_engine_api::{ObjectStore, api::{ObjectInfo, UploadInfo}, meta::ObjectMeta, settings::Versioning};
+use holdfast_engine_api::{
+    ObjectStore,
+    api::{ObjectInfo, UploadInfo},
+    meta::ObjectMeta,
+    settings::Versioning,
+};
 use holdfast_services::{Services, destinations::DestinationRegistry, events::Notifier};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};

@@ -3,7 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{self, UploadInfo}, attributes::encode_tags, checksum::Algorithm, meta::{INITIATOR, REDIRECT}};
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, UploadInfo},
+    attributes::encode_tags,
+    checksum::Algorithm,
+    meta::{INITIATOR, REDIRECT},
+};
 use holdfast_types::limits::{PAGE_KEYS_MAX, PARTS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

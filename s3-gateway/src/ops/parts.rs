@@ -1,7 +1,10 @@
 //! Parts of multipart uploads: upload, copy, list.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{self, PartInfo, Wanted}, checksum::Algorithm};
+use holdfast_engine_api::{
+    api::{self, PartInfo, Wanted},
+    checksum::Algorithm,
+};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 

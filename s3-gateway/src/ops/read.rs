@@ -6,7 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{self, ByteStream, ObjectRead, Wanted}, attributes::encode_tags, meta::{Checksum, ObjectMeta, REDIRECT}};
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, ByteStream, ObjectRead, Wanted},
+    attributes::encode_tags,
+    meta::{Checksum, ObjectMeta, REDIRECT},
+};
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
 use s3s::{Body, S3Request, S3Response, S3Result, dto::*};

@@ -1,7 +1,10 @@
 //! Replica writes: what a request says about its version, and the requests that have no body.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{self, Replica, ReplicaSender, ReplicaState, Revision, UploadInfo, UploadReplica}};
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, Replica, ReplicaSender, ReplicaState, Revision, UploadInfo, UploadReplica},
+};
 use holdfast_types::{
     HybridTime, VersionId,
     replica::{BUCKET_ID, CHECK_PASSED, CLUSTER_ID, DELETE_MARKER},

@@ -3,7 +3,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{attributes::{AttributeTimes, encode_tags}, meta::ObjectMeta};
+use holdfast_engine_api::{
+    attributes::{AttributeTimes, encode_tags},
+    meta::ObjectMeta,
+};
 use holdfast_types::{BucketId, HybridTime, ObjectLock, replica};
 
 use crate::{

@@ -1,8 +1,13 @@
 //! The complete record of a version, with which its source can store it again after a loss.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{StoreError, api::{GetObject, KeyAccess, Sse}, meta::{Mode, ObjectMeta}, shared_settings::SITE_BUCKET};
 use bytes::Bytes;
+use holdfast_engine_api::{
+    StoreError,
+    api::{GetObject, KeyAccess, Sse},
+    meta::{Mode, ObjectMeta},
+    shared_settings::SITE_BUCKET,
+};
 use http::HeaderValue;
 use s3s::{
     Body, S3Response, S3Result,

@@ -1,7 +1,10 @@
 //! Mutates the headers of replica writes and the XML of replication rules. Whatever is accepted
 //! must mean the same after this cluster has written it again.
 
-use holdfast_engine_api::{api::{Replica, ReplicaSender}, meta::ObjectMeta};
+use holdfast_engine_api::{
+    api::{Replica, ReplicaSender},
+    meta::ObjectMeta,
+};
 use holdfast_types::{
     mutant::{Counting, torment},
     replica::*,

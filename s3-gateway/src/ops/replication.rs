@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{StoreError, replication::{BucketDestination, ReplicationConfig, ReplicationRule}, settings::REPLICATION};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{BucketDestination, ReplicationConfig, ReplicationRule},
+    settings::REPLICATION,
+};
 use holdfast_types::ClusterLevel;
 use http::StatusCode;
 use s3s::{

@@ -1,7 +1,10 @@
 //! Tags of buckets and objects: names and values by which people and policies sort them.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{self, Revision}, attributes::{Tags, encode_tags}};
+use holdfast_engine_api::{
+    api::{self, Revision},
+    attributes::{Tags, encode_tags},
+};
 use holdfast_sigv4::sent::utf8;
 use http::{HeaderMap, StatusCode};
 use s3s::{S3Request, S3Response, S3Result, dto::*};

@@ -3,7 +3,13 @@
 
 use std::sync::Arc;
 
-use holdfast_engine_api::{StoreError, events::{EventNote, ObjectChange}, meta::ObjectMeta, replication::check_sse_c, settings::{BucketSettings, Terms}};
+use holdfast_engine_api::{
+    StoreError,
+    events::{EventNote, ObjectChange},
+    meta::ObjectMeta,
+    replication::check_sse_c,
+    settings::{BucketSettings, Terms},
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::OperationId;
 

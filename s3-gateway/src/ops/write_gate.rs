@@ -7,7 +7,9 @@
 //! | Being imported | Refused | Only from the importer |
 //! | Any other | Accepted | Only with the access keys that an operator has named |
 
-use holdfast_engine_api::{StoreError, api::ReplicaSender, replication::SiteSetting, settings::BucketSettings};
+use holdfast_engine_api::{
+    StoreError, api::ReplicaSender, replication::SiteSetting, settings::BucketSettings,
+};
 
 use crate::{
     headers::replica,

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::Stream;
+use holdfast_engine_api::StoreError;
 
 use crate::{
     error::rejected,

@@ -14,8 +14,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::Stream as _;
+use holdfast_engine_api::StoreError;
 use memchr::memmem::Finder;
 use s3s::S3Result;
 

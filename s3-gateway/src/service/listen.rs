@@ -4,11 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use holdfast_engine_api::StoreError;
 use holdfast_notify::{
     event::ObjectEvent,
     rules::{EventFilter, EventFormat, is_event_name},

@@ -5,7 +5,10 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use holdfast_engine_api::{api::{ListedObject, ListedVersion, ObjectAttributes}, attributes::encode_tags};
+use holdfast_engine_api::{
+    api::{ListedObject, ListedVersion, ObjectAttributes},
+    attributes::encode_tags,
+};
 use http::Response;
 use s3s::dto::Owner;
 

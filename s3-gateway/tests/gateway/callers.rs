@@ -6,8 +6,8 @@ use std::{net::IpAddr, sync::Arc};
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, get, now, put, sign};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_engine::testing::memory_store;
 use holdfast_iam::directory::{Change, Directory, Secret};
+use holdfast_memory_cluster::memory_store;
 use holdfast_s3_gateway::{
     ClusterSecrets, RootCredentials, TrustedProxies,
     activity::{Activity, ClientAddress},

@@ -1,7 +1,8 @@
 //! Encryption when it cannot work: below cluster level 2, or without a root key.
 
-use holdfast_engine::{Knobs, testing::Cluster};
+use holdfast_engine::Knobs;
 use holdfast_engine_api::ObjectStore as _;
+use holdfast_memory_cluster::Cluster;
 use holdfast_s3_gateway::{GatewayConfig, config::DefaultEncryption};
 use holdfast_types::{ClusterLevel, seam::ManualClock};
 

@@ -9,8 +9,8 @@ use std::{
 
 use crate::support::{ACCESS_KEY, Call, Harness, Running, SECRET_KEY, get, put, sign};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use holdfast_engine_api::checksum::{Algorithm, Digester};
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 use holdfast_s3_gateway::{
     TrustedProxies,
     activity::{Activity, ClientAddress},

@@ -7,7 +7,9 @@ use crate::{
     versioning::{set_status, versioned, write},
 };
 use bytes::Bytes;
-use holdfast_engine_api::api::{CopyObject, GetObject, ListObjects, ListUploads, ListVersions, ListedVersion};
+use holdfast_engine_api::api::{
+    CopyObject, GetObject, ListObjects, ListUploads, ListVersions, ListedVersion,
+};
 use holdfast_s3_gateway::{
     activity::Activity,
     lifecycle::{Turns, keep},

@@ -3,8 +3,8 @@
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, SECRET_KEY, get, now, put, sign};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use holdfast_engine_api::checksum::{Algorithm, Digester};
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use holdfast_engine_api::checksum::{Algorithm, Digester};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sha1::Sha1;
 

@@ -1,14 +1,13 @@
-//! Makes an authority and its certificates on the spot, for test clusters alone.
+//! Creates a CA and its certificates, for tests and test clusters.
 
 use std::{fs, io, path::Path};
 
+use holdfast_tls::certs::{AUTHORITIES, CERTIFICATE, KEY};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose,
 };
 use time::{Duration, OffsetDateTime};
-
-use crate::certs::{AUTHORITIES, CERTIFICATE, KEY};
 
 /// An authority with a fresh key.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);

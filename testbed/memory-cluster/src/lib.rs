@@ -1,5 +1,9 @@
 //! A cluster in memory for tests: real drives on simulated disks, nodes that inject faults, and an
 //! engine over them.
+//!
+//! The engine's own tests include these files as a module, so paths here start with `super`.
+
+#![cfg(any(debug_assertions, feature = "testing"))]
 
 mod node;
 mod observed;
@@ -9,6 +13,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use holdfast_drive_api::Standing::Counting;
+use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId, NodeIndex,
@@ -19,12 +24,14 @@ use holdfast_types::{
 pub use node::{Fuse, MemoryNode};
 pub use observed::MemoryDrive;
 
-use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody}, StoreError, ObjectStore};
-
-use crate::{engine::{Engine, EngineConfig}, knobs::Knobs, seams::Connect, task};
+use holdfast_engine::{Connect, Engine, EngineConfig, Knobs};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{Body, BodyDigest, BoxBody},
+};
 
 /// A clock that follows tokio's, paused or not, from a fixed date on.
-pub(crate) struct TokioClock {
+pub struct TokioClock {
     start: tokio::time::Instant,
 }
 
@@ -33,7 +40,7 @@ const EPOCH_MICROS: u64 = 1_767_225_600_000_000;
 
 impl Default for TokioClock {
     fn default() -> Self {
-        Self { start: task::after(Duration::ZERO) }
+        Self { start: tokio::time::Instant::now() }
     }
 }
 
@@ -63,7 +70,7 @@ pub fn cluster(nodes: usize, drives: usize) -> (Arc<Engine>, Vec<Arc<MemoryNode>
 /// # Panics
 /// When `nodes * drives` is not 1 to 16.
 #[must_use]
-pub(crate) fn cluster_with(
+pub fn cluster_with(
     nodes: usize,
     drives: usize,
     knobs: Knobs,
@@ -109,7 +116,7 @@ impl Cluster {
     /// # Panics
     /// When the sets do not divide the drives of a node, or have more than 16.
     #[must_use]
-    pub(crate) fn with_sets(nodes: usize, drives: usize, sets: usize) -> Self {
+    pub fn with_sets(nodes: usize, drives: usize, sets: usize) -> Self {
         Self::with_clock(nodes, drives, sets, Arc::new(TokioClock::default()))
     }
 
@@ -185,13 +192,14 @@ impl Cluster {
             random: Arc::new(SeededRandom::new(seed)),
             knobs,
             level: self.level,
+            workers: WorkerRunner::new(self.clock.clone(), Box::new(|| {})),
         })
     }
 }
 
 /// The stamp of a live bucket that no registry knows: for tests below the buckets.
 #[must_use]
-pub(crate) const fn bucket_stamp() -> BucketStamp {
+pub const fn bucket_stamp() -> BucketStamp {
     BucketStamp { id: BucketId(0xb0c4), epoch: BucketEpoch(1), phase: BucketPhase::Live }
 }
 
@@ -209,7 +217,7 @@ pub fn body(bytes: impl Into<Bytes>) -> BoxBody {
 
 /// A body from a stream.
 #[must_use]
-pub(crate) fn body_from(
+pub fn body_from(
     chunks: impl Stream<Item = Result<Bytes, StoreError>> + Send + 'static,
 ) -> BoxBody {
     Box::pin(TestBody { chunks: Box::pin(chunks), seen: 0 })

@@ -24,8 +24,6 @@ use holdfast_types::{DriveId, DriveState, ErrorClass, HybridTime, OperationId, s
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use crate::task;
-
 use super::observed::MemoryDrive;
 
 /// From this delay on a drive counts as hanging.
@@ -92,7 +90,7 @@ impl Fuse {
 
     /// Whether it came to the end of what it answers at first.
     #[must_use]
-    pub(crate) fn is_burnt(&self) -> bool {
+    pub fn is_burnt(&self) -> bool {
         self.answered.load(SeqCst) == 0
     }
 }
@@ -153,12 +151,12 @@ impl MemoryNode {
     }
 
     /// The drive does not serve: every request is answered `Unavailable`.
-    pub(crate) fn set_down(&self, drive: DriveId, down: bool) {
+    pub fn set_down(&self, drive: DriveId, down: bool) {
         self.cell(drive).faults.down.store(down, SeqCst);
     }
 
     /// No drive of the node serves.
-    pub(crate) fn set_all_down(&self, down: bool) {
+    pub fn set_all_down(&self, down: bool) {
         self.cells.read().values().for_each(|cell| cell.faults.down.store(down, SeqCst));
     }
 
@@ -177,33 +175,33 @@ impl MemoryNode {
 
     /// Commands wait this long behind the work of other nodes.
     #[cfg(test)]
-    pub(crate) fn set_queue(&self, drive: DriveId, delay: Duration) {
+    pub fn set_queue(&self, drive: DriveId, delay: Duration) {
         self.set_delay(drive, delay);
         self.cell(drive).faults.is_queueing.store(true, SeqCst);
     }
 
     /// Each block of a shard stream takes this long.
-    pub(crate) fn set_block_delay(&self, drive: DriveId, delay: Duration) {
+    pub fn set_block_delay(&self, drive: DriveId, delay: Duration) {
         self.cell(drive).faults.block_delay.store(delay.as_micros() as u64, SeqCst);
     }
 
     /// Uploads never come to their end, as when the node is paused.
-    pub(crate) fn hang_uploads(&self) {
+    pub fn hang_uploads(&self) {
         self.uploads_hang.store(true, SeqCst);
     }
 
     /// Bytes come from the node all the time, though its answers may be late.
-    pub(crate) fn set_busy(&self, is_busy: bool) {
+    pub fn set_busy(&self, is_busy: bool) {
         self.is_busy.store(is_busy, SeqCst);
     }
 
     /// The next `count` answers are lost after the work was done.
-    pub(crate) fn drop_answers(&self, drive: DriveId, count: usize) {
+    pub fn drop_answers(&self, drive: DriveId, count: usize) {
         self.cell(drive).faults.drop_answers.store(count, SeqCst);
     }
 
     /// No space for new objects or repairs.
-    pub(crate) fn set_full(&self, drive: DriveId, full: bool) {
+    pub fn set_full(&self, drive: DriveId, full: bool) {
         self.cell(drive).drive.lock().set_full(full);
     }
 
@@ -244,11 +242,11 @@ impl MemoryNode {
     }
 
     /// Blocks sent to readers.
-    pub(crate) fn blocks_read(&self) -> u64 {
+    pub fn blocks_read(&self) -> u64 {
         self.blocks_read.load(SeqCst)
     }
 
-    pub(crate) fn now(&self) -> HybridTime {
+    pub fn now(&self) -> HybridTime {
         HybridTime::from_micros(self.clock.wall_micros())
     }
 
@@ -286,7 +284,7 @@ impl MemoryNode {
                 let mut result = cell.drive.lock().handle(DriveRequest::Facts);
                 if hangs && let Ok(DriveReply::Facts(facts)) = &mut result {
                     facts.state = DriveState::Suspect;
-                    let now = task::after(Duration::ZERO);
+                    let now = Instant::now();
                     let stalled = now - cell.faults.hung_since.lock().unwrap_or(now);
                     let micros = &mut facts.device.stalled_micros;
                     *micros = micros.map(|_| stalled.as_micros() as u64);
@@ -295,7 +293,7 @@ impl MemoryNode {
             }
         }
         if hangs && !requests.is_empty() {
-            cell.faults.hung_since.lock().get_or_insert(task::after(Duration::ZERO));
+            cell.faults.hung_since.lock().get_or_insert(Instant::now());
         }
         if delay > 0 {
             tokio::time::sleep(Duration::from_micros(delay)).await;
@@ -325,7 +323,7 @@ impl Node for MemoryNode {
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         self.calls.fetch_add(1, SeqCst);
         let drives: Vec<DriveId> = batch.iter().map(|(drive, _)| *drive).collect();
-        let (gathering, gather) = Gathering::new(drives, None, task::after(deadline));
+        let (gathering, gather) = Gathering::new(drives, None, Instant::now() + deadline);
         let mut groups: BTreeMap<DriveId, Vec<(AnswerSlot, DriveRequest)>> = BTreeMap::new();
         for (at, (drive, request)) in batch.into_iter().enumerate() {
             groups.entry(drive).or_default().push((gather.reply(at, drive), request));
@@ -340,7 +338,7 @@ impl Node for MemoryNode {
                     // One that takes its time is carried out even if nobody waits any more.
                     let mut run = run.boxed();
                     if (&mut run).now_or_never().is_none() {
-                        task::detach(run);
+                        tokio::spawn(run);
                     }
                 }
             }

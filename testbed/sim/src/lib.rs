@@ -6,13 +6,15 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`cluster`] | the operations that a scenario calls |
-//! | [`node`] | one machine: starting, stopping and killing its daemon |
-//! | [`platform`] | that machine as its daemon sees it |
-//! | [`network`], [`storage`], [`clock`] | connections, drives and time |
-//! | [`hardware`] | the speeds and sizes that a seed picks |
-//! | [`crash_check`] | whether a drive is intact after a power cut |
-//! | [`observer`] | panics, rare paths and logs |
+//! | `cluster` | the operations that a scenario calls |
+//! | `node` | one machine: starting, stopping and killing its daemon |
+//! | `platform` | that machine as its daemon sees it |
+//! | `network`, `storage`, `clock` | connections, drives and time |
+//! | `hardware` | the speeds and sizes that a seed picks |
+//! | `crash_check` | whether a drive is intact after a power cut |
+//! | `observer` | panics, rare paths and logs |
+
+#![cfg(any(debug_assertions, feature = "sabotage"))]
 
 mod clock;
 mod cluster;
@@ -41,7 +43,9 @@ const OPEN_FILES: Option<u64> = Some(1024);
 /// The stack of the thread that runs everything. Unoptimised futures need a large one.
 const STACK_BYTES: usize = 64 << 20;
 
-fn main() -> ExitCode {
+/// Runs the seed that the command line names, and prints its report.
+#[must_use]
+pub fn run() -> ExitCode {
     let scenario = Scenario::from_command_line();
     // A deadlocked seed would otherwise outlive a testbed that was killed.
     set_parent_process_death_signal(Some(Signal::KILL)).expect("the signal is valid");

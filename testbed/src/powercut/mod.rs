@@ -91,7 +91,7 @@ pub struct Report {
 pub enum Control {
     /// A sync is left out, at the device seam.
     Skips(Skipped),
-    /// A bug compiled into the product by the feature `sabotage`.
+    /// A bug that is planted in the product.
     Planted(Bug),
 }
 
@@ -127,16 +127,12 @@ impl Control {
     }
 }
 
-#[cfg(feature = "sabotage")]
-#[allow(clippy::unnecessary_wraps)]
 fn plant(bug: Bug) -> Result<()> {
+    if !holdfast_types::sabotage::IS_AVAILABLE {
+        bail!("{bug:?} needs a development build, or one with `--features sabotage`");
+    }
     holdfast_types::sabotage::plant(bug);
     Ok(())
-}
-
-#[cfg(not(feature = "sabotage"))]
-fn plant(bug: Bug) -> Result<()> {
-    bail!("{bug:?} needs a build with `--features sabotage`")
 }
 
 /// Cuts and prints what came of it.
@@ -279,8 +275,8 @@ impl Life<'_> {
             Some(name) => matches!(Control::named(name)?, Control::Planted(_)),
             None => false,
         };
-        if planted && !cfg!(feature = "sabotage") {
-            bail!("this bug needs the feature `sabotage`; run `cargo build --workspace`");
+        if planted && !holdfast_types::sabotage::IS_AVAILABLE {
+            bail!("this bug needs a development build, or one with `--features sabotage`");
         }
         Ok(this)
     }

@@ -129,7 +129,7 @@ pub struct Args {
     /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
-    /// A bug to plant, or `list`. Needs a daemon with the feature `sabotage`.
+    /// A bug to plant, or `list`. Needs a development build, or the feature `sabotage`.
     #[arg(long)]
     sabotage: Option<String>,
     /// Print JSON.

@@ -25,7 +25,7 @@ fn pages() -> BTreeMap<String, String> {
 /// Sources but this one, which names what it looks for.
 fn sources() -> BTreeMap<String, String> {
     let mut sources = files(&SOURCES);
-    sources.retain(|name, _| name != "testbed/tests/tidy/documents.rs");
+    sources.retain(|name, _| name != "testbed/tidy/tests/documents.rs");
     sources
 }
 
@@ -209,8 +209,14 @@ fn the_checks_see_faults() {
     let broken = |text: &str| broken_links("docs/internals/protocol.md", text, &pages);
     assert_eq!(broken("[a](drive.md#checksums) [b](../s3.md) [c](https://x.org/y)"), [""; 0]);
     assert_eq!(broken("[a](drives.md) [b](drive.md#sums)"), ["drives.md", "drive.md#sums"]);
-    assert_eq!(missing_paths("see `crates/storage/drive/src/lib.rs`, crates/storage/drive."), [""; 0]);
-    assert_eq!(missing_paths("see `crates/storage/drive/src/libs.rs`"), ["crates/storage/drive/src/libs.rs"]);
+    assert_eq!(
+        missing_paths("see `crates/storage/drive/src/lib.rs`, crates/storage/drive."),
+        [""; 0]
+    );
+    assert_eq!(
+        missing_paths("see `crates/storage/drive/src/libs.rs`"),
+        ["crates/storage/drive/src/libs.rs"]
+    );
     assert_eq!(diary("from 10 to 20 MB, commit 2017-a, a # b"), [""; 0]);
     assert_eq!(diary("on 2026-12-18 (issue 5) and #7"), ["2026-12", "(issue 5)", "and #7"]);
     assert_eq!(

@@ -11,7 +11,7 @@ pub const TOP: [&str; 9] =
     [".ci", "admin-cli", "crates", "daemon", "docs", "packaging", "proto", "s3-gateway", "testbed"];
 
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("testbed lies in the workspace").into()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this is testbed/tidy").into()
 }
 
 /// All files whose names end so, as text, by their path relative to the root.
@@ -26,7 +26,7 @@ pub fn files(ends: &[&str]) -> BTreeMap<String, String> {
             if path.is_dir() {
                 let is_ours =
                     TOP.iter().any(|top| name == *top || name.starts_with(&format!("{top}/")));
-                if is_ours && !name.ends_with("/target") {
+                if is_ours && !name.ends_with("/target") && name != "proto/generated" {
                     folders.push(path);
                 }
             } else if ends.iter().any(|end| name.ends_with(end)) {

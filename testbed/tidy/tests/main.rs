@@ -65,7 +65,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/storage/salvage", &["types", "erasure", "placement", "crypt", "drive", "engine"]),
     ("crates/features/hub-format", &["sigv4", "remote"]),
     ("crates/features/hub-source", &["types", "sigv4", "remote", "hub-format"]),
-    ("crates/features/hub", &["types", "sigv4", "remote", "hub-format", "hub-source", "jobs", "s3-gateway"]),
+    (
+        "crates/features/hub",
+        &["types", "sigv4", "remote", "hub-format", "hub-source", "jobs", "s3-gateway"],
+    ),
     ("crates/storage/jobs", &["types", "engine"]),
     ("crates/shared/services", &["jobs", "types", "iam", "remote", "notify", "engine"]),
     (
@@ -341,7 +344,7 @@ fn crates_depend_one_way() {
 #[test]
 fn only_the_gateway_knows_s3s() {
     let uses = |(name, text): (&String, &String)| {
-        let outside = !name.starts_with("s3-gateway/") && !name.starts_with("testbed/tests/");
+        let outside = !name.starts_with("s3-gateway/") && !name.starts_with("testbed/tidy/");
         (outside && text.contains("s3s::")).then(|| name.clone())
     };
     report("s3s outside the gateway", &sources().iter().filter_map(uses).collect::<Vec<_>>());

@@ -242,10 +242,11 @@ impl Loaded {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_test_certificates::Authority;
     use rustls::pki_types::PrivateKeyDer;
 
     use super::*;
-    use crate::{identity::unusable, testing::Authority};
+    use crate::identity::unusable;
 
     /// Goal: every kind of bad folder is refused with cause and cure, and a good one is accepted. Method: a good
     /// folder, damaged in each way.

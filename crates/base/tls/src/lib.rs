@@ -20,7 +20,6 @@
 //! | `self_signed` | servers whose own certificate is trusted |
 //! | [`error`] | [`TlsError`]: cause and cure |
 //! | [`peer`] | why a handshake failed, in words |
-//! | `testing` | certificates made on the spot (feature `testing`) |
 
 pub mod certs;
 pub mod error;
@@ -29,8 +28,6 @@ pub mod peer;
 mod review;
 pub mod roots;
 mod self_signed;
-#[cfg(feature = "testing")]
-pub mod testing;
 mod x509;
 
 use std::sync::Arc;

@@ -223,7 +223,7 @@ mod tests {
         assert!(matches!(config(), Err(TlsError::NoCertificate { .. })));
         fs::write(&path, vec![b'x'; 2 << 20]).expect("written");
         assert!(matches!(config(), Err(TlsError::Unreadable { .. })));
-        fs::write(&path, crate::testing::Authority::new().pem()).expect("written");
+        fs::write(&path, holdfast_test_certificates::Authority::new().pem()).expect("written");
         assert_eq!(config().expect("trusted").alpn_protocols, [b"h2".to_vec()]);
         let pem = fs::read(&path).expect("read");
         assert!(client_config_of(&pem, &[crate::H2]).is_ok());

@@ -91,10 +91,10 @@ fn seconds(tag: u8, text: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_test_certificates::Authority;
     use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
     use super::*;
-    use crate::testing::Authority;
 
     #[test]
     fn both_time_formats_are_read() {

@@ -27,7 +27,7 @@
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
 //! | [`footprint`] | the space that versions take beyond their size and parity |
 //! | [`moves`] | the progress of data moves between pools |
-//! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
+//! | `mutant` | harmful bytes, for tests of whatever reads bytes |
 //! | [`legacy_messages`] | facts that version 0.2 sends only as text |
 //! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
@@ -52,6 +52,7 @@ pub mod level;
 pub mod limits;
 pub mod lock;
 pub mod moves;
+#[cfg(any(debug_assertions, feature = "testing"))]
 pub mod mutant;
 pub mod node_url;
 pub mod note;

@@ -1,7 +1,9 @@
 //! Planted bugs: what the evidence of docs/reliability.md has to catch before anyone believes it.
 //!
-//! Without the feature `sabotage`, which only test builds have, [`planted`] is the constant `false` and
-//! the compiler removes what hangs on it: a release build holds no sabotage.
+//! Only development builds, and builds with the feature `sabotage`, can plant them. In all others
+//! [`planted`] is the constant `false`, and the compiler removes the code that depends on it.
+
+use std::sync::atomic::{AtomicU8, Ordering};
 
 /// A bug that can be planted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,27 +105,21 @@ pub fn named(name: &str) -> Option<Bug> {
     BUGS.iter().find(|(_, known, _)| *known == name).map(|(bug, ..)| *bug)
 }
 
-#[cfg(feature = "sabotage")]
-static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+/// Whether this build can plant bugs.
+pub const IS_AVAILABLE: bool = cfg!(any(debug_assertions, feature = "sabotage"));
 
-/// Plants `bug` in this process, once and for all.
-#[cfg(feature = "sabotage")]
+static PLANTED: AtomicU8 = AtomicU8::new(0);
+
+/// Plants `bug` in this process for good. Does nothing unless [`IS_AVAILABLE`].
 pub fn plant(bug: Bug) {
-    PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
+    PLANTED.store(bug as u8, Ordering::Relaxed);
 }
 
 /// Whether `bug` is planted in this process.
-#[cfg(feature = "sabotage")]
+#[inline]
 #[must_use]
 pub fn planted(bug: Bug) -> bool {
-    PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
-}
-
-/// Whether `bug` is planted: never, in this build.
-#[cfg(not(feature = "sabotage"))]
-#[must_use]
-pub const fn planted(_: Bug) -> bool {
-    false
+    IS_AVAILABLE && PLANTED.load(Ordering::Relaxed) == bug as u8
 }
 
 #[cfg(test)]

@@ -13,7 +13,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{api::Sse, attributes::ObjectAttributes, meta::Mode, replication::LocalVersion, settings::BucketSettings};
+use holdfast_engine_api::{
+    api::Sse, attributes::ObjectAttributes, meta::Mode, replication::LocalVersion,
+    settings::BucketSettings,
+};
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_sigv4::sign::sha256_hex;
 use holdfast_types::HybridTime;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use holdfast_engine_api::{StoreError, replication::ReplicationConfig};
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::{StoreError, replication::ReplicationConfig};
 use holdfast_services::{
     Services,
     destinations::{DestinationKind, RemoteDestination},

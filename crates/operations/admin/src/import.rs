@@ -10,7 +10,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes}, settings::IMPORTING};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
+    settings::IMPORTING,
+};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
     admin::error::{AdminResult, invalid},

@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::join_all;
-use holdfast_engine_api::{StoreError, keys::{KeyRing, KeyStatus, LocalRootKey, Rewrapped, RingStatus, RootKey, RootKeyError}};
+use holdfast_engine_api::{
+    StoreError,
+    keys::{KeyRing, KeyStatus, LocalRootKey, Rewrapped, RingStatus, RootKey, RootKeyError},
+};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
 use holdfast_types::view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RootKeyProbe};

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListVersions, ListedVersion}, keys::KeyRing};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListVersions, ListedVersion},
+    keys::KeyRing,
+};
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::error::AdminResult;

@@ -1,7 +1,12 @@
 //! Finds what depends on a key, one page of a bucket at a time. It needs no key itself.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListUploads, ListVersions}, keys::key_name, meta::Envelope};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListUploads, ListVersions},
+    keys::key_name,
+    meta::Envelope,
+};
 use holdfast_s3_gateway::bucket_kms_key;
 use holdfast_types::{VersionId, view::KeyUsageView};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, keys::KeyRing};
 use holdfast_engine::Feed;
+use holdfast_engine_api::{ObjectStore, keys::KeyRing};
 use holdfast_jobs::Jobs;
 use holdfast_replication::{site::LocalSite, verify::Verifier};
 use holdfast_s3_gateway::{

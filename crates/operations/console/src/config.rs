@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::ObjectStore;
 use holdfast_admin::reports::NodeReports;
+use holdfast_engine_api::ObjectStore;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{GatewayService, TrustedProxies};
 use holdfast_types::seam::{Clock, Random};

@@ -14,7 +14,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 

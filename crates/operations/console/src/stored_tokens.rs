@@ -7,7 +7,10 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentCopy, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+};
 use holdfast_types::ClusterLevel;
 use serde::{Deserialize, Serialize};
 

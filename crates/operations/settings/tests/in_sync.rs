@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, env, fs, path::Path};
 use holdfast_settings::{PREFIX, all, markdown, secrets};
 
 const PAGE: &str = "../../../docs/settings.md";
-const BEGIN: &str = "<!-- Generated from crates/operations/settings/src/table.rs. Edit that file. -->";
+const BEGIN: &str =
+    "<!-- Generated from crates/operations/settings/src/table.rs. Edit that file. -->";
 const END: &str = "<!-- End of the generated part. -->";
 
 /// The ways in which the code looks up a variable by name.
@@ -83,7 +84,8 @@ fn variables_in(directories: &[&str]) -> BTreeSet<String> {
 
 /// The Rust code at `path`, without comments, tests, the fuzzer and this crate.
 fn read_code(path: &Path) -> String {
-    let skipped = ["tests", "tests.rs", "examples", "build.rs", "mutant.rs", "crates/operations/settings"];
+    let skipped =
+        ["tests", "tests.rs", "examples", "build.rs", "mutant.rs", "crates/operations/settings"];
     if skipped.iter().any(|name| path.ends_with(name)) {
         return String::new();
     }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentCopy, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_types::{OperationId, seam::Clock};
 use serde::{Serialize, de::DeserializeOwned};

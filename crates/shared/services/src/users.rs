@@ -8,7 +8,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::Document, cached_document::{CachedDocument, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::Document,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use holdfast_iam::directory::{
     ChangeError, Directory, DirectoryError, SealingKey, SealingKeys,
     sessions::{self, Session, SessionError},

@@ -59,10 +59,7 @@ pub fn check_read(conditions: &Conditions, meta: &ObjectMeta) -> Result<(), Stor
 ///
 /// # Errors
 /// [`StoreError::PreconditionFailed`].
-pub fn check_copy_source(
-    conditions: &Conditions,
-    meta: &ObjectMeta,
-) -> Result<(), StoreError> {
+pub fn check_copy_source(conditions: &Conditions, meta: &ObjectMeta) -> Result<(), StoreError> {
     check_read(conditions, meta).map_err(as_copy_source)
 }
 

@@ -7,8 +7,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_types::{
-    ObjectLock, PartList, VersionId, codec::CodecError,
-    limits::PLAIN_METADATA_BYTES_MAX, lock, part_list::SizedPart,
+    ObjectLock, PartList, VersionId, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
+    part_list::SizedPart,
 };
 use prost::{Enumeration, Message};
 
@@ -294,11 +294,7 @@ impl ObjectMeta {
     }
 
     /// Fails if the object was overwritten since `old` was read: `new` would not decrypt it.
-    pub fn replace_envelope(
-        &mut self,
-        old: &Envelope,
-        new: &Envelope,
-    ) -> Result<(), StoreError> {
+    pub fn replace_envelope(&mut self, old: &Envelope, new: &Envelope) -> Result<(), StoreError> {
         let same = self.encryption.as_mut().filter(|it| it.envelope.as_ref() == Some(old));
         same.ok_or(StoreError::ConditionalConflict)?.envelope = Some(new.clone());
         Ok(())

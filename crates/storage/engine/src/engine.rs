@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_drive_api::node::Node;
 use holdfast_engine_api::{StoreError, keys::KeyRing};
+use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_types::{
@@ -11,7 +12,22 @@ use holdfast_types::{
     seam::{Clock, Random},
 };
 
-use crate::{body::{admission::Admission, cache::ReadCacheStats}, bucket::{Buckets, cleanup}, feed::Feed, knobs::Knobs, moves::{Moves, lost_sets::LostSets}, multipart::Uploads, object::{Objects, entry_cache::EntryCache, store::Store}, overview::Overview, repair::{accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers}, seams::{Connect, NodeTable, Seams}, set::{documents::LayoutChange, membership::Membership, sets::Sets}};
+use crate::{
+    body::{admission::Admission, cache::ReadCacheStats},
+    bucket::{Buckets, cleanup},
+    feed::Feed,
+    knobs::Knobs,
+    moves::{Moves, lost_sets::LostSets},
+    multipart::Uploads,
+    object::{Objects, entry_cache::EntryCache, store::Store},
+    overview::Overview,
+    repair::{
+        accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons,
+        reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers,
+    },
+    seams::{Connect, NodeTable, Seams},
+    set::{documents::LayoutChange, membership::Membership, sets::Sets},
+};
 
 /// What an engine is made of.
 pub struct EngineConfig {
@@ -31,6 +47,8 @@ pub struct EngineConfig {
     pub knobs: Knobs,
     /// A level that the cluster is known to have reached.
     pub level: ClusterLevel,
+    /// Runs the background work, and records its failures.
+    pub workers: Arc<WorkerRunner>,
 }
 
 /// Objects across drives, by component.
@@ -70,7 +88,8 @@ impl Engine {
     /// within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
-        let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level } = config;
+        let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, workers: _ } =
+            config;
         assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
         knobs.check();

@@ -25,7 +25,6 @@
 //! | `moves` | moving data between pools |
 //! | `overview` | what operators see |
 //! | [`offline`] | decoding records and encrypted bodies without a running engine |
-//! | `testing` | a cluster of real drives on simulated disks, behind the feature `testing` |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
@@ -56,9 +55,13 @@ mod engine_tests;
 mod objects_tests;
 #[cfg(test)]
 mod primitives_tests;
-#[cfg(any(test, feature = "testing"))]
-#[cfg_attr(not(test), allow(dead_code, reason = "only this crate's tests inject faults"))]
-pub mod testing;
+// As a dependency, that package would bring a second copy of the engine, with other types.
+#[cfg(test)]
+#[path = "../../../../testbed/memory-cluster/src/lib.rs"]
+#[allow(dead_code, reason = "the tests of other crates use the rest")]
+mod testing;
+#[cfg(test)]
+extern crate self as holdfast_engine;
 
 pub use body::cache::ReadCacheStats;
 pub use drives::members::Places;

@@ -4,7 +4,11 @@ use bytes::Bytes;
 use holdfast_engine_api::StoreError;
 use holdfast_types::{EntryKind, Keyspace, RegisterKey, VersionId};
 
-use crate::{body::data::Data, set::draft::{Draft, DraftDecision}, testing::{bucket_stamp, cluster, pattern}};
+use crate::{
+    body::data::Data,
+    set::draft::{Draft, DraftDecision},
+    testing::{bucket_stamp, cluster, pattern},
+};
 
 fn key(name: &str) -> RegisterKey {
     RegisterKey::object(bucket_stamp().id, name.as_bytes().to_vec())

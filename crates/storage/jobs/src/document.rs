@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use holdfast_types::seam::Clock;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Mutex;

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListVersions, VersionPage}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListVersions, VersionPage},
+};
 use holdfast_types::{ErrorClass, limits::PAGE_KEYS_MAX};
 
 use crate::run::JobRun;

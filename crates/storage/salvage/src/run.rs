@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, io, iter::Peekable, path::PathBuf, rc::Rc};
 
 use holdfast_crypt::CryptError;
-use holdfast_engine_api::ObjectMeta;
 use holdfast_drive::{offline::ScratchSpace, volume::extent::ExtentHeader};
 use holdfast_engine::offline::BodyDecryptor;
+use holdfast_engine_api::ObjectMeta;
 use holdfast_types::{EntryKind, Keyspace, RegisterKey, SetIndex};
 use serde_json::{Value, json};
 

@@ -9,8 +9,8 @@ mod usage;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, future::join_all};
-use holdfast_engine_api::ObjectStore as _;
 use holdfast_admin::Admin;
+use holdfast_engine_api::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::activity::buckets::SECONDS_MAX;
 use holdfast_services::usage::Usage;

@@ -10,10 +10,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject}, shared_settings::local_bucket_settings};
 use futures::{Stream, StreamExt as _, future::try_join_all, stream};
 use holdfast_admin::reports::ReportStream;
 use holdfast_admin::reports::documents::one;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject},
+    shared_settings::local_bucket_settings,
+};
 use holdfast_preflight::nodes::median;
 use holdfast_types::{
     amount::show_bytes,

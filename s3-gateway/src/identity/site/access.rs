@@ -3,7 +3,12 @@
 
 use std::time::Duration;
 
-use holdfast_engine_api::{ObjectStore, StoreError, replication::{SiteRole, SiteSetting}, settings::BucketSettings, shared_settings::{SITE_SOURCE, check_writable}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    replication::{SiteRole, SiteSetting},
+    settings::BucketSettings,
+    shared_settings::{SITE_SOURCE, check_writable},
+};
 use holdfast_iam::Effect;
 use http::{HeaderMap, Method};
 

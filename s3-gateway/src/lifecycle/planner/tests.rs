@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use holdfast_engine_api::{api::{ListedObject, ObjectAttributes}, attributes::Tags, meta::ListedMeta};
+use holdfast_engine_api::{
+    api::{ListedObject, ObjectAttributes},
+    attributes::Tags,
+    meta::ListedMeta,
+};
 
 use super::*;
 

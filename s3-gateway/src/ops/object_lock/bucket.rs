@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{bucket_lock::{BucketLock, Period}, settings::{OBJECT_LOCK, VERSIONING, Versioning}};
+use holdfast_engine_api::{
+    bucket_lock::{BucketLock, Period},
+    settings::{OBJECT_LOCK, VERSIONING, Versioning},
+};
 use holdfast_types::RetentionMode;
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};

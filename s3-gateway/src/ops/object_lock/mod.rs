@@ -4,7 +4,9 @@ pub(crate) mod bucket;
 pub(crate) mod headers;
 pub(crate) mod version;
 
-use holdfast_engine_api::{StoreError, api::DeleteKey, bucket_lock::BucketLock, settings::BucketSettings};
+use holdfast_engine_api::{
+    StoreError, api::DeleteKey, bucket_lock::BucketLock, settings::BucketSettings,
+};
 use holdfast_types::{Retention, RetentionMode};
 use http::HeaderMap;
 use s3s::S3Result;

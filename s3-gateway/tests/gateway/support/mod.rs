@@ -9,10 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::ObjectStore;
 use holdfast_admin::AdminConfig;
-use holdfast_engine::testing::memory_store;
+use holdfast_engine_api::ObjectStore;
 use holdfast_iam::directory::{Change, Directory, Holder, Secret};
+use holdfast_memory_cluster::memory_store;
 use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
 use holdfast_services::{Services, ServicesConfig};
 use holdfast_types::{

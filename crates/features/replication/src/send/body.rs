@@ -3,9 +3,14 @@
 use std::{ops::Range, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{ObjectMeta, api::{ByteStream, ObjectRead}, meta::Mode, replication::{ChangeQueue, LocalVersion}};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine_api::{
+    ObjectMeta,
+    api::{ByteStream, ObjectRead},
+    meta::Mode,
+    replication::{ChangeQueue, LocalVersion},
+};
 use holdfast_hashes::Md5;
 use holdfast_remote::{
     StreamFailure, StreamedBody,

@@ -3,7 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, attributes::Tags, meta::{Checksum, Mode}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    attributes::Tags,
+    meta::{Checksum, Mode},
+};
 use holdfast_remote::s3::XmlElement;
 use http::HeaderMap;
 

@@ -3,7 +3,11 @@
 //! The receiver orders duplicates and late requests itself, so a small change is one request.
 
 use futures::FutureExt as _;
-use holdfast_engine_api::{ObjectMeta, api::ObjectRead, replication::{ChangeKind, ChangeQueue, LocalVersion}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    api::ObjectRead,
+    replication::{ChangeKind, ChangeQueue, LocalVersion},
+};
 use holdfast_remote::s3::S3Call;
 use holdfast_s3_gateway::{identity::site, replica_headers};
 use holdfast_services::destinations::DestinationKind;

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine_api::{bucket_lock::BucketLock, replication::{ChangeQueue, LARGE_BODY_BYTES}};
+use holdfast_engine_api::{
+    bucket_lock::BucketLock,
+    replication::{ChangeQueue, LARGE_BODY_BYTES},
+};
 use holdfast_remote::s3::PooledClient;
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::seam::Clock;

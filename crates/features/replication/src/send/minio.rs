@@ -4,7 +4,10 @@
 //! and compares with the source afterwards.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, replication::{ChangeKind, ChangeQueue, LocalVersion, ReplicationConfig}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    replication::{ChangeKind, ChangeQueue, LocalVersion, ReplicationConfig},
+};
 use holdfast_remote::s3::{CallBody, S3Call};
 use holdfast_types::{limits::PARTS_MAX, replica};
 use http::{HeaderMap, Method};

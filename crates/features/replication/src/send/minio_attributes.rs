@@ -9,7 +9,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use holdfast_engine_api::{ObjectMeta, attributes::encode_tags, bucket_lock::BucketLock, replication::{ChangeKind, LocalVersion}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    attributes::encode_tags,
+    bucket_lock::BucketLock,
+    replication::{ChangeKind, LocalVersion},
+};
 use holdfast_remote::s3::S3Call;
 use holdfast_sigv4::text::decode_query;
 use holdfast_types::{HybridTime, ObjectLock, Retention, RetentionMode, replica};

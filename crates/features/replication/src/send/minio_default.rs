@@ -1,6 +1,9 @@
 //! The default retention of a bucket at MinIO, which MinIO itself gives to no replica.
 
-use holdfast_engine_api::{ObjectMeta, bucket_lock::{BucketLock, Period}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    bucket_lock::{BucketLock, Period},
+};
 use holdfast_remote::s3::{XmlElement, expect_root};
 use holdfast_types::{ObjectLock, RetentionMode};
 use http::Method;

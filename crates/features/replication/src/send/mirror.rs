@@ -4,7 +4,12 @@
 //! A mirror without deletes follows the newest object instead, and never returns to an older one.
 
 use futures::FutureExt as _;
-use holdfast_engine_api::{StoreError, api::{ListObjects, ListVersions}, attributes::ObjectAttributes, replication::{ChangeKind, LocalVersion}};
+use holdfast_engine_api::{
+    StoreError,
+    api::{ListObjects, ListVersions},
+    attributes::ObjectAttributes,
+    replication::{ChangeKind, LocalVersion},
+};
 use holdfast_types::{
     ClusterLevel, HybridTime,
     limits::{CLOCK_SKEW_MICROS_MAX, PAGE_KEYS_MAX},

@@ -38,8 +38,11 @@ mod upload;
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt as _;
-use holdfast_engine_api::{ObjectStore, replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange}};
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::{
+    ObjectStore,
+    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
+};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};

@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use holdfast_engine_api::{ObjectMeta, meta::{Checksum, PartMeta}};
+use holdfast_engine_api::{
+    ObjectMeta,
+    meta::{Checksum, PartMeta},
+};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::PARTS_MAX;
 

@@ -11,8 +11,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::replication::{ChangeKind, LocalVersion, VersionChange};
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::replication::{ChangeKind, LocalVersion, VersionChange};
 use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, seam::Clock};
 
 use super::error::{SendError, SendResult};

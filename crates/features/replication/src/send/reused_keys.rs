@@ -6,7 +6,10 @@
 //! may have it gets a spare copy first.
 
 use holdfast_engine::ChangeFeed;
-use holdfast_engine_api::{StoreError, replication::{ChangeKind, LocalVersion, VersionChange}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ChangeKind, LocalVersion, VersionChange},
+};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 use http::{HeaderMap, Method};

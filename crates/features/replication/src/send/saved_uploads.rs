@@ -5,7 +5,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentOwner}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,14 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{GetObject, KeyAccess, ObjectRead, Wanted}, meta::Mode, replication::{ChangeKind, ChangeQueue, LocalVersion, VersionChange}};
 use bytes::Bytes;
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{GetObject, KeyAccess, ObjectRead, Wanted},
+    meta::Mode,
+    replication::{ChangeKind, ChangeQueue, LocalVersion, VersionChange},
+};
 use holdfast_hashes::Md5;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};

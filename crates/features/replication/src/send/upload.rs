@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::replication::{ChangeQueue, LocalVersion};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine_api::replication::{ChangeQueue, LocalVersion};
 use holdfast_remote::s3::{S3Call, UploadedPart, XmlElement, completion_document, expect_root};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{limits::PARTS_MAX, replica};

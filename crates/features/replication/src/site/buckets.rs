@@ -4,7 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_engine_api::{ObjectStore, StoreError, meta::ObjectMeta, replication::SiteSetting, settings::{BucketSettings, SITE, Terms}, shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    meta::ObjectMeta,
+    replication::SiteSetting,
+    settings::{BucketSettings, SITE, Terms},
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings},
+};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::bucket_names;
 use holdfast_services::site::SiteState;

@@ -5,7 +5,10 @@ use std::{
     sync::Weak,
 };
 
-use holdfast_engine_api::{StoreError, shared_settings::{SITE_BUCKET, shared_settings}};
+use holdfast_engine_api::{
+    StoreError,
+    shared_settings::{SITE_BUCKET, shared_settings},
+};
 use holdfast_macros::dyn_async;
 use holdfast_services::events::targets;
 

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::future::select_ok;
+use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::SealingKeys;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root};
 use holdfast_services::{destinations::RemoteDestination, site::SiteState, users::fill};

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError};
 use futures::future::BoxFuture;
 use holdfast_engine::{ChangeFeed, Engine};
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
 use holdfast_services::{Services, destinations::DestinationKind, site::SiteDocument};

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{StoreError, settings::BucketSettings, shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings}};
+use holdfast_engine_api::{
+    StoreError,
+    settings::BucketSettings,
+    shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
+};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_services::{site::SiteState, users};

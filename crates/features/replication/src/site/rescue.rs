@@ -7,7 +7,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_engine_api::{ObjectStore, StoreError, api::{DeleteKey, GetObject, ListedObject, ListedVersion, ObjectAttributes}, replication::SiteSetting, settings::BucketSettings, settings_check::check_change, shared_settings::{SITE_BUCKET, SITE_LOCAL, SITE_SOURCE, is_shared, shared_settings}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{DeleteKey, GetObject, ListedObject, ListedVersion, ObjectAttributes},
+    replication::SiteSetting,
+    settings::BucketSettings,
+    settings_check::check_change,
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, SITE_SOURCE, is_shared, shared_settings},
+};
 use holdfast_types::{DriveState, limits::PAGE_KEYS_MAX};
 
 use super::{

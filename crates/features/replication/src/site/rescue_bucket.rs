@@ -1,7 +1,15 @@
 //! The local bucket in which a former primary saves versions, as `BUCKET/VERSION-ID/KEY`.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition, GetObject, ListedObject, ObjectAttributes, PutPart, Sse, Wanted}, meta::Mode, shared_settings::{SITE_LOCAL, local_bucket_settings}};
+use holdfast_engine_api::{
+    StoreError,
+    api::{
+        CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition,
+        GetObject, ListedObject, ObjectAttributes, PutPart, Sse, Wanted,
+    },
+    meta::Mode,
+    shared_settings::{SITE_LOCAL, local_bucket_settings},
+};
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
 

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::future::join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_remote::HttpClient;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::ClusterRole;

@@ -5,7 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine_api::{StoreError, api::Document, shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings}};
+use holdfast_engine_api::{
+    StoreError,
+    api::Document,
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
+};
 use holdfast_types::OperationId;
 
 use super::{

@@ -3,7 +3,13 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_engine_api::{ObjectStore, StoreError, api::{DeleteKey, ListObjects, ListVersions, ListedObject, Revision}, replication::SiteSetting, settings::{BucketSettings, SITE}, shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared, local_bucket_settings}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{DeleteKey, ListObjects, ListVersions, ListedObject, Revision},
+    replication::SiteSetting,
+    settings::{BucketSettings, SITE},
+    shared_settings::{SITE_BUCKET, SITE_SOURCE, is_shared, local_bucket_settings},
+};
 use holdfast_s3_gateway::is_bucket_name;
 use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};

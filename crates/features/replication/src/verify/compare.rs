@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine_api::{api::ListedVersion, attributes::{AttributeTimes, ObjectAttributes}};
+use holdfast_engine_api::{
+    api::ListedVersion,
+    attributes::{AttributeTimes, ObjectAttributes},
+};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::VersionId;
 

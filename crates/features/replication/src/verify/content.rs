@@ -1,8 +1,11 @@
 //! Compares the bytes of a version with those of its copy.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{ByteStream, GetObject, KeyAccess, ListedObject}};
 use futures::{FutureExt as _, TryStreamExt as _};
+use holdfast_engine_api::{
+    StoreError,
+    api::{ByteStream, GetObject, KeyAccess, ListedObject},
+};
 use holdfast_hashes::Md5;
 use holdfast_jobs::{JobError, retry_outages};
 use holdfast_remote::s3::{CallBody, CallError, S3Call, retrying};

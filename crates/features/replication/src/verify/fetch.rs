@@ -8,8 +8,16 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, StoreError, api::{Body, BodyDigest, BoxBody, ByteStream, CompleteUpload, CompletedPart, CreateUpload, NamedChecksum, PutObject, PutPart, SinglePart}, checksum::{Algorithm, Digester}, meta::{Checksum, PartMeta}};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{
+        Body, BodyDigest, BoxBody, ByteStream, CompleteUpload, CompletedPart, CreateUpload,
+        NamedChecksum, PutObject, PutPart, SinglePart,
+    },
+    checksum::{Algorithm, Digester},
+    meta::{Checksum, PartMeta},
+};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallBody, retrying};
 use holdfast_types::{OperationId, limits::PARTS_MAX};

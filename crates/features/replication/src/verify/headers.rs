@@ -1,6 +1,9 @@
 //! What the responses to HEAD and GetObjectTagging say about a copy. Pure.
 
-use holdfast_engine_api::{api::ListedObject, attributes::{ObjectAttributes, Tags}};
+use holdfast_engine_api::{
+    api::ListedObject,
+    attributes::{ObjectAttributes, Tags},
+};
 use holdfast_remote::s3::XmlElement;
 use http::HeaderMap;
 

@@ -4,7 +4,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, replication::{ReplicaProgress, ReplicationConfig}, shared_settings::check_writable};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ReplicaProgress, ReplicationConfig},
+    shared_settings::check_writable,
+};
 use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};

@@ -1,7 +1,11 @@
 //! Compares keys, with the requests for what their listings do not show.
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use holdfast_engine_api::{StoreError, api::{ListedObject, ListedVersion}, meta::ReplicationStatus};
+use holdfast_engine_api::{
+    StoreError,
+    api::{ListedObject, ListedVersion},
+    meta::ReplicationStatus,
+};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{ServerRole, retrying};
 use holdfast_services::destinations::DestinationKind;

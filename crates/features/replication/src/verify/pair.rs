@@ -3,8 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, settings::OBJECT_LOCK, shared_settings::SITE_LOCAL};
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::{
+    ObjectStore, StoreError, settings::OBJECT_LOCK, shared_settings::SITE_LOCAL,
+};
 use holdfast_jobs::{JobError, JsonDocument};
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;

@@ -2,7 +2,13 @@
 //! from MinIO or a mirror its headers and tags.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, StoreError, api::{Replica, ReplicaSender, Sse}, attributes::Tags, settings::Versioning, shared_settings::SITE_BUCKET};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{Replica, ReplicaSender, Sse},
+    attributes::Tags,
+    settings::Versioning,
+    shared_settings::SITE_BUCKET,
+};
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallBody, CallError, S3Call, ServerRole, retrying};
 use holdfast_s3_gateway::{

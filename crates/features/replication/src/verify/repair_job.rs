@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, replication::{ChangeKind, ChangeSink as _, VersionChange}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ChangeKind, ChangeSink as _, VersionChange},
+};
 use holdfast_jobs::{JobError, JobRun, JobWork};
 use holdfast_macros::dyn_async;
 use holdfast_types::{

@@ -2,7 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use holdfast_engine_api::{api::ListedVersion, attributes::Tags, replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting}, settings::{BucketSettings, Versioning}};
+use holdfast_engine_api::{
+    api::ListedVersion,
+    attributes::Tags,
+    replication::{MirrorScope, ReplicationConfig, ReplicationRule, SiteRole, SiteSetting},
+    settings::{BucketSettings, Versioning},
+};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::VersionId;

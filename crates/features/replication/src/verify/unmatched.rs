@@ -6,7 +6,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use holdfast_engine_api::{StoreError, replication::{ChangeKind, ReplicationConfig, VersionChange}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ChangeKind, ReplicationConfig, VersionChange},
+};
 use holdfast_jobs::{JobError, JobRun};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{

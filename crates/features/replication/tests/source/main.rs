@@ -15,9 +15,16 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine::{Engine, Knobs, testing::{Cluster, body}};
-use holdfast_engine_api::{ObjectStore, api::{ObjectInfo, PutObject}, replication::{ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange}};
+use holdfast_engine::{Engine, Knobs};
+use holdfast_engine_api::{
+    ObjectStore,
+    api::{ObjectInfo, PutObject},
+    replication::{
+        ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange,
+    },
+};
 use holdfast_macros::dyn_async;
+use holdfast_memory_cluster::{Cluster, body};
 use holdfast_types::NodeIndex;
 use parking_lot::Mutex;
 

@@ -1,8 +1,12 @@
 //! Which destinations get which writes, and the status of a version.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, StoreError, api::{DeleteKey, Replica, ReplicaSender, Revision}, replication::ReplicationStatus};
-use holdfast_engine::testing::Fuse;
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{DeleteKey, Replica, ReplicaSender, Revision},
+    replication::ReplicationStatus,
+};
+use holdfast_memory_cluster::Fuse;
 use holdfast_types::{ClusterLevel, VersionId};
 
 use super::*;

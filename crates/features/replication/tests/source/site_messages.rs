@@ -3,8 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine::{Knobs, testing::Cluster};
+use holdfast_engine::Knobs;
 use holdfast_iam::directory::{Directory, SealingKeys};
+use holdfast_memory_cluster::Cluster;
 use holdfast_replication::{
     Replicator,
     site::{self, LocalSite, SealedDocument, SiteConfig, pairing, receiving},

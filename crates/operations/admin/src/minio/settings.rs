@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::StreamExt as _;
+use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminError, AdminResult, invalid},

@@ -2,7 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_engine_api::{StoreError, bucket_lock::BucketLock, settings::{OBJECT_LOCK, VERSIONING, Versioning}, settings_check::check_change};
+use holdfast_engine_api::{
+    StoreError,
+    bucket_lock::BucketLock,
+    settings::{OBJECT_LOCK, VERSIONING, Versioning},
+    settings_check::check_change,
+};
 use holdfast_iam::Policy;
 use holdfast_provision::{
     AnonymousAccess, BucketSpec, Difference, LineError, Located, SettingSpec,

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule}, settings::{BucketSettings, OBJECT_LOCK, Versioning}};
+use holdfast_engine_api::{
+    replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
+    settings::{BucketSettings, OBJECT_LOCK, Versioning},
+};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::{ClusterLevel, view::NodeQuestion};

@@ -23,8 +23,8 @@ pub(crate) mod writers;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_engine::ChangeFeed;
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_replication::{discard_destination, verify::IDENTITY_CHECK_EVERY};
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};

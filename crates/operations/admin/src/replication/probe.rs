@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::api::ListUploads;
 use futures::future::try_join_all;
+use holdfast_engine_api::api::ListUploads;
 use holdfast_remote::s3::{
     CallBody, CallError, ErrorDocument, PooledClient, S3Call, XmlElement, expect_root,
 };

@@ -3,7 +3,10 @@
 use std::{cmp::Reverse, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::{StoreError, replication::{ReplicationConfig, SiteRole, SiteSetting}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ReplicationConfig, SiteRole, SiteSetting},
+};
 use holdfast_replication::verify::RecoveryPoint;
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use crate::support::{Answer, Call, Harness, put};
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt as _, stream};
 use holdfast_admin::{
     AdminView,
     reports::{NodeReport, NodeReports},
 };
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveState, VersionId,

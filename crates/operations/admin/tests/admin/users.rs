@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, put};
 use holdfast_admin::AdminView;
 use holdfast_engine_api::StoreError;
-use holdfast_engine::testing::memory_store;
 use holdfast_iam::directory::{Change, Directory, Secret};
 use holdfast_macros::dyn_async;
+use holdfast_memory_cluster::memory_store;
 use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, identity::Users};
 use holdfast_types::{
     ClusterLevel, VersionId,

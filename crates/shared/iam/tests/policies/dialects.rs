@@ -2,14 +2,12 @@
 //! adminctl means what it means at AWS. Method: tables of requests with the outcome in each
 //! dialect. The MinIO column follows `cmd/auth-handler.go`, `cmd/bucket-policy.go` and minio/pkg.
 
-mod support;
-
+use crate::support::{Known, rows};
 use holdfast_iam::{
     Ask, ConditionFacts, Dialect, Effect, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, Policies,
     Policy, PolicyKind, Principal, decide,
 };
 use serde_json::{Value, json};
-use support::{Known, rows};
 
 /// A request is `ACTION RESOURCE [OPERATION]`, and `!` stands for `NotAction`. `-` means that the
 /// dialect refuses the policy. A policy of Deny statements alone also has an Allow of everything.

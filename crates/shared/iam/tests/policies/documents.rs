@@ -1,15 +1,13 @@
 //! Goal: no document means something else than its author thinks. Method: faultless documents with one fault each, what
 //! other releases and MinIO stored, and documents that were broken by chance.
 
-mod support;
-
+use crate::support::{Known, rows};
 use holdfast_iam::{
     Ask, BUCKET_POLICY_BYTES_MAX, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal,
     canned, decide,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
-use support::{Known, rows};
 
 /// Elements put into a statement of a bucket's policy, where `-` takes one out, with the flaw and a part of what is said.
 const BUCKETS: &str = r#"

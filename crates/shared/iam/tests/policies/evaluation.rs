@@ -3,10 +3,8 @@
 //! Sources: "Policy evaluation logic", "Condition operators", "Multivalued context keys", "Variables and tags",
 //! "Principal", and the S3 User Guide's "The meaning of public".
 
-mod support;
-
+use crate::support::{Known, rows};
 use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal, decide};
-use support::{Known, rows};
 
 /// An Allow under this condition, by what the request says: values separated by commas, `-` for none, `""` for an empty
 /// one.

@@ -11,10 +11,14 @@ pub mod targets;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::Deleted, events::{Event, EventNote, EventRecipient, EventSink, sequencer_at}, settings::{BucketSettings, NOTIFICATION}};
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
+};
+use holdfast_engine_api::{
+    api::Deleted,
+    events::{Event, EventNote, EventRecipient, EventSink, sequencer_at},
+    settings::{BucketSettings, NOTIFICATION},
 };
 use holdfast_macros::dyn_async;
 use holdfast_notify::{

@@ -14,7 +14,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{ListObjects, ListVersions}, cached_document::{CachedDocument, DocumentOwner}, shared_settings::SITE_BUCKET};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{ListObjects, ListVersions},
+    cached_document::{CachedDocument, DocumentOwner},
+    shared_settings::SITE_BUCKET,
+};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
@@ -329,7 +334,7 @@ impl DocumentOwner<Arc<SiteState>> for SiteDocument {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine::testing::memory_store;
+    use holdfast_memory_cluster::memory_store;
     use holdfast_types::seam::{ManualClock, SeededRandom};
 
     use super::*;

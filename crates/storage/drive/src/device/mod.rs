@@ -22,6 +22,7 @@ pub mod io_pool;
 pub mod open_files;
 pub mod real;
 pub(crate) mod salvage;
+#[cfg(any(debug_assertions, feature = "testing"))]
 pub mod sim;
 pub(crate) mod suspect;
 pub mod traffic;

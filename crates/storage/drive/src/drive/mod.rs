@@ -16,6 +16,7 @@ mod figures;
 mod open;
 mod parts;
 mod replies;
+#[cfg(any(debug_assertions, feature = "testing"))]
 pub mod sim;
 mod tick;
 

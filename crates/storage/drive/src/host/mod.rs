@@ -2,6 +2,7 @@
 //! [`local`], the carrier to the drives of this process.
 
 pub mod actor;
+#[cfg(any(debug_assertions, feature = "testing"))]
 pub mod conformance;
 pub mod gather;
 pub(crate) mod local;

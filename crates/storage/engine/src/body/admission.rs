@@ -14,13 +14,17 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
+use holdfast_engine_api::{
+    StoreError,
+    fair_pool::{FairPool, PoolGrant, Seniority},
+    wait_queue::{CountGuard, Crowded, WaitQueue},
+    waits::UserHash,
+};
 use holdfast_types::limits;
-use holdfast_engine_api::{StoreError, wait_queue::{CountGuard, Crowded, WaitQueue}, waits::UserHash, fair_pool::{FairPool, PoolGrant, Seniority}};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::knobs::Knobs;
-
 
 /// A node has one slot for a streamed upload for this much of its memory for bodies. Slots bound
 /// what the pools do not count: streams to other nodes, and the buffers of decoders and hashes.

@@ -10,11 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::Stream;
+use holdfast_engine_api::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
 
 /// The reader's side.
 pub(super) struct Buffer(Arc<BufferShared>);

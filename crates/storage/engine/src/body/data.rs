@@ -3,13 +3,12 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use holdfast_engine_api::api::BodyDigest;
 use holdfast_drive_api::UploadHandle;
+use holdfast_engine_api::api::BodyDigest;
 use holdfast_register::HolderMask;
 use holdfast_types::{Geometry, OperationId, SetIndex};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
-
 
 use super::{
     admission::{Admission, Permit},

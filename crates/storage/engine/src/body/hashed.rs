@@ -6,10 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody, ByteStream}, StoreError};
 use futures::{Stream, StreamExt};
+use holdfast_engine_api::{
+    StoreError,
+    api::{Body, BodyDigest, BoxBody, ByteStream},
+};
 use xxhash_rust::xxh3::Xxh3;
-
 
 /// A body whose digest has the XXH3-128 of its bytes in the place of an ETag.
 pub(crate) fn hashed(chunks: ByteStream) -> BoxBody {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, waits::UserHash, fair_pool::Seniority};
+use holdfast_engine_api::{StoreError, fair_pool::Seniority, waits::UserHash};
 use holdfast_erasure::{Salt, StripeBody, StripeCutter, StripeEncoder};
 use holdfast_types::{Geometry, limits};
 use tokio::sync::Notify;
 
-
-use super::{admission::{Admission, MemoryUse, Permit}, source::UploadSource};
+use super::{
+    admission::{Admission, MemoryUse, Permit},
+    source::UploadSource,
+};
 
 /// The blocks of a stripe, one buffer for each group of shards, and their memory.
 pub(super) struct EncodedStripe {

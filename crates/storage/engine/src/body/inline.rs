@@ -3,12 +3,19 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, InlineShard};
+use holdfast_engine_api::StoreError;
 use holdfast_erasure::{decode_stripe, open_block};
 use holdfast_register::{Candidate, Held, HolderMask};
 
-use crate::drives::{SetDrives, describe, health::{AnswerKind, Wait}, messages::{Calls, ShardResults}, preference, question::{Question, check_scope}, rot_reports::Suspected};
+use crate::drives::{
+    SetDrives, describe,
+    health::{AnswerKind, Wait},
+    messages::{Calls, ShardResults},
+    preference,
+    question::{Question, check_scope},
+    rot_reports::Suspected,
+};
 
 use super::{rides_inline, stripes::trim};
 

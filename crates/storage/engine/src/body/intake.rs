@@ -7,11 +7,19 @@
 //! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::BoxBody, StoreError, waits::UserHash, fair_pool::{PoolGrant, Seniority}};
 use futures::StreamExt;
+use holdfast_engine_api::{
+    StoreError,
+    api::BoxBody,
+    fair_pool::{PoolGrant, Seniority},
+    waits::UserHash,
+};
 
-
-use super::{Bodies, admission::{MemoryUse, Permit}, data::KeptBody};
+use super::{
+    Bodies,
+    admission::{MemoryUse, Permit},
+    data::KeptBody,
+};
 
 /// Memory is charged in steps of one connection buffer. A body that fits into one is charged only
 /// when it is complete.

@@ -15,14 +15,20 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::{api::ByteStream, StoreError, waits::UserHash, fair_pool::Seniority};
 use holdfast_drive_api::{DriveRequest, Pin};
+use holdfast_engine_api::{StoreError, api::ByteStream, fair_pool::Seniority, waits::UserHash};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits};
 
 use crate::{drives::SetDrives, task};
 
-use super::{Bodies, admission::{MemoryUse, Permit}, buffer::{Buffer, buffer}, stored::RegisterAt, stripes::{Piece, StripeReader, pieces}};
+use super::{
+    Bodies,
+    admission::{MemoryUse, Permit},
+    buffer::{Buffer, buffer},
+    stored::RegisterAt,
+    stripes::{Piece, StripeReader, pieces},
+};
 
 /// Stripes of one request in memory at most: one that the client takes, one that lies ready, one being read,
 /// one ahead in the drives' streams.

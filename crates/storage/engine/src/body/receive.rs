@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::{api::BoxBody, StoreError};
+use holdfast_engine_api::{StoreError, api::BoxBody};
 use holdfast_types::{BucketStamp, Geometry, Keyspace, OperationId, RegisterKey, limits};
-
 
 use super::{
     Bodies, DOCUMENT_WIDTH,

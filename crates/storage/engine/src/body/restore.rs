@@ -3,19 +3,22 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::StoreError;
 use futures::future::join_all;
 use holdfast_drive_api::{
     DriveError, ShardSource, UploadTarget,
     node::{BlockStream, ShardUpload},
 };
+use holdfast_engine_api::StoreError;
 use holdfast_erasure::{Salt, restore_payload, seal_owned};
 use holdfast_types::{
     Geometry, ShardIndex,
     sabotage::{Bug, planted},
 };
 
-use crate::{drives::{describe, health::Wait}, task};
+use crate::{
+    drives::{describe, health::Wait},
+    task,
+};
 
 use super::{
     Bodies, rides_inline,

@@ -11,14 +11,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::ByteStream, StoreError, waits::UserHash, fair_pool::Seniority};
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_engine_api::{StoreError, api::ByteStream, fair_pool::Seniority, waits::UserHash};
 use holdfast_erasure::decode_stripe;
 use holdfast_types::{BucketStamp, Geometry, OperationId, VersionId};
 
 use crate::{drives::placement::Route, task};
 
-use super::{Bodies, admission::MemoryUse, data::{KeptBody, UploadedShards}, restore::RestoreSources, source::{UploadSource, stream_of}, stored::{RegisterAt, StoredBody}, upload::BodyUpload};
+use super::{
+    Bodies,
+    admission::MemoryUse,
+    data::{KeptBody, UploadedShards},
+    restore::RestoreSources,
+    source::{UploadSource, stream_of},
+    stored::{RegisterAt, StoredBody},
+    upload::BodyUpload,
+};
 
 /// How often one upload restarts at most: once for each node of a set in a rolling restart.
 const RESTARTS_MAX: u32 = 16;

@@ -1,9 +1,8 @@
 //! The bytes of an upload, in order: first those that are replayed, then the rest from the client.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::ByteStream, StoreError};
 use futures::{StreamExt, stream};
-
+use holdfast_engine_api::{StoreError, api::ByteStream};
 
 use super::intake::Intake;
 

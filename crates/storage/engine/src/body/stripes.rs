@@ -25,19 +25,26 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{
     FutureExt, StreamExt,
     future::{BoxFuture, try_join_all},
     stream::FuturesUnordered,
 };
 use holdfast_drive_api::{DriveError, Excerpt, node::BlockStream};
+use holdfast_engine_api::StoreError;
 use holdfast_erasure::decode_stripe;
 use holdfast_register::Candidate;
 use holdfast_types::{Geometry, OperationId};
 use tokio::sync::oneshot;
 
-use crate::{drives::{describe, health::{AnswerKind, Wait}, preference}, task::{self, ReusedTimer}};
+use crate::{
+    drives::{
+        describe,
+        health::{AnswerKind, Wait},
+        preference,
+    },
+    task::{self, ReusedTimer},
+};
 
 use super::{
     buffer::Buffer,

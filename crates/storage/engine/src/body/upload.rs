@@ -7,13 +7,13 @@
 use std::{collections::BTreeMap, slice::Chunks, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, waits};
 use futures::{
     StreamExt,
     future::{join_all, select_all},
     stream::FuturesUnordered,
 };
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
+use holdfast_engine_api::{StoreError, waits};
 use holdfast_erasure::Salt;
 use holdfast_types::{BucketStamp, ErrorClass, Geometry, OperationId, ShardIndex};
 use tokio::sync::Notify;

@@ -15,8 +15,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Read};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{KeyExtent, Refusal, bucket::is_deleted};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, NodeIndex, RegisterKey, SetIndex,

@@ -4,8 +4,13 @@
 use std::{collections::BTreeMap, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{BucketInfo, BucketPage}, StoreError, settings::{Edit, VERSIONING}, settings_check::check_change};
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_engine_api::{
+    StoreError,
+    api::{BucketInfo, BucketPage},
+    settings::{Edit, VERSIONING},
+    settings_check::check_change,
+};
 use holdfast_register::{
     Candidate,
     bucket::{
@@ -17,7 +22,11 @@ use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, limits,
 };
 
-use crate::set::{Set, draft::{Draft, DraftDecision}, scan::prefix_end};
+use crate::set::{
+    Set,
+    draft::{Draft, DraftDecision},
+    scan::prefix_end,
+};
 
 use super::{
     Buckets,

@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_register::{Candidate, bucket::KeyRange};
 use holdfast_engine_api::{StoreError, error::damaged};
+use holdfast_register::{Candidate, bucket::KeyRange};
 use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError, legacy_messages};
 use prost::Message;
 

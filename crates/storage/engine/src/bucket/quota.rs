@@ -9,10 +9,9 @@ use std::{
     },
 };
 
-use holdfast_types::BucketId;
 use holdfast_engine_api::StoreError;
+use holdfast_types::BucketId;
 use parking_lot::Mutex;
-
 
 use super::{Buckets, LiveBucket, usage::bytes_of};
 

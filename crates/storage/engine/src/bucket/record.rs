@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::BucketInfo, StoreError, settings::{BucketSettings, Versioning}};
+use holdfast_engine_api::{
+    StoreError,
+    api::BucketInfo,
+    settings::{BucketSettings, Versioning},
+};
 use holdfast_register::{
     Candidate,
     bucket::{Ownership, Registration},
@@ -12,7 +16,6 @@ use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, EntryKind, OperationId, codec::CodecError,
 };
 use prost::Message;
-
 
 /// The registry's record of a bucket, the metadata of its registry entry. Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]

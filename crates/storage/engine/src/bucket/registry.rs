@@ -7,8 +7,15 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::GetObject, error, StoreError, events::{EventNote, ObjectChange, StoredNote}, ObjectMeta, replication::{ReplicatedWrite, ReplicationPolicy, WriteCause}, settings::{BucketSettings, NOTIFICATION, Terms, Versioning}};
 use holdfast_drive_api::{DriveError, DriveRequest};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::GetObject,
+    error,
+    events::{EventNote, ObjectChange, StoredNote},
+    replication::{ReplicatedWrite, ReplicationPolicy, WriteCause},
+    settings::{BucketSettings, NOTIFICATION, Terms, Versioning},
+};
 use holdfast_macros::dyn_async;
 use holdfast_register::{
     Refusal,
@@ -16,7 +23,10 @@ use holdfast_register::{
 };
 use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, limits};
 
-use crate::{drives::{SetDrives, describe, messages::Calls}, set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets}};
+use crate::{
+    drives::{SetDrives, describe, messages::Calls},
+    set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
+};
 
 use super::{
     life::RegistryWrites,

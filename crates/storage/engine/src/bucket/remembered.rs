@@ -2,12 +2,15 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use holdfast_engine_api::{
+    StoreError,
+    replication::ReplicationPolicy,
+    settings::{BucketSettings, Versioning},
+};
 use holdfast_register::{Destination, bucket::Ownership};
-use holdfast_engine_api::{StoreError, replication::ReplicationPolicy, settings::{BucketSettings, Versioning}};
 use holdfast_types::{BucketStamp, VersionId};
 use parking_lot::RwLock;
 use tokio::sync::OnceCell;
-
 
 /// Buckets remembered at most; beyond it all are forgotten, which costs a registry read each.
 const BUCKETS_MAX: usize = 65_536;

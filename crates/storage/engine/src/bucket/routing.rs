@@ -2,15 +2,22 @@
 
 use std::time::Duration;
 
-use holdfast_placement::MapId;
 use holdfast_engine_api::StoreError;
+use holdfast_placement::MapId;
 use holdfast_register::{
     Candidate,
     bucket::{KeyRange, MoveWindow, Ownership},
 };
 use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, SetIndex, limits};
 
-use crate::{set::{Set, draft::{Draft, DraftDecision}, registry::{FREEZE_POLL, freeze_limit}}, task};
+use crate::{
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        registry::{FREEZE_POLL, freeze_limit},
+    },
+    task,
+};
 
 use super::{
     Buckets,

@@ -3,13 +3,16 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::BucketReport, StoreError, settings::Versioning};
 use futures::future::try_join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest};
+use holdfast_engine_api::{StoreError, api::BucketReport, settings::Versioning};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{BucketId, BucketUsage, Keyspace, limits};
 
-use crate::{drives::{SetDrives, describe, health::Wait, messages::Calls}, set::{scan::ScanPosition, sets::Sets, transfer::scanned_bytes}};
+use crate::{
+    drives::{SetDrives, describe, health::Wait, messages::Calls},
+    set::{scan::ScanPosition, sets::Sets, transfer::scanned_bytes},
+};
 
 use super::{
     Buckets, LiveBucket,

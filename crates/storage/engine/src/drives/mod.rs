@@ -45,8 +45,8 @@ use std::{
 };
 
 use actix::Recipient;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveError, Scope, node::Node};
+use holdfast_engine_api::StoreError;
 use holdfast_erasure::Salt;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
@@ -57,7 +57,11 @@ use holdfast_types::{
     view::ACCEPT_COMMAND,
 };
 
-use crate::{knobs::Knobs, seams::{NodeTable, Seams}, task};
+use crate::{
+    knobs::Knobs,
+    seams::{NodeTable, Seams},
+    task,
+};
 
 use self::{
     health::{SetHealth, Wait},

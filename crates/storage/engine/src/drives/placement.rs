@@ -8,7 +8,6 @@ use holdfast_placement::Layout;
 use holdfast_register::{HolderMask, upload::UploadPhase};
 use holdfast_types::{Keyspace, OperationId, RegisterKey, SetIndex, codec::CodecError};
 
-
 /// Places the keys of one set.
 pub(super) struct Placement {
     layout: Arc<Layout>,

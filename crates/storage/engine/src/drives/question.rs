@@ -9,7 +9,6 @@ use holdfast_register::{
 };
 use holdfast_types::{BucketStamp, VersionId};
 
-
 use super::{SetDrives, messages::Calls, placement::Route};
 
 /// What is asked of a key.

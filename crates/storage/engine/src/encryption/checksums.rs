@@ -7,12 +7,14 @@
 use std::sync::OnceLock;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use holdfast_engine_api::{StoreError, meta::{Checksum, Encryption, PartMeta}, ObjectMeta};
 use bytes::Bytes;
 use holdfast_crypt::{CryptError, Envelope, Key, stream};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    meta::{Checksum, Encryption, PartMeta},
+};
 use holdfast_types::PartList;
 use prost::Message;
-
 
 use super::object_key::{ObjectKey, undecryptable};
 

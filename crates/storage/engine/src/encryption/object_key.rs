@@ -4,9 +4,8 @@ use holdfast_crypt::{
     CryptError, Envelope, Key, Mode, ObjectName,
     key_ring::{KeyVersionId, key_name},
 };
-use holdfast_engine_api::{api::Sse, StoreError, keys::KeyRing};
+use holdfast_engine_api::{StoreError, api::Sse, keys::KeyRing};
 use holdfast_types::BucketId;
-
 
 /// The part number of an object that was not uploaded in parts.
 pub(crate) const WHOLE_OBJECT: u32 = 0;

@@ -4,15 +4,19 @@
 use std::{collections::VecDeque, ops::Range, sync::OnceLock};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{ByteStream, GetObject}, StoreError, keys::KeyRing, ObjectMeta, meta::PartMeta};
 use futures::{StreamExt, stream};
 use holdfast_crypt::{
     CryptError, Key, Mode,
     segments::{HEADER_BYTES, stored_len, stored_range},
     stream::Decryptor,
 };
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{ByteStream, GetObject},
+    keys::KeyRing,
+    meta::PartMeta,
+};
 use holdfast_types::{BucketId, PartList};
-
 
 use super::{
     checksums::reveal_cached,

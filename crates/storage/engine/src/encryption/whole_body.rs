@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use holdfast_engine_api::ObjectMeta;
 use holdfast_crypt::{CryptError, Key, segments::HEADER_BYTES, stream::Decryptor};
+use holdfast_engine_api::ObjectMeta;
 
 use super::{
     checksums::reveal,

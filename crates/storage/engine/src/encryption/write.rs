@@ -6,9 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody}, StoreError, meta::Encryption};
 use futures::Stream;
 use holdfast_crypt::{Mode, segments, stream::Encryptor};
+use holdfast_engine_api::{
+    StoreError,
+    api::{Body, BodyDigest, BoxBody},
+    meta::Encryption,
+};
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits::PART_BYTES_MAX};
 
 use crate::body::{Bodies, data::Received};

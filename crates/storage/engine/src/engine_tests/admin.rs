@@ -1,10 +1,13 @@
 //! What operators see.
 
-use holdfast_types::{DriveState, view::ShardState};
 use holdfast_engine_api::ObjectStore;
+use holdfast_types::{DriveState, view::ShardState};
 
 use super::World;
-use crate::{Holdings, testing::{body, pattern}};
+use crate::{
+    Holdings,
+    testing::{body, pattern},
+};
 
 /// Goal: the view of a cluster counts what is away, and an object's shards are found where they lie.
 /// Method: 4 x 1, one node away, one shard lost.

@@ -3,11 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{Conditions, EtagCondition, ObjectInfo, PutObject}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    StoreError,
+    api::{Conditions, EtagCondition, ObjectInfo, PutObject},
+};
 
 use super::World;
-use crate::{Engine, Knobs, testing::{Cluster, body, bucket_stamp}};
+use crate::{
+    Engine, Knobs,
+    testing::{Cluster, body, bucket_stamp},
+};
 
 async fn put_if(
     engine: &Engine,

@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::PutObject, ObjectMeta};
 use futures::{StreamExt, stream};
+use holdfast_engine_api::{ObjectMeta, StoreError, api::PutObject};
 use holdfast_register::Candidate;
 use holdfast_types::{SetIndex, VersionId};
 
 use super::{World, register};
-use crate::{body::data::Data, set::draft::{Draft, DraftDecision}, testing::{body_from, bucket_stamp, pattern}};
+use crate::{
+    body::data::Data,
+    set::draft::{Draft, DraftDecision},
+    testing::{body_from, bucket_stamp, pattern},
+};
 
 const SIZES: [usize; 3] = [10_240, 200_000, 2 << 20];
 

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest, Issue, MemberRequest, node::Node};
+use holdfast_engine_api::StoreError;
 use holdfast_types::{DriveId, Keyspace, SetEpoch, SetIndex, VersionId};
 
-use crate::{Knobs, testing::{Cluster, MemoryNode, pattern}};
+use crate::{
+    Knobs,
+    testing::{Cluster, MemoryNode, pattern},
+};
 
 use super::{World, register};
 

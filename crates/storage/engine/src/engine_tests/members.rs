@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::Wanted};
 use holdfast_drive_api::{DriveRequest, MemberRequest, Standing, node::Node};
+use holdfast_engine_api::{StoreError, api::Wanted};
 use holdfast_types::{DriveId, NodeIndex, SetEpoch, SetIndex};
 
-use crate::{Holdings, Knobs, testing::{Cluster, pattern}};
+use crate::{
+    Holdings, Knobs,
+    testing::{Cluster, pattern},
+};
 
 use super::{World, get, healing::is_whole, put, register};
 

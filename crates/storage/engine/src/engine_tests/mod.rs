@@ -27,11 +27,17 @@ mod thin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::{StoreError, api::{DeleteKey, GetObject, ObjectInfo, ObjectRead, PutObject, Wanted}};
 use futures::StreamExt;
+use holdfast_engine_api::{
+    StoreError,
+    api::{DeleteKey, GetObject, ObjectInfo, ObjectRead, PutObject, Wanted},
+};
 use holdfast_types::{DriveId, OperationId, RegisterKey};
 
-use crate::{Engine, testing::{MemoryNode, body, bucket_stamp, cluster}};
+use crate::{
+    Engine,
+    testing::{MemoryNode, body, bucket_stamp, cluster},
+};
 
 /// Nodes, engine, and the bucket that tests below the registry use.
 struct World {

@@ -3,11 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{Conditions, EtagCondition, PutObject}};
 use futures::{StreamExt, stream};
+use holdfast_engine_api::{
+    StoreError,
+    api::{Conditions, EtagCondition, PutObject},
+};
 
 use super::{World, register};
-use crate::{Knobs, testing::{Fuse, MemoryNode, body_from, bucket_stamp, cluster_with, pattern}};
+use crate::{
+    Knobs,
+    testing::{Fuse, MemoryNode, body_from, bucket_stamp, cluster_with, pattern},
+};
 
 /// One size that stays in memory, and one that has to be read back from the drives.
 const SIZES: [usize; 2] = [(3 << 20) + 5, (9 << 20) + 17];

@@ -1,8 +1,11 @@
 //! What is put is got, whole and in ranges, at every size class and set size.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{PutObject, Wanted}};
 use futures::stream;
+use holdfast_engine_api::{
+    StoreError,
+    api::{PutObject, Wanted},
+};
 
 use super::{World, get, open, register};
 use crate::testing::{body_from, bucket_stamp, pattern};

@@ -3,11 +3,18 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{ObjectRead, PutObject, Wanted}};
 use futures::{FutureExt, StreamExt, future::join_all, stream};
+use holdfast_engine_api::{
+    StoreError,
+    api::{ObjectRead, PutObject, Wanted},
+};
 
 use super::{World, get, open, put};
-use crate::{Knobs, body::admission::MemoryUse, testing::{MemoryNode, body_from, bucket_stamp, cluster_with, pattern}};
+use crate::{
+    Knobs,
+    body::admission::MemoryUse,
+    testing::{MemoryNode, body_from, bucket_stamp, cluster_with, pattern},
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::Wanted};
 use futures::{StreamExt as _, future::join_all};
+use holdfast_engine_api::{StoreError, api::Wanted};
 use holdfast_types::NodeIndex;
 
-use crate::{Knobs, testing::{Cluster, pattern}};
+use crate::{
+    Knobs,
+    testing::{Cluster, pattern},
+};
 
 use super::{World, get, open, put};
 

@@ -5,7 +5,10 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use holdfast_engine_api::{StoreError, api::Wanted};
 
-use crate::{Knobs, testing::{cluster_with, pattern}};
+use crate::{
+    Knobs,
+    testing::{cluster_with, pattern},
+};
 
 use super::{World, get, open, register};
 

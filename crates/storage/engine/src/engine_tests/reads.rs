@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::Wanted};
 use futures::{StreamExt, future::join_all};
+use holdfast_engine_api::{StoreError, api::Wanted};
 
 use super::{World, open};
 use crate::testing::{MemoryNode, pattern};

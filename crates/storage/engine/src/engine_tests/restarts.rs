@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use holdfast_types::{Ballot, HybridTime};
 use holdfast_engine_api::api::{Conditions, EtagCondition, PutObject};
+use holdfast_types::{Ballot, HybridTime};
 
 use super::{World, register};
-use crate::{Engine, Knobs, drives::watch::survey, testing::{Cluster, body, bucket_stamp, pattern}};
+use crate::{
+    Engine, Knobs,
+    drives::watch::survey,
+    testing::{Cluster, body, bucket_stamp, pattern},
+};
 
 /// A cluster of 4 x 4 in which one drive of the third node has its ceiling 5 s ahead, and replies
 /// after `delay`.

@@ -6,7 +6,10 @@ use futures::future::join_all;
 use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, NodeIndex};
 
-use crate::{Knobs, task, testing::{Cluster, pattern}};
+use crate::{
+    Knobs, task,
+    testing::{Cluster, pattern},
+};
 
 use super::World;
 

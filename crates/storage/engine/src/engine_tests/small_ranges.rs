@@ -6,7 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_engine_api::api::Wanted;
 
-use crate::{Knobs, task, testing::{cluster_with, pattern}};
+use crate::{
+    Knobs, task,
+    testing::{cluster_with, pattern},
+};
 
 use super::{World, get, register};
 

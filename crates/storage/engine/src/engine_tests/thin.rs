@@ -4,13 +4,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{Conditions, EtagCondition, PutObject}};
 use holdfast_drive_api::{Accept, DriveRequest};
+use holdfast_engine_api::{
+    StoreError,
+    api::{Conditions, EtagCondition, PutObject},
+};
 use holdfast_types::{Ballot, DriveId, Keyspace, SetIndex, ShardIndex, VersionId, WriterId};
 use tokio::time::timeout;
 
 use super::{World, healing::is_whole, register};
-use crate::{Holdings, Knobs, body::hashed::hashed, set::{draft::Draft, staged::Staged}, testing::{Cluster, body, bucket_stamp, pattern}};
+use crate::{
+    Holdings, Knobs,
+    body::hashed::hashed,
+    set::{draft::Draft, staged::Staged},
+    testing::{Cluster, body, bucket_stamp, pattern},
+};
 
 /// One size with inline shards, and one with streamed shards.
 const SIZES: [usize; 2] = [100_000, 1 << 20];

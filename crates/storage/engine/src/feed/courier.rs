@@ -6,8 +6,11 @@ use std::{
     time::Duration,
 };
 
+use holdfast_engine_api::{
+    StoreError,
+    events::{Event, EventSink},
+};
 use holdfast_types::SetIndex;
-use holdfast_engine_api::{StoreError, events::{Event, EventSink}};
 
 use crate::{set::sets::Sets, task};
 

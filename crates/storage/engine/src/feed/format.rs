@@ -4,14 +4,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{events::{Event, EventRecipient, StoredNote, event_headers}, ObjectMeta};
+use holdfast_engine_api::{
+    ObjectMeta,
+    events::{Event, EventRecipient, StoredNote, event_headers},
+};
 use holdfast_types::{
     Ballot, BucketStamp, Entry, Keyspace, RegisterKey, VersionId,
     codec::{CodecError, Reader, Writer},
     note::note_in,
 };
 use prost::Message;
-
 
 use super::changes::format::changes_of;
 

@@ -35,7 +35,11 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use holdfast_engine_api::{StoreError, events::{EventSink, TargetBacklog}, replication::ExpiryGuard};
+use holdfast_engine_api::{
+    StoreError,
+    events::{EventSink, TargetBacklog},
+    replication::ExpiryGuard,
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel};
 use tokio::sync::Notify;

@@ -21,7 +21,13 @@ use holdfast_types::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{set::{owed::{EventRecorder, ExpectedEvents}, sets::Sets}, task};
+use crate::{
+    set::{
+        owed::{EventRecorder, ExpectedEvents},
+        sets::Sets,
+    },
+    task,
+};
 
 use super::{
     changes::LanesSlot,

@@ -3,14 +3,22 @@
 //! record (INV-FEED-2).
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged};
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::Candidate;
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, SetIndex, VersionId, limits::PAGE_KEYS_MAX,
 };
 
-use crate::{drives::cork, set::{Set, draft::{Draft, DraftDecision}, scan::OpenOnes, sets::Sets}};
+use crate::{
+    drives::cork,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        scan::OpenOnes,
+        sets::Sets,
+    },
+};
 
 use super::format::{CLAIM_TIME_BASE, RecordName};
 

@@ -14,7 +14,14 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::sync::Mutex;
 
-use crate::{set::{Set, actor::repairs::{NextPass, RepairJob}, sets::Sets}, task};
+use crate::{
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
+    task,
+};
 
 use super::{
     claims::{CLAIMED_MICROS, read_claims},

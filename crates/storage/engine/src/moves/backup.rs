@@ -5,11 +5,14 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits};
 
-use crate::{bucket::progress::{Progress, edit_progress, read_progress}, task};
+use crate::{
+    bucket::progress::{Progress, edit_progress, read_progress},
+    task,
+};
 
 use super::Moves;
 

@@ -80,8 +80,8 @@ fn separator(lower: &[u8], higher: &Bytes) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::OperationId;
     use holdfast_engine_api::StoreError;
+    use holdfast_types::OperationId;
     use xxhash_rust::xxh3::xxh3_128;
 
     use super::*;

@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use holdfast_types::limits;
 use holdfast_engine_api::StoreError;
+use holdfast_types::limits;
 use parking_lot::Mutex;
 
-use crate::bucket::progress::{Blocker, MoveCounts, MoverLease, Progress, edit_progress, read_progress};
+use crate::bucket::progress::{
+    Blocker, MoveCounts, MoverLease, Progress, edit_progress, read_progress,
+};
 
 use super::{Moves, subject::MoveSubject};
 

@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, ops::Range, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Judgement};
 use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
@@ -17,7 +17,17 @@ use holdfast_types::{
 use tokio::sync::SemaphorePermit;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{body::hashed::{hash_of, hashed}, drives::question::Question, repair::throttle::RepairTurn, set::{Set, draft::{Draft, Original}, owed::ensure_event, read::FoundValue}};
+use crate::{
+    body::hashed::{hash_of, hashed},
+    drives::question::Question,
+    repair::throttle::RepairTurn,
+    set::{
+        Set,
+        draft::{Draft, Original},
+        owed::ensure_event,
+        read::FoundValue,
+    },
+};
 
 use super::{Moves, claim::MoveClaim, fence::WindowFence};
 

@@ -8,7 +8,14 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership};
 use holdfast_types::BucketStamp;
 
-use crate::{bucket::progress::read_progress, set::{registry::{FREEZE_POLL, freeze_limit}, scan::ScanPosition}, task};
+use crate::{
+    bucket::progress::read_progress,
+    set::{
+        registry::{FREEZE_POLL, freeze_limit},
+        scan::ScanPosition,
+    },
+    task,
+};
 
 use super::{
     Moves,

@@ -13,7 +13,14 @@ use holdfast_types::SetIndex;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{set::{Set, sets::Sets, space::{DriveBytes, SetSpace}}, task};
+use crate::{
+    set::{
+        Set,
+        sets::Sets,
+        space::{DriveBytes, SetSpace},
+    },
+    task,
+};
 
 /// A measurement is used for this long at most.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);

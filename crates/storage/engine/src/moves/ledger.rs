@@ -11,7 +11,6 @@ use holdfast_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-
 use super::loss::LossRecord;
 
 /// Receipts that fit in one document, at 40 bytes each. The mover repeats any further copies.

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged, meta::ListedMeta};
 use futures::future::join_all;
+use holdfast_engine_api::{StoreError, error::damaged, meta::ListedMeta};
 use holdfast_register::{Candidate, bucket::KeyRange};
 use holdfast_types::{
     BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, VersionId,
@@ -15,7 +15,19 @@ use holdfast_types::{
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{bucket::{LiveBucket, progress::{Blocker, Progress, edit_progress, read_progress}}, repair::census::Census, set::{Set, draft::{Draft, DraftDecision}, scan::prefix_end, space::SetSpace}};
+use crate::{
+    bucket::{
+        LiveBucket,
+        progress::{Blocker, Progress, edit_progress, read_progress},
+    },
+    repair::census::Census,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        scan::prefix_end,
+        space::SetSpace,
+    },
+};
 
 use super::{Moves, subject::bounds_in};
 

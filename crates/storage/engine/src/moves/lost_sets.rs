@@ -18,7 +18,14 @@ use holdfast_types::{
     BucketId, BucketPhase, EntryKind, Keyspace, RegisterKey, SetIndex, view::BucketLoss,
 };
 
-use crate::{bucket::{Buckets, record::BucketRecord}, set::{Set, draft::{Draft, DraftDecision, Original}, sets::Sets}};
+use crate::{
+    bucket::{Buckets, record::BucketRecord},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Original},
+        sets::Sets,
+    },
+};
 
 use super::subject::{BUCKET_SPACES, bounds_in};
 

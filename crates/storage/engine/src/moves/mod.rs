@@ -64,7 +64,16 @@ use holdfast_types::{
 };
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::{bucket::{Buckets, progress::{Blocker, MoverLease, Progress, edit_progress, read_progress}}, multipart::Uploads, repair::throttle::Throttle, set::sets::Sets, task};
+use crate::{
+    bucket::{
+        Buckets,
+        progress::{Blocker, MoverLease, Progress, edit_progress, read_progress},
+    },
+    multipart::Uploads,
+    repair::throttle::Throttle,
+    set::sets::Sets,
+    task,
+};
 
 use self::{
     claim::MoveClaim, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,

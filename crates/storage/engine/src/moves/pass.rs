@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged};
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{
     Candidate, Verdict,
     bucket::{KeyRange, MoveWindow, WindowState},
@@ -20,7 +20,11 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::{drives::cork, multipart::UploadAt, set::{Set, read::FoundValue, transfer::scanned_bytes}};
+use crate::{
+    drives::cork,
+    multipart::UploadAt,
+    set::{Set, read::FoundValue, transfer::scanned_bytes},
+};
 
 use super::{
     Moves,

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged};
 use futures::future::try_join_all;
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::bucket::KeyRange;
 use holdfast_types::{BucketStamp, EntryKind, HybridTime, Keyspace};
 

@@ -10,7 +10,11 @@ use holdfast_types::{
     BucketPhase, BucketStamp, EntryKind, Keyspace, RegisterKey, moves::PoolProof,
 };
 
-use crate::{bucket::progress::{Progress, Proof, edit_progress}, feed::evacuate, set::{Set, registry::PINNED_PREFIX, scan::ScanPosition}};
+use crate::{
+    bucket::progress::{Progress, Proof, edit_progress},
+    feed::evacuate,
+    set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
+};
 
 use super::{Moves, subject::MoveSubject};
 

@@ -8,8 +8,8 @@
 //! works on it (INV-MOVE-8). The documents' names are reused by the bucket's next window.
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::future::try_join_all;
+use holdfast_engine_api::StoreError;
 use holdfast_types::RegisterKey;
 use prost::Message;
 

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged};
 use futures::stream::{self, StreamExt};
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::upload::{
     SweepCommand, SweepReply, UploadSweep, UploadTransition,
     sweep::{Swept, is_everywhere},
@@ -14,7 +14,16 @@ use holdfast_types::{
     BucketPhase, BucketStamp, Keyspace, NodeIndex, OperationId, RegisterKey, VersionId,
 };
 
-use crate::{bucket::{LiveBucket, record::BucketRecord}, drives::cork, set::{Set, draft::Draft, scan::{OpenOnes, prefix_end}}, task};
+use crate::{
+    bucket::{LiveBucket, record::BucketRecord},
+    drives::cork,
+    set::{
+        Set,
+        draft::Draft,
+        scan::{OpenOnes, prefix_end},
+    },
+    task,
+};
 
 use super::{
     Uploads,

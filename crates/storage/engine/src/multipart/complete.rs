@@ -3,7 +3,14 @@
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{CompleteUpload, ObjectInfo}, bucket_lock::lock_of_new_version, conditions::check_write, StoreError, error::damaged, events::ObjectChange, ObjectMeta};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{CompleteUpload, ObjectInfo},
+    bucket_lock::lock_of_new_version,
+    conditions::check_write,
+    error::damaged,
+    events::ObjectChange,
+};
 use holdfast_register::{
     Candidate, HolderMask, Judgement,
     upload::{
@@ -13,7 +20,16 @@ use holdfast_register::{
 };
 use holdfast_types::{OperationId, VersionId, limits};
 
-use crate::{live_meta::live_meta, bucket::{LiveBucket, Reservation, reserve_quota}, drives::placement::FrozenUpload, set::{draft::{Draft, DraftDecision, Reconsider}, owed::ensure_event, scan::OpenOnes}};
+use crate::{
+    bucket::{LiveBucket, Reservation, reserve_quota},
+    drives::placement::FrozenUpload,
+    live_meta::live_meta,
+    set::{
+        draft::{Draft, DraftDecision, Reconsider},
+        owed::ensure_event,
+        scan::OpenOnes,
+    },
+};
 
 use super::{
     Uploads,

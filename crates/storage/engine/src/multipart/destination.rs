@@ -7,12 +7,20 @@
 
 use std::{fmt, sync::Arc};
 
+use holdfast_engine_api::{
+    StoreError,
+    error::damaged,
+    events::{ObjectChange, StoredNote},
+    replication::{ReplicatedWrite, WriteCause},
+};
 use holdfast_macros::dyn_async;
-use holdfast_engine_api::{StoreError, error::damaged, events::{ObjectChange, StoredNote}, replication::{ReplicatedWrite, WriteCause}};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId};
 
-use crate::set::{Set, draft::{Draft, DraftDecision, Reconsider}};
+use crate::set::{
+    Set,
+    draft::{Draft, DraftDecision, Reconsider},
+};
 
 use super::{
     parts::UploadAt,

@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::{api::{CompleteUpload, PartInfo}, cached_document::DocumentOwner as _, StoreError, keys::KeyRing, ObjectMeta};
 use holdfast_crypt::{Envelope, Key, Mode};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{CompleteUpload, PartInfo},
+    cached_document::DocumentOwner as _,
+    keys::KeyRing,
+};
 use holdfast_types::ClusterLevel;
 
 use crate::encryption::{self, ObjectKey, RecordKey};

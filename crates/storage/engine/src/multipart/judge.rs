@@ -7,13 +7,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo}, checksum::{Algorithm, PartSum, of_parts}, StoreError, meta::{Checksum, Encryption, INITIATOR, PartMeta}, ObjectMeta};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo},
+    checksum::{Algorithm, PartSum, of_parts},
+    meta::{Checksum, Encryption, INITIATOR, PartMeta},
+};
 use holdfast_hashes::Md5;
 use holdfast_register::upload::{Misnamed, choose, distinct};
 use holdfast_types::{Geometry, OperationId, PartRef, codec::CodecError, limits};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
-
 
 use super::record::UploadRecord;
 

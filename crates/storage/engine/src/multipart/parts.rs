@@ -7,7 +7,10 @@ use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, codec::CodecError, limits,
 };
 
-use crate::set::{Set, scan::{OpenOnes, prefix_end}};
+use crate::set::{
+    Set,
+    scan::{OpenOnes, prefix_end},
+};
 
 use super::judge::PartRecord;
 

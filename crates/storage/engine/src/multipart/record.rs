@@ -6,15 +6,17 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use holdfast_crypt::Envelope;
 use holdfast_drive_api::Guard;
+use holdfast_engine_api::{
+    ObjectMeta,
+    api::{ObjectAttributes, ObjectInfo, UploadInfo, UploadReplica},
+};
 pub(crate) use holdfast_register::upload::UploadPhase;
 use holdfast_register::{Candidate, upload::UploadStatus};
-use holdfast_engine_api::{api::{ObjectAttributes, ObjectInfo, UploadInfo, UploadReplica}, ObjectMeta};
 use holdfast_types::{
     EntryKind, ObjectLock, OperationId, RegisterKey, VersionId,
     codec::{CodecError, Reader, Writer},
 };
 use prost::Message;
-
 
 /// What is stored of an upload behind its phase. Never reuse a number: 9 was the operation that wrote the object.
 #[derive(Clone, PartialEq, Message)]

@@ -2,12 +2,22 @@
 //! [`UploadChange`].
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo}, checksum::Algorithm, StoreError, error::damaged, meta::PartMeta};
 use holdfast_crypt::{Envelope, Key};
+use holdfast_engine_api::{
+    StoreError,
+    api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
+    checksum::Algorithm,
+    error::damaged,
+    meta::PartMeta,
+};
 use holdfast_register::upload::{UploadChange, UploadOutcome};
 use holdfast_types::{OperationId, VersionId, limits};
 
-use crate::{bucket::{LiveBucket, check_quota}, encryption::{self, BodyTarget, ObjectKey}, set::{draft::Draft, scan::OpenOnes}};
+use crate::{
+    bucket::{LiveBucket, check_quota},
+    encryption::{self, BodyTarget, ObjectKey},
+    set::{draft::Draft, scan::OpenOnes},
+};
 
 use super::{
     Uploads,

@@ -4,10 +4,25 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{
+        Copied, CopyObject, EtagCondition, GetObject, ObjectAttributes, ObjectInfo, ObjectRead,
+        PartInfo, PutObject, PutPart, TagsOfCopy, Wanted,
+    },
+    bucket_lock::lock_of_new_version,
+    checksum::Algorithm,
+    conditions::{as_copy_source, check_copy_source, check_write},
+    events::ObjectChange,
+    meta::REDIRECT,
+    replication::WriteCause,
+};
 use holdfast_types::VersionId;
-use holdfast_engine_api::{api::{Copied, CopyObject, EtagCondition, GetObject, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo, PutObject, PutPart, TagsOfCopy, Wanted}, bucket_lock::lock_of_new_version, checksum::Algorithm, conditions::{as_copy_source, check_copy_source, check_write}, StoreError, events::ObjectChange, ObjectMeta, meta::REDIRECT, replication::WriteCause};
 
-use crate::{bucket::LiveBucket, multipart::{Uploads, check_number}};
+use crate::{
+    bucket::LiveBucket,
+    multipart::{Uploads, check_number},
+};
 
 use super::{
     Objects, check_key,

@@ -12,13 +12,29 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion}, conditions::check_write, StoreError, events::ObjectChange, ObjectMeta, replication::{ExpiryCheck, WriteCause, order_of}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion},
+    conditions::check_write,
+    events::ObjectChange,
+    replication::{ExpiryCheck, WriteCause, order_of},
+};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId, limits};
 use parking_lot::Mutex;
 
-use crate::{live_meta::live_meta, bucket::LiveBucket, drives::cork, replica::register_of, set::{Set, draft::{Draft, DraftDecision, Reconsider}, owed::ensure_event}};
+use crate::{
+    bucket::LiveBucket,
+    drives::cork,
+    live_meta::live_meta,
+    replica::register_of,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Reconsider},
+        owed::ensure_event,
+    },
+};
 
 use super::{Objects, check_key, key_version};
 

@@ -7,10 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{Body, BodyDigest, BoxBody, ByteStream}, checksum::{Algorithm, Digester}, StoreError, ObjectMeta};
 use futures::{
     Stream, StreamExt,
     stream::{self, BoxStream},
+};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{Body, BodyDigest, BoxBody, ByteStream},
+    checksum::{Algorithm, Digester},
 };
 use parking_lot::Mutex;
 

@@ -15,8 +15,8 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use holdfast_engine_api::{api::Document, StoreError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_register::Candidate;
 use holdfast_types::{
     BucketStamp, ClusterLevel, Entry, EntryKind, OperationId, RegisterKey, VersionId, limits,
@@ -25,7 +25,15 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{body::DOCUMENT_WIDTH, drives::question::Question, set::{Set, draft::{Draft, DraftDecision, Fenced}}, task};
+use crate::{
+    body::DOCUMENT_WIDTH,
+    drives::question::Question,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Fenced},
+    },
+    task,
+};
 
 use super::{Objects, digested::digested};
 

@@ -8,13 +8,13 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, ObjectMeta, meta::PartMeta};
+use holdfast_engine_api::{ObjectMeta, StoreError, meta::PartMeta};
 use holdfast_register::Candidate;
 use holdfast_types::{Entry, PartList, RegisterKey, VersionId, fifo_cache::FifoCache};
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{live_meta::live_meta, drives::question::Question, knobs::Knobs};
+use crate::{drives::question::Question, knobs::Knobs, live_meta::live_meta};
 
 /// Shorter part lists cost less to send than the rest of a reply.
 const PARTS_MIN: usize = 4;

@@ -1,10 +1,21 @@
 //! GetObject and HeadObject: a look at the key, then the body that was found there.
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::{api::{GetObject, ObjectInfo, ObjectRead}, conditions::check_read, error::DeleteMarker, StoreError};
+use holdfast_engine_api::{
+    StoreError,
+    api::{GetObject, ObjectInfo, ObjectRead},
+    conditions::check_read,
+    error::DeleteMarker,
+};
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
-use crate::{bucket::LiveBucket, drives::question::Question, encryption, replica::{check_named, register_of}, set::read::FoundValue};
+use crate::{
+    bucket::LiveBucket,
+    drives::question::Question,
+    encryption,
+    replica::{check_named, register_of},
+    set::read::FoundValue,
+};
 
 use super::{Objects, check_key, key_version, range::resolve_range};
 

@@ -1,9 +1,21 @@
 //! [`IncomingObject`]: the body of a PUT, received and waiting for the entry that names it.
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{BoxBody, PutObject},
+};
 use holdfast_types::{BucketId, RegisterKey};
-use holdfast_engine_api::{api::{BoxBody, PutObject}, StoreError, ObjectMeta};
 
-use crate::{body::{Bodies, admission::Permit, data::{Data, Received}}, bucket::{Buckets, LiveBucket}, encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT}, set::{Set, draft::Draft}};
+use crate::{
+    body::{
+        Bodies,
+        admission::Permit,
+        data::{Data, Received},
+    },
+    bucket::{Buckets, LiveBucket},
+    encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
+    set::{Set, draft::Draft},
+};
 
 use super::Objects;
 

@@ -4,15 +4,32 @@
 use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage, UploadPage, VersionPage}, StoreError, meta::ListedMeta, ObjectMeta, settings::Versioning};
 use futures::future::{Either, ready};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{
+        ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage,
+        UploadPage, VersionPage,
+    },
+    meta::ListedMeta,
+    settings::Versioning,
+};
 use holdfast_register::Candidate;
 use holdfast_types::{
     BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, OperationId, RegisterKey,
     VersionId, limits,
 };
 
-use crate::{bucket::{Buckets, LiveBucket}, multipart::record::UploadState, replica::register_of, set::{Set, scan::OpenOnes, version_scan::{ScannedVersion, rank_of}}};
+use crate::{
+    bucket::{Buckets, LiveBucket},
+    multipart::record::UploadState,
+    replica::register_of,
+    set::{
+        Set,
+        scan::OpenOnes,
+        version_scan::{ScannedVersion, rank_of},
+    },
+};
 
 use super::list_merge::{
     MARKERS_MAX, MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch, split_name,

@@ -36,8 +36,10 @@ pub mod store;
 
 use std::sync::Arc;
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError, api::KeyVersion, keys::KeyRing, replication::ExpiryGuard,
+};
 use holdfast_register::Candidate;
-use holdfast_engine_api::{api::KeyVersion, StoreError, keys::KeyRing, ObjectMeta, replication::ExpiryGuard};
 use holdfast_types::{EntryKind, limits};
 
 use crate::{bucket::Buckets, set::sets::Sets};

@@ -1,10 +1,20 @@
 //! PutObject: a body is taken in, then an entry names it. The condition is decided, and the ballot drawn, after the last
 //! byte came.
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{BoxBody, ObjectInfo, PutObject},
+    bucket_lock::lock_of_new_version,
+    conditions::check_write,
+    events::ObjectChange,
+};
 use holdfast_register::Candidate;
-use holdfast_engine_api::{api::{BoxBody, ObjectInfo, PutObject}, bucket_lock::lock_of_new_version, conditions::check_write, StoreError, events::ObjectChange, ObjectMeta};
 
-use crate::{live_meta::live_meta, bucket::{LiveBucket, check_quota, reserve_quota}, set::draft::DraftDecision};
+use crate::{
+    bucket::{LiveBucket, check_quota, reserve_quota},
+    live_meta::live_meta,
+    set::draft::DraftDecision,
+};
 
 use super::{Objects, check_key, incoming::IncomingObject};
 

@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use holdfast_engine_api::{api::Wanted, StoreError, ObjectMeta};
-
+use holdfast_engine_api::{ObjectMeta, StoreError, api::Wanted};
 
 /// The bytes wanted of an object.
 ///

@@ -1,10 +1,17 @@
 //! Replica writes of objects in one piece, and of delete markers.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{BoxBody, ObjectAttributes, ObjectInfo, PutObject, Replica, Revision}, StoreError, ObjectMeta};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{BoxBody, ObjectAttributes, ObjectInfo, PutObject, Replica, Revision},
+};
 use holdfast_types::{EntryKind, RegisterKey};
 
-use crate::{bucket::LiveBucket, replica::{IS_THERE, stale}, set::draft::Draft};
+use crate::{
+    bucket::LiveBucket,
+    replica::{IS_THERE, stale},
+    set::draft::Draft,
+};
 
 use super::{Objects, check_key, incoming::IncomingObject, rewrite::revise};
 

@@ -1,14 +1,27 @@
 //! Replica deletes: the removal of a version that another store has deleted.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{DeleteKey, Deleted, KeyVersion, Replica, ReplicaSender}, StoreError, events::ObjectChange, ObjectMeta, replication::WriteCause, settings::REPLICATION};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{DeleteKey, Deleted, KeyVersion, Replica, ReplicaSender},
+    events::ObjectChange,
+    replication::WriteCause,
+    settings::REPLICATION,
+};
 use holdfast_register::Candidate;
 use holdfast_types::{
     EntryKind, OperationId, RegisterKey,
     sabotage::{Bug, planted},
 };
 
-use crate::{bucket::LiveBucket, replica::{merge::merge_lock, stale}, set::{draft::{Draft, DraftDecision}, owed::ensure_event}};
+use crate::{
+    bucket::LiveBucket,
+    replica::{merge::merge_lock, stale},
+    set::{
+        draft::{Draft, DraftDecision},
+        owed::ensure_event,
+    },
+};
 
 use super::{
     Objects, check_key, key_version,

@@ -1,7 +1,10 @@
 //! Gives an object a new envelope after its ring key was rotated. Its body is not touched.
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{GetObject, Revision}, StoreError};
+use holdfast_engine_api::{
+    StoreError,
+    api::{GetObject, Revision},
+};
 use holdfast_types::VersionId;
 
 use crate::encryption;

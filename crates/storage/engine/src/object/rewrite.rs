@@ -13,16 +13,43 @@
 use std::future::ready;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{ObjectInfo, Revision}, bucket_lock::BucketLock, checksum::Algorithm, StoreError, events::ObjectChange, ObjectMeta, replication::WriteCause};
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{ObjectInfo, Revision},
+    bucket_lock::BucketLock,
+    checksum::Algorithm,
+    events::ObjectChange,
+    replication::WriteCause,
+};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
 use holdfast_types::{
     BucketStamp, ClusterLevel, Entry, OperationId, PartList, PartRef, RegisterKey, VersionId,
     limits,
 };
 
-use crate::{live_meta::live_meta, body::{data::Data, rides_inline, stored::{RegisterAt, StoredBody}}, bucket::LiveBucket, drives::{cork, question::Question}, replica::{IS_THERE, check_named, merge::{merged, raise_times}, register_of}, set::{Set, draft::{Draft, DraftDecision}, owed::ensure_event, read::FoundValue}};
+use crate::{
+    body::{
+        data::Data,
+        rides_inline,
+        stored::{RegisterAt, StoredBody},
+    },
+    bucket::LiveBucket,
+    drives::{cork, question::Question},
+    live_meta::live_meta,
+    replica::{
+        IS_THERE, check_named,
+        merge::{merged, raise_times},
+        register_of,
+    },
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        owed::ensure_event,
+        read::FoundValue,
+    },
+};
 
 use super::{
     Objects, check_key,

@@ -3,11 +3,24 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::KeyVersion, StoreError, ObjectMeta, replication::{LocalVersion, ReplicationStatus, VersionChange, order_of}};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::KeyVersion,
+    replication::{LocalVersion, ReplicationStatus, VersionChange, order_of},
+};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketId, EntryKind, RegisterKey, VersionId};
 
-use crate::{bucket::LiveBucket, drives::question::Question, replica::register_of, set::{Set, draft::{Draft, DraftDecision}, owed::ensure_event}};
+use crate::{
+    bucket::LiveBucket,
+    drives::question::Question,
+    replica::register_of,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        owed::ensure_event,
+    },
+};
 
 use super::{
     Objects, key_version,

@@ -3,12 +3,26 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage}, StoreError, ObjectMeta, ObjectStore, replication::{LocalVersion, ReplicationStatus, VersionChange}, settings::{BucketSettings, Edit, Terms}};
 use holdfast_crypt::{Envelope, Key};
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{
+        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
+        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
+        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
+        PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
+    },
+    replication::{LocalVersion, ReplicationStatus, VersionChange},
+    settings::{BucketSettings, Edit, Terms},
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
-use crate::{body::admission::Admission, bucket::{Buckets, usage_of_all}, multipart::Uploads};
+use crate::{
+    body::admission::Admission,
+    bucket::{Buckets, usage_of_all},
+    multipart::Uploads,
+};
 
 use super::{
     Objects,

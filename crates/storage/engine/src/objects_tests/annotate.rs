@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted}, attributes::{AttributeTimes, Tags}};
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
+    attributes::{AttributeTimes, Tags},
+};
 use holdfast_types::{ClusterLevel, OperationId, RegisterKey, VersionId};
 
 use super::{
@@ -11,7 +15,10 @@ use super::{
     multipart::{at, completion, create, part},
     pattern, put_object, quiet, read_whole, with_bucket,
 };
-use crate::{Engine, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    testing::{Cluster, MemoryNode},
+};
 
 async fn tag(engine: &Engine, key: &str, value: &str) -> Result<ObjectInfo, StoreError> {
     let tags = Revision::Tags([("tag".to_owned(), value.to_owned())].into());

@@ -2,17 +2,21 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_engine_api::ObjectStore;
 use holdfast_types::{
     DriveId, EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId,
     view::QuarantineRow,
 };
-use holdfast_engine_api::ObjectStore;
 
 use super::{
     multipart::{completion, create, part},
     pattern, read_whole, with_bucket,
 };
-use crate::{Engine, drives::rot_reports::Suspected, testing::{MemoryNode, cluster}};
+use crate::{
+    Engine,
+    drives::rot_reports::Suspected,
+    testing::{MemoryNode, cluster},
+};
 
 const PART: usize = 5 << 20;
 

@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
-use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId};
 use holdfast_engine_api::{ObjectStore, StoreError, api::BucketInfo};
+use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId};
 
 use super::{down, exists, put, quiet, remove, two_engines, with_bucket};
-use crate::{Engine, bucket::{life::is_gone, record::BucketRecord}, set::draft::{Draft, DraftDecision}, testing::Cluster};
+use crate::{
+    Engine,
+    bucket::{life::is_gone, record::BucketRecord},
+    set::draft::{Draft, DraftDecision},
+    testing::Cluster,
+};
 
 fn no_such_bucket<T>() -> Result<T, StoreError> {
     Err(StoreError::NoSuchBucket { bucket: "b".to_owned() })

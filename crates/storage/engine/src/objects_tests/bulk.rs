@@ -1,7 +1,10 @@
 //! Deletes in bulk.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{Conditions, DeleteKey, Deleted, EtagCondition}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{Conditions, DeleteKey, Deleted, EtagCondition},
+};
 use holdfast_types::VersionId;
 
 use super::{down, exists, put, with_bucket};

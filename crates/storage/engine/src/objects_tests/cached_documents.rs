@@ -6,8 +6,11 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, cached_document::{CachedDocument, DocumentOwner}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    cached_document::{CachedDocument, DocumentOwner},
+};
 use holdfast_types::seam::ManualClock;
 
 use super::{down, with_bucket};

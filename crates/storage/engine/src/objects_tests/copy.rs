@@ -1,7 +1,14 @@
 //! Copies on drives.
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition, GetObject, NamedChecksum, ObjectAttributes, PutPart, Wanted}, checksum::Algorithm};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{
+        CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition,
+        GetObject, NamedChecksum, ObjectAttributes, PutPart, Wanted,
+    },
+    checksum::Algorithm,
+};
 
 use super::{
     multipart::{completion, create, part},
@@ -51,14 +58,17 @@ async fn copies_are_objects_of_their_own() {
         let request =
             CopyObject { checksum_algorithm: Some("CRC32".to_owned()), ..copy("from", "to") };
         let copied = engine.store.copy_object(request).await.unwrap().target;
-        let mut digester = holdfast_engine_api::checksum::Digester::new(Some(holdfast_engine_api::checksum::Algorithm::Crc32));
+        let mut digester = holdfast_engine_api::checksum::Digester::new(Some(
+            holdfast_engine_api::checksum::Algorithm::Crc32,
+        ));
         digester.update(&bytes);
         let digest = digester.finish();
         assert_eq!((copied.meta.etag, copied.meta.checksum), (digest.etag, digest.checksum));
         assert_eq!(user_name(&engine, "to").await.as_deref(), Some("old"));
         let replaced = renaming("new", copy("to", "to2"));
         engine.store.copy_object(replaced).await.unwrap();
-        let delete = holdfast_engine_api::api::DeleteKey { key: "from".into(), ..Default::default() };
+        let delete =
+            holdfast_engine_api::api::DeleteKey { key: "from".into(), ..Default::default() };
         engine.store.delete_object("b", delete).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         assert!(read_whole(&engine, "to").await == bytes);
@@ -220,7 +230,9 @@ async fn parts_are_copied_in_ranges() {
     };
     let made = engine.store.complete_upload(complete).await.unwrap();
     let whole = [&bytes[3..(5 << 20) + 3], &bytes[..]].concat();
-    let mut digester = holdfast_engine_api::checksum::Digester::new(Some(holdfast_engine_api::checksum::Algorithm::Crc64Nvme));
+    let mut digester = holdfast_engine_api::checksum::Digester::new(Some(
+        holdfast_engine_api::checksum::Algorithm::Crc64Nvme,
+    ));
     digester.update(&whole);
     assert_eq!(made.meta.checksum, digester.finish().checksum);
     assert!(read_whole(&engine, "to").await == whole);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_types::{ErrorClass, NodeIndex};
 use holdfast_engine_api::{ObjectStore, StoreError, api::ObjectInfo};
+use holdfast_types::{ErrorClass, NodeIndex};
 
 use super::{
     multipart::{completion, create, part},

@@ -7,7 +7,11 @@ use holdfast_engine_api::{ObjectStore, api::Document, settings::SETTINGS_BYTES_M
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
 
 use super::{pattern, quiet};
-use crate::{body::{data::Data, reupload::Uploader}, set::draft::Draft, testing::Cluster};
+use crate::{
+    body::{data::Data, reupload::Uploader},
+    set::draft::Draft,
+    testing::Cluster,
+};
 
 /// Leaves five drives of 4 x 4 up: those of the last node, and one of the first.
 fn leave_a_read_quorum(cluster: &Cluster) {

@@ -3,16 +3,32 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{BoxBody, CompleteUpload, CompletedPart, CopyObject, CreateUpload, DeleteKey, GetObject, KeyAccess, ListObjects, NamedChecksum, PartInfo, PutObject, PutPart, Revision, Sse, UploadInfo, Wanted}, checksum::{Algorithm, BodyDigest, Digester}, keys::Key, meta::PartMeta};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_crypt::segments::stored_len;
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{
+        BoxBody, CompleteUpload, CompletedPart, CopyObject, CreateUpload, DeleteKey, GetObject,
+        KeyAccess, ListObjects, NamedChecksum, PartInfo, PutObject, PutPart, Revision, Sse,
+        UploadInfo, Wanted,
+    },
+    checksum::{Algorithm, BodyDigest, Digester},
+    keys::Key,
+    meta::PartMeta,
+};
 use holdfast_types::{
     DriveId, Entry, NodeIndex, RegisterKey, SetIndex,
     limits::{METADATA_BYTES_MAX, PART_BYTES_MAX, PARTS_MAX},
 };
 
 use super::{Sent, down, key_ring::use_roots, pattern, with_bucket, write};
-use crate::{Engine, body::data::Data, encryption::{self, ObjectKey, RecordKey}, set::draft::Draft, testing::MemoryNode};
+use crate::{
+    Engine,
+    body::data::Data,
+    encryption::{self, ObjectKey, RecordKey},
+    set::draft::Draft,
+    testing::MemoryNode,
+};
 
 /// The plaintext in a stream's first segment, and in each later one.
 const FIRST: usize = 65_480;

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, settings::{BucketSettings, Terms}};
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    settings::{BucketSettings, Terms},
+};
 use holdfast_macros::dyn_async;
 
 use super::{pattern, put_object, read_whole, two_engines};

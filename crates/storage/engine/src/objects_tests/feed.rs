@@ -3,7 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::{api::{CopyObject, DeleteKey, Revision}, events::{Event, EventNote, EventRecipient, EventSink, ObjectChange}, settings::{BucketSettings, IMPORTING, NOTIFICATION, Terms}};
+use holdfast_engine_api::{
+    api::{CopyObject, DeleteKey, Revision},
+    events::{Event, EventNote, EventRecipient, EventSink, ObjectChange},
+    settings::{BucketSettings, IMPORTING, NOTIFICATION, Terms},
+};
 use holdfast_macros::dyn_async;
 use holdfast_register::upload::status::SETTLE_AFTER_MICROS;
 use holdfast_types::{DriveId, NodeIndex, SetIndex};

@@ -3,12 +3,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api::{CompleteUpload, UploadInfo}};
 use holdfast_drive_api::{DriveRequest, Purge, node::Node};
+use holdfast_engine_api::{
+    StoreError,
+    api::{CompleteUpload, UploadInfo},
+};
 use holdfast_register::{Judgement, Verdict};
 use holdfast_types::{DriveId, NodeIndex, OperationId, RegisterKey, SetIndex, VersionId};
 
-use crate::{Engine, multipart::{UploadAt, UploadParts, judge::request_digest}, set::{draft::Draft, scan::OpenOnes}, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    multipart::{UploadAt, UploadParts, judge::request_digest},
+    set::{draft::Draft, scan::OpenOnes},
+    testing::{Cluster, MemoryNode},
+};
 
 use super::{
     down,

@@ -2,11 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_types::{DriveId, RegisterKey, VersionId};
 use holdfast_engine_api::{ObjectStore, api::ListObjects};
+use holdfast_types::{DriveId, RegisterKey, VersionId};
 
 use super::{pattern, put, put_object, quiet, read_whole, remove};
-use crate::{Engine, body::admission::Stragglers, task, testing::{Cluster, MemoryNode, cluster_with}};
+use crate::{
+    Engine,
+    body::admission::Stragglers,
+    task,
+    testing::{Cluster, MemoryNode, cluster_with},
+};
 
 /// Longer than any test.
 const FOR_EVER: Duration = Duration::from_secs(1 << 20);

@@ -3,8 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, api::{DeleteKey, ListObjects}};
 use futures::{StreamExt, future::join_all, stream};
+use holdfast_engine_api::{
+    ObjectStore,
+    api::{DeleteKey, ListObjects},
+};
 use holdfast_types::{
     NodeIndex,
     seam::{Random, SeededRandom},

@@ -8,13 +8,19 @@ use std::{
     time::Duration,
 };
 
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal},
+};
 use holdfast_macros::dyn_async;
-use holdfast_engine_api::{ObjectStore, StoreError, keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal}};
 use holdfast_types::{ClusterLevel, NodeIndex, OperationId};
 use parking_lot::Mutex;
 
 use super::{quiet, two_engines, with_bucket};
-use crate::{Engine, testing::{Cluster, Fuse}};
+use crate::{
+    Engine,
+    testing::{Cluster, Fuse},
+};
 
 pub(super) fn root(byte: u8) -> Arc<dyn RootKey> {
     Arc::new(LocalRootKey::of_cluster_secret(&[byte]))
@@ -312,7 +318,9 @@ async fn an_import_replaces_a_version_that_no_longer_unwraps() {
     engine.keys.create("a").await.unwrap();
     let key = current(&engine, "default").await.unwrap();
     let stored = engine.store.document("key-ring", OperationId::NIL).await;
-    let Ok(holdfast_engine_api::api::Document::Changed(version, backup)) = stored else { panic!("no ring") };
+    let Ok(holdfast_engine_api::api::Document::Changed(version, backup)) = stored else {
+        panic!("no ring")
+    };
     let mut ring = holdfast_crypt::key_ring::RingDocument::from_bytes(&backup).unwrap();
     let foreign = root(2).generate("default").await.unwrap();
     ring.keys.get_mut("default").unwrap().versions[0].wrapped = foreign;

@@ -1,7 +1,7 @@
 //! The stored cluster level.
 
-use holdfast_types::{ClusterLevel, NodeIndex};
 use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_types::{ClusterLevel, NodeIndex};
 
 use crate::testing::Cluster;
 

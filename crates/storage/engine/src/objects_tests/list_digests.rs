@@ -2,11 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_types::NodeIndex;
 use holdfast_engine_api::{ObjectStore, api::ListObjects};
+use holdfast_types::NodeIndex;
 
 use super::{down, put, quiet, remove};
-use crate::{Engine, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    testing::{Cluster, MemoryNode},
+};
 
 const KEYS: u64 = 20;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
 use holdfast_engine_api::api::{ListObjects, ListVersions};
+use tokio::time::sleep;
 
 use super::{
     moves::{Pools, check, fill, finish},

@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use holdfast_engine_api::{
+    api::{DeleteKey, Revision},
+    attributes::AttributeTimes,
+    settings::{OBJECT_LOCK, VERSIONING},
+};
 use holdfast_register::Candidate;
-use holdfast_engine_api::{api::{DeleteKey, Revision}, attributes::AttributeTimes, settings::{OBJECT_LOCK, VERSIONING}};
 use holdfast_types::{
     ObjectLock, Retention,
     RetentionMode::{self, Compliance, Governance},

@@ -3,15 +3,18 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use holdfast_engine_api::ObjectStore as _;
 use holdfast_drive_api::{
     DriveError, DriveRequest, ShardRead, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
+use holdfast_engine_api::ObjectStore as _;
 use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, seam::SeededRandom};
 
-use crate::{Engine, EngineConfig, task, testing::{Cluster, MemoryNode, pattern}};
+use crate::{
+    Engine, EngineConfig, task,
+    testing::{Cluster, MemoryNode, pattern},
+};
 
 use super::{
     multipart::{completion, create, part},
@@ -62,6 +65,7 @@ impl Node for LongLink {
 async fn a_multipart_object_takes_no_more_round_trips_than_a_single_upload() {
     let cluster = Cluster::new(4, 4);
     let engine = Engine::new(EngineConfig {
+        workers: holdfast_jobs::WorkerRunner::new(cluster.clock.clone(), Box::new(|| {})),
         layout: cluster.layout.clone(),
         nodes: cluster.nodes.iter().map(|node| Arc::new(LongLink(node.clone())) as _).collect(),
         connect: cluster.connect(),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_types::{NodeIndex, SetIndex};
 use holdfast_engine_api::api::DeleteKey;
+use holdfast_types::{NodeIndex, SetIndex};
 use tokio::time::{sleep, timeout};
 
 use super::{

@@ -49,11 +49,21 @@ mod write_retries;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{Body, BodyDigest, BoxBody, GetObject, ObjectAttributes, ObjectInfo, PutObject}, checksum::Digester};
 use futures::StreamExt;
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{Body, BodyDigest, BoxBody, GetObject, ObjectAttributes, ObjectInfo, PutObject},
+    checksum::Digester,
+};
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
-use crate::{Engine, Knobs, body::data::Data, bucket::LiveBucket, set::draft::Draft, testing::{Cluster, MemoryNode, cluster, pattern}};
+use crate::{
+    Engine, Knobs,
+    body::data::Data,
+    bucket::LiveBucket,
+    set::draft::Draft,
+    testing::{Cluster, MemoryNode, cluster, pattern},
+};
 
 /// Knobs without background workers.
 fn quiet() -> Knobs {

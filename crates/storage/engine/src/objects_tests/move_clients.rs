@@ -3,7 +3,10 @@
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use futures::{TryStreamExt, stream};
-use holdfast_engine_api::{api::{CopyObject, CreateUpload, Replica}, settings::QUOTA};
+use holdfast_engine_api::{
+    api::{CopyObject, CreateUpload, Replica},
+    settings::QUOTA,
+};
 use holdfast_placement::{Layout, PoolMap};
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{HybridTime, NodeIndex, OperationId, SetIndex, limits};

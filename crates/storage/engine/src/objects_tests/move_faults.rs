@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
-use holdfast_placement::PoolMap;
 use holdfast_engine_api::api::DeleteKey;
+use holdfast_placement::PoolMap;
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{
     DriveId, NodeIndex, OperationId, SetIndex,

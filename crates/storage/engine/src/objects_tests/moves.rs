@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{TryStreamExt, stream};
-use holdfast_engine_api::{api::{DeleteKey, Document, KeyAccess, ListObjects, ListUploads, ListVersions, Revision, Sse}, keys::Key, settings::OBJECT_LOCK};
+use holdfast_engine_api::{
+    api::{DeleteKey, Document, KeyAccess, ListObjects, ListUploads, ListVersions, Revision, Sse},
+    keys::Key,
+    settings::OBJECT_LOCK,
+};
 use holdfast_placement::{Layout, NodeSpec, Pool, PoolMap};
 use holdfast_types::{NodeIndex, ObjectLock, OperationId, SetIndex};
 use tokio::time::{Instant, sleep};

@@ -3,13 +3,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{AnnouncedObject, CompleteUpload, CompletedPart, Conditions, CreateUpload, EtagCondition, GetObject, ListUploads, NamedChecksum, PutPart, UploadInfo, Wanted}, checksum::Algorithm};
 use futures::StreamExt;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{
+        AnnouncedObject, CompleteUpload, CompletedPart, Conditions, CreateUpload, EtagCondition,
+        GetObject, ListUploads, NamedChecksum, PutPart, UploadInfo, Wanted,
+    },
+    checksum::Algorithm,
+};
 use holdfast_register::upload::status::SETTLE_AFTER_MICROS;
 use holdfast_types::{Keyspace, OperationId, view::ShardState};
 
 use super::{body, down, pattern, read_whole, two_engines, with_bucket};
-use crate::{Engine, drives::preference, multipart::{UploadAt, UploadParts, record::UploadPhase}, set::scan::OpenOnes};
+use crate::{
+    Engine,
+    drives::preference,
+    multipart::{UploadAt, UploadParts, record::UploadPhase},
+    set::scan::OpenOnes,
+};
 
 const PART: usize = 5 << 20;
 
@@ -299,7 +311,10 @@ async fn finished_uploads_give_their_parts_back() {
     assert_eq!(read_whole(&engine, "k").await.len(), PART + 64);
     engine
         .store
-        .delete_object("b", holdfast_engine_api::api::DeleteKey { key: "k".into(), ..Default::default() })
+        .delete_object(
+            "b",
+            holdfast_engine_api::api::DeleteKey { key: "k".into(), ..Default::default() },
+        )
         .await
         .unwrap();
     tokio::time::sleep(Duration::from_secs(5)).await;

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::sleep;
 use holdfast_engine_api::{ObjectStore, StoreError};
+use tokio::time::sleep;
 
 use super::{
     down,

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, TryStreamExt};
-use holdfast_engine_api::{api::{DeleteKey, ListObjects, ListVersions, Revision}, settings::OBJECT_LOCK};
+use holdfast_engine_api::{
+    api::{DeleteKey, ListObjects, ListVersions, Revision},
+    settings::OBJECT_LOCK,
+};
 use holdfast_types::{ClusterLevel, Entry, NodeIndex, ObjectLock, view::ReencodingView};
 use tokio::time::{sleep, timeout};
 
@@ -13,7 +16,10 @@ use super::{
     versions::{self, set_versioning},
     *,
 };
-use crate::{multipart::{UploadParts, judge::request_digest, record::UploadPhase, uploads_with_parts}, testing::{Fuse, MemoryDrive}};
+use crate::{
+    multipart::{UploadParts, judge::request_digest, record::UploadPhase, uploads_with_parts},
+    testing::{Fuse, MemoryDrive},
+};
 
 /// A cluster of 3 x 1, which has one data shard instead of two while its last node is offline.
 struct Outage {

@@ -3,8 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, GetObject, KeyVersion, ListObjects, ListVersions, PutObject, Replica, Revision}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{
+        CompleteUpload, GetObject, KeyVersion, ListObjects, ListVersions, PutObject, Replica,
+        Revision,
+    },
+};
 use holdfast_types::{HybridTime, NodeIndex, VersionId};
 use tokio::time::sleep;
 
@@ -15,7 +21,10 @@ use super::{
     versions::{KEY, delete, enabled, get, listed, put, set_versioning},
     with_bucket,
 };
-use crate::{Engine, multipart::{UploadParts, judge::request_digest}};
+use crate::{
+    Engine,
+    multipart::{UploadParts, judge::request_digest},
+};
 
 const NULL: VersionId = VersionId::NULL;
 const IS_THERE: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
@@ -42,7 +51,11 @@ async fn store(engine: &Engine, replica: Replica, bytes: Bytes) -> Result<Versio
     Ok(engine.store.put_object(put, body(bytes)).await?.version)
 }
 
-async fn page(engine: &Engine, limit: usize, after: Option<VersionId>) -> holdfast_engine_api::api::VersionPage {
+async fn page(
+    engine: &Engine,
+    limit: usize,
+    after: Option<VersionId>,
+) -> holdfast_engine_api::api::VersionPage {
     let key_marker = after.map(|_| KEY).unwrap_or_default();
     let list =
         ListObjects { bucket: "b".to_owned(), after: key_marker, limit, ..Default::default() };

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{CreateUpload, DeleteKey, ListObjects, ListUploads}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{CreateUpload, DeleteKey, ListObjects, ListUploads},
+};
 use holdfast_types::RegisterKey;
 
 use super::{put, quiet};

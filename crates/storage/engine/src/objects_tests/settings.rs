@@ -3,7 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectMeta, ObjectStore, StoreError, api::{CompleteUpload, CreateUpload, DeleteKey, Document, GetObject, ListObjects, PutObject, PutPart}, settings::{BucketSettings, SETTINGS_BYTES_MAX, Terms}};
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{
+        CompleteUpload, CreateUpload, DeleteKey, Document, GetObject, ListObjects, PutObject,
+        PutPart,
+    },
+    settings::{BucketSettings, SETTINGS_BYTES_MAX, Terms},
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::{SetIndex, limits};
 

@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, CompletedPart, CopyObject, CreateUpload, GetObject, PutObject, PutPart}, settings::QUOTA};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{CompleteUpload, CompletedPart, CopyObject, CreateUpload, GetObject, PutObject, PutPart},
+    settings::QUOTA,
+};
 
 use super::{body, put_object, two_engines, version_lists::delete, with_bucket};
 use crate::Engine;

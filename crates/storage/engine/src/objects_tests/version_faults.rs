@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{Conditions, EtagCondition, PutObject}};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{Conditions, EtagCondition, PutObject},
+};
 use holdfast_types::{DriveId, NodeIndex, RegisterKey, SetIndex, VersionId, seam::Clock};
 use tokio::time::sleep;
 
@@ -13,7 +16,11 @@ use super::{
     pattern, put_object, quiet, two_engines,
     versions::{KEY, delete, enabled, get, if_absent, listed, put, put_if, set_versioning, upload},
 };
-use crate::{Engine, drives::{question::Question, rot_reports::Suspected}, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    drives::{question::Question, rot_reports::Suspected},
+    testing::{Cluster, MemoryNode},
+};
 
 struct SkewedClock(Arc<dyn Clock>, i64);
 

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, api::{DeleteKey, ListObjects, ListVersions, VersionPage}, settings::VERSIONING};
+use holdfast_engine_api::{
+    ObjectStore,
+    api::{DeleteKey, ListObjects, ListVersions, VersionPage},
+    settings::VERSIONING,
+};
 use holdfast_types::{
     NodeIndex, VersionId,
     seam::{Random, SeededRandom},

@@ -3,8 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{Conditions, CopyObject, DeleteKey, Deleted, EtagCondition, GetObject, KeyVersion, ListObjects, ListVersions, PutObject}, settings::VERSIONING};
 use futures::TryStreamExt;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{
+        Conditions, CopyObject, DeleteKey, Deleted, EtagCondition, GetObject, KeyVersion,
+        ListObjects, ListVersions, PutObject,
+    },
+    settings::VERSIONING,
+};
 use holdfast_types::{ClusterLevel, NodeIndex, VersionId};
 use tokio::time::sleep;
 
@@ -13,7 +20,11 @@ use super::{
     multipart::{at, completion, create, part},
     pattern, put_object, quiet, two_engines, with_bucket,
 };
-use crate::{Engine, multipart::judge::request_digest, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    multipart::judge::request_digest,
+    testing::{Cluster, MemoryNode},
+};
 
 const NULL: VersionId = VersionId::NULL;
 pub(super) const KEY: Bytes = Bytes::from_static(b"k");

@@ -3,8 +3,15 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::{CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject, Replica, Revision}, settings::{OBJECT_LOCK, QUOTA, VERSIONING}};
 use holdfast_drive_api::DriveRequest;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{
+        CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject,
+        Replica, Revision,
+    },
+    settings::{OBJECT_LOCK, QUOTA, VERSIONING},
+};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, HybridTime, RegisterKey, VersionId};
 use tokio::time::{sleep, timeout};
@@ -14,7 +21,11 @@ use super::{
     settings::OpenOnly,
     versions::{KEY, delete, get, listed, put, put_if, set_versioning},
 };
-use crate::{Engine, set::draft::{Draft, DraftDecision}, testing::{Cluster, MemoryNode}};
+use crate::{
+    Engine,
+    set::draft::{Draft, DraftDecision},
+    testing::{Cluster, MemoryNode},
+};
 
 /// Large enough to be encoded at full width.
 const OLD_BYTES: usize = 20_000;

@@ -2,8 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use holdfast_engine_api::{
+    ObjectStore,
+    api::{Conditions, PutObject},
+};
 use holdfast_types::{Ballot, DriveId, HybridTime, SetIndex};
-use holdfast_engine_api::{ObjectStore, api::{Conditions, PutObject}};
 use tokio::time::sleep;
 
 use super::{

@@ -18,7 +18,17 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{bucket::{Buckets, LiveBucket}, object::check_key, repair::{rebuild::Rebuilds, redundancy::Comparisons, reencode::Reencoder, workers::{WorkerStatus, Workers}}, set::sets::Sets};
+use crate::{
+    bucket::{Buckets, LiveBucket},
+    object::check_key,
+    repair::{
+        rebuild::Rebuilds,
+        redundancy::Comparisons,
+        reencode::Reencoder,
+        workers::{WorkerStatus, Workers},
+    },
+    set::sets::Sets,
+};
 
 /// What operators see.
 pub struct Overview {

@@ -1,15 +1,26 @@
 //! Where the shards of an object lie, and whether each can be read.
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveResult};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, KeyView, ShardStatus};
 use holdfast_types::{
     BucketStamp, EntryKind, OperationId, RegisterKey, VersionId,
     view::{ObjectView, ShardState, ShardView},
 };
 
-use crate::{body::{rides_inline, stored::{RegisterAt, StoredBody}}, drives::{messages::Calls, question::{Question, check_scope}}, replica::register_of, set::Set};
+use crate::{
+    body::{
+        rides_inline,
+        stored::{RegisterAt, StoredBody},
+    },
+    drives::{
+        messages::Calls,
+        question::{Question, check_scope},
+    },
+    replica::register_of,
+    set::Set,
+};
 
 /// Parts of one object whose shards are looked for: each costs a read of one block a drive.
 const PARTS_PROBED_MAX: usize = 64;

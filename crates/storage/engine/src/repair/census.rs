@@ -4,12 +4,16 @@
 //! drives that lack different parts may restore them for each other. So each part is counted by itself.
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, ShardSource};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{HolderMask, ShardStatus};
 use holdfast_types::{BucketStamp, Entry, OperationId, RegisterKey, SetIndex, VersionId};
 
-use crate::{body::stored::RegisterAt, drives::question::{Question, check_scope}, set::Set};
+use crate::{
+    body::stored::RegisterAt,
+    drives::question::{Question, check_scope},
+    set::Set,
+};
 
 /// Parts asked after at once: a message to each drive for every one of them.
 const PARTS_AT_ONCE: usize = 16;

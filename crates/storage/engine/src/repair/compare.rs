@@ -4,14 +4,17 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{
     DriveReply, DriveRequest, Gap, IndexEntry, IndexLine, ListIndex, MemberReply, MemberRequest,
 };
+use holdfast_engine_api::StoreError;
 use holdfast_register::rebuild::{self, Indexed};
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
 
-use crate::{drives::{HIDDEN, describe}, set::Set};
+use crate::{
+    drives::{HIDDEN, describe},
+    set::Set,
+};
 
 /// Lines asked of each drive at once: some hundred bytes each.
 const LINES: u32 = 512;

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_register::{Candidate, HolderMask};
 use holdfast_engine_api::StoreError;
+use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
     BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, view::ComparisonView,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::set::{Set, draft::{Draft, DraftDecision}};
+use crate::set::{
+    Set,
+    draft::{Draft, DraftDecision},
+};
 
 /// Every release leaves documents below `set/` where they are, so this one needs no cluster level.
 const DOCUMENT: &str = "set/comparison";

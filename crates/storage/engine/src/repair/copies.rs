@@ -6,12 +6,19 @@
 //! have lost it (INV-PURGE-3).
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest, ListIndex, MemberReply, MemberRequest};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, KeyView, Verdict};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, Quorum, VersionId};
 
-use crate::{body::stored::RegisterAt, drives::{messages::Calls, question::{Question, check_scope}}, set::Set};
+use crate::{
+    body::stored::RegisterAt,
+    drives::{
+        messages::Calls,
+        question::{Question, check_scope},
+    },
+    set::Set,
+};
 
 use super::comparison_record::ComparisonRecord;
 

@@ -14,7 +14,18 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, Reach, Recheck, Refusal, ShardStatus, Target};
 use holdfast_types::{BucketStamp, OperationId, Quorum, RegisterKey, ShardIndex, VersionId};
 
-use crate::{body::{restore::Restored, stored::RegisterAt}, drives::{messages::Calls, question::{Question, check_scope}}, set::{Set, owed::ensure_event, settler::{Chosen, settle}}};
+use crate::{
+    body::{restore::Restored, stored::RegisterAt},
+    drives::{
+        messages::Calls,
+        question::{Question, check_scope},
+    },
+    set::{
+        Set,
+        owed::ensure_event,
+        settler::{Chosen, settle},
+    },
+};
 
 use super::{
     copies::{EntryCopies, EntryFate},

@@ -4,12 +4,21 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, ShardSource};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, ShardStatus};
 use holdfast_types::{ErrorClass, PartRef};
 
-use crate::{body::{Bodies, restore::Restored, rides_inline, stored::{RegisterAt, StoredBody}}, drives::{describe, question::check_scope}, task::{self, TaskGroup}};
+use crate::{
+    body::{
+        Bodies,
+        restore::Restored,
+        rides_inline,
+        stored::{RegisterAt, StoredBody},
+    },
+    drives::{describe, question::check_scope},
+    task::{self, TaskGroup},
+};
 
 use super::throttle::Throttle;
 

@@ -17,8 +17,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_register::HolderMask;
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
@@ -26,7 +26,11 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{body::stored::RegisterAt, bucket::Buckets, set::{Set, sets::Sets}};
+use crate::{
+    body::stored::RegisterAt,
+    bucket::Buckets,
+    set::{Set, sets::Sets},
+};
 
 use super::{
     census::Census,

@@ -7,7 +7,14 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, KeyView, Reach, Target};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, OperationId, VersionId};
 
-use crate::{body::stored::RegisterAt, drives::{messages::Calls, question::Question}, set::{Set, settler::{Chosen, settle}}};
+use crate::{
+    body::stored::RegisterAt,
+    drives::{messages::Calls, question::Question},
+    set::{
+        Set,
+        settler::{Chosen, settle},
+    },
+};
 
 use super::{
     copies::EntryCopies,

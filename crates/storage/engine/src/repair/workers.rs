@@ -18,9 +18,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     BucketPhase, NodeIndex, OperationId, RegisterKey, SetIndex, VersionId,
@@ -29,7 +29,15 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::{bucket::{Buckets, progress::open_windows}, drives::cork, set::{Set, actor::repairs::{NextPass, RepairJob}, sets::Sets}};
+use crate::{
+    bucket::{Buckets, progress::open_windows},
+    drives::cork,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
+};
 
 use super::{
     backlog::Backlog,

@@ -1,12 +1,23 @@
 //! A replica write restores the body of a version that has too few good shards.
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{Replica, ReplicaSender},
+    error::damaged,
+};
 use holdfast_macros::dyn_async;
-use holdfast_engine_api::{api::{Replica, ReplicaSender}, StoreError, error::damaged, ObjectMeta};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey};
 
 use super::{IS_THERE, stale};
-use crate::{repair::census::Census, set::{Set, draft::{Draft, DraftDecision}, owed::ensure_event}};
+use crate::{
+    repair::census::Census,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        owed::ensure_event,
+    },
+};
 
 impl Replica {
     /// The stored copy of this version, if all drives together cannot restore its body.

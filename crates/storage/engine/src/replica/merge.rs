@@ -3,9 +3,12 @@
 //! The values of each attribute have one total order, which starts with the time of their change.
 //! Both sides therefore end with the same value, in whatever order requests arrive (INV-REPLICA-4).
 
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{ObjectAttributes, Replica, ReplicaSender, ReplicaState, Revision},
+    attributes::AttributeTimes,
+};
 use holdfast_types::{Retention, RetentionMode};
-use holdfast_engine_api::{api::{ObjectAttributes, Replica, ReplicaSender, ReplicaState, Revision}, attributes::AttributeTimes, StoreError, ObjectMeta};
-
 
 use super::IS_THERE;
 
@@ -119,8 +122,8 @@ fn retention_rank(retention: Option<Retention>, time: u64, wins_tie: bool) -> im
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::ObjectLock;
     use holdfast_engine_api::attributes::Acl;
+    use holdfast_types::ObjectLock;
 
     use super::*;
 

@@ -15,14 +15,31 @@ pub(crate) mod merge;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine_api::{api::{Replica, ReplicaSender, ReplicaState}, bucket_lock::{BucketLock, lock_of_new_version}, StoreError, error::damaged, events::ObjectChange, meta::{ListedMeta, ReplicaOrigin}, ObjectMeta, replication::{SiteSetting, WriteCause}, settings::Versioning};
+use holdfast_engine_api::{
+    ObjectMeta, StoreError,
+    api::{Replica, ReplicaSender, ReplicaState},
+    bucket_lock::{BucketLock, lock_of_new_version},
+    error::damaged,
+    events::ObjectChange,
+    meta::{ListedMeta, ReplicaOrigin},
+    replication::{SiteSetting, WriteCause},
+    settings::Versioning,
+};
 use holdfast_register::Candidate;
 use holdfast_types::{
     Ballot, BucketStamp, EntryKind, RegisterKey, VersionId, WriterId, limits,
     sabotage::{Bug, planted},
 };
 
-use crate::{bucket::{Buckets, LiveBucket}, set::{Set, draft::{Draft, DraftDecision}, scan::ScanPosition, sets::Sets}};
+use crate::{
+    bucket::{Buckets, LiveBucket},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        scan::ScanPosition,
+        sets::Sets,
+    },
+};
 
 /// Versions in the first page of a search. Most requests name one of the newest.
 const FIRST_PAGE_VERSIONS: usize = 16;

@@ -27,7 +27,14 @@ use holdfast_types::{
 };
 use tokio::time::Instant;
 
-use crate::{body::{data::Data, restore::Restored, stored::RegisterAt}, drives::{SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route, reasons::Reasons}, task};
+use crate::{
+    body::{data::Data, restore::Restored, stored::RegisterAt},
+    drives::{
+        SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route,
+        reasons::Reasons,
+    },
+    task,
+};
 
 use super::{
     Set, copy_batch::BatchedWrite, draft::Reconsider, settler::Chosen, spare_shards::SpareShards,

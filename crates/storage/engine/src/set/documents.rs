@@ -10,7 +10,6 @@ use holdfast_placement::Layout;
 use holdfast_register::Candidate;
 use holdfast_types::{ClusterLevel, EntryKind, RegisterKey, limits};
 
-
 use super::{
     draft::{Draft, DraftDecision},
     sets::Sets,

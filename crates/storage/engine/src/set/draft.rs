@@ -3,8 +3,12 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, events::{ObjectChange, StoredNote}, replication::{ReplicatedWrite, WriteCause}};
 use holdfast_drive_api::Guard;
+use holdfast_engine_api::{
+    StoreError,
+    events::{ObjectChange, StoredNote},
+    replication::{ReplicatedWrite, WriteCause},
+};
 use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate,

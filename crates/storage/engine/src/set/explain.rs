@@ -1,9 +1,8 @@
 //! What a machine's failure means to a client, and whether a write is retried.
 
-use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
 use holdfast_engine_api::StoreError;
+use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
 use holdfast_types::{BucketPhase, BucketStamp, Keyspace, VersionId, note::without_note};
-
 
 use super::coordinator::QuorumCoordinator;
 

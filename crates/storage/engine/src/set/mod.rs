@@ -56,9 +56,9 @@ mod write;
 use std::{ops::Range, sync::Arc};
 
 use actix::Addr;
-use holdfast_engine_api::{api::ByteStream, StoreError};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use holdfast_engine_api::{StoreError, api::ByteStream};
 use holdfast_placement::SetLayout;
 use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
@@ -66,7 +66,16 @@ use holdfast_types::{
     OperationId, Quorum, RegisterKey, SetIndex, VersionId,
 };
 
-use crate::{body::{Bodies, admission::{Admission, RestorePurpose}, cache::ReadCache, inline::InlineBody, rides_inline}, drives::{SetDrives, cork, placement::Route, question::Question}};
+use crate::{
+    body::{
+        Bodies,
+        admission::{Admission, RestorePurpose},
+        cache::ReadCache,
+        inline::InlineBody,
+        rides_inline,
+    },
+    drives::{SetDrives, cork, placement::Route, question::Question},
+};
 
 use self::{
     actor::{

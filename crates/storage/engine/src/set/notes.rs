@@ -1,10 +1,13 @@
 //! Gives a draft the note that has its event and its change stored in the feed.
 
+use holdfast_engine_api::{
+    ObjectMeta,
+    events::{ObjectChange, StoredNote},
+    replication::{ReplicationNote, VersionChange, WriteCause, order_of},
+};
 use holdfast_register::Candidate;
-use holdfast_engine_api::{events::{ObjectChange, StoredNote}, ObjectMeta, replication::{ReplicationNote, VersionChange, WriteCause, order_of}};
 use holdfast_types::{EntryKind, HybridTime, OperationId, note::with_note};
 use prost::Message;
-
 
 use super::draft::Draft;
 

@@ -12,8 +12,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::SeqCst},
 };
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_register::{Candidate, Machine};
 use holdfast_types::{
     BucketStamp, Entry, Keyspace, RegisterKey, SetIndex, VersionId, note::note_in,

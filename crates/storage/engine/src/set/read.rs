@@ -16,7 +16,14 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, Reach, Seen};
 use holdfast_types::{Entry, EntryKind, Keyspace};
 
-use crate::{body::rides_inline, drives::{health::{AnswerKind, Wait}, preference, question::Question}};
+use crate::{
+    body::rides_inline,
+    drives::{
+        health::{AnswerKind, Wait},
+        preference,
+        question::Question,
+    },
+};
 
 use super::{
     Set,

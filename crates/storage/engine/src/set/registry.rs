@@ -6,8 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, error::damaged};
 use futures::future::join_all;
+use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{
     Candidate,
     bucket::{BucketRequest, MoveWindow, Ownership},

@@ -1,7 +1,7 @@
 //! Resolving what a writer left open, by adoption (`docs/internals/protocol.md`).
 
-use holdfast_register::{Candidate, Judgement, Machine, Reach, Resolve, Target, Verdict};
 use holdfast_engine_api::StoreError;
+use holdfast_register::{Candidate, Judgement, Machine, Reach, Resolve, Target, Verdict};
 use holdfast_types::{BucketStamp, VersionId};
 
 use crate::drives::{members::SET_CHANGES_MAX, placement::Route, question::Question};

@@ -8,15 +8,22 @@
 use std::{collections::BTreeSet, mem, vec};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Answer, Basis, Candidate, Judgement, KeyExtent, KeyView, Verdict, judge_latest, judge_plain,
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, Quorum, RegisterKey, VersionId};
 
-use crate::drives::{HIDDEN, SetDrives, cork, describe, health::{AnswerKind, Wait}, messages::Calls, placement::{FrozenUpload, shard_in}, preference, question::{Question, check_scope}};
+use crate::drives::{
+    HIDDEN, SetDrives, cork, describe,
+    health::{AnswerKind, Wait},
+    messages::Calls,
+    placement::{FrozenUpload, shard_in},
+    preference,
+    question::{Question, check_scope},
+};
 
 use super::{Set, digests::HeardPages, draft::ScanResult};
 

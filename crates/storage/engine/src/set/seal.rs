@@ -1,10 +1,9 @@
 //! Sealing a register: its value is written again under a fresh ballot, so that nothing that was drawn below it can come
 //! up any more.
 
-use holdfast_register::{Candidate, Conditional, Decided, Decision, Machine, Subject};
 use holdfast_engine_api::StoreError;
+use holdfast_register::{Candidate, Conditional, Decided, Decision, Machine, Subject};
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
-
 
 use super::{
     Set,

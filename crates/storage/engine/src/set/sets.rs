@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::{Layout, PoolState};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{
@@ -12,7 +12,13 @@ use holdfast_types::{
 };
 use parking_lot::{Mutex, RwLock};
 
-use crate::{body::{admission::Admission, cache::ReadCache}, drives::{describe, members::MembershipChanges}, latest::Latest, seams::{Connect, Seams}, task};
+use crate::{
+    body::{admission::Admission, cache::ReadCache},
+    drives::{describe, members::MembershipChanges},
+    latest::Latest,
+    seams::{Connect, Seams},
+    task,
+};
 
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 

@@ -1,13 +1,16 @@
 //! A draft made ready for its drives: shaped, encoded, and turned into one Accept a shard.
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::ShardSource;
+use holdfast_engine_api::StoreError;
 use holdfast_erasure::encode_body;
 use holdfast_register::HolderMask;
 use holdfast_types::{Ballot, BucketStamp, Entry, Geometry, OperationId};
 
-use crate::{body::{Bodies, data::Data, reupload::Uploader, rides_inline}, drives::placement::Route};
+use crate::{
+    body::{Bodies, data::Data, reupload::Uploader, rides_inline},
+    drives::placement::Route,
+};
 
 use super::draft::Draft;
 

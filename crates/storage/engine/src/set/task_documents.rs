@@ -7,7 +7,6 @@ use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, OperationId};
 use prost::Message;
 
-
 use super::{
     Set,
     draft::{Draft, DraftDecision},

@@ -7,8 +7,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest};
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Subject};
 use holdfast_types::{
     BucketStamp, Keyspace, OperationId, RegisterKey, VersionId, note::without_note,

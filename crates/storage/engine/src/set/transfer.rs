@@ -11,7 +11,6 @@ use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
 };
 
-
 use super::{
     Set,
     draft::{Draft, DraftDecision, Fenced, Original},

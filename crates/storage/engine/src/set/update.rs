@@ -3,15 +3,19 @@
 
 use std::{mem, sync::Arc};
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate, Conditional, DecideOutcome, Decided, DecidedAnswers, Decision, Destination, Failure,
     Machine, Refusal, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, Keyspace, OperationId, RegisterKey, VersionId};
 
-use crate::{body::Bodies, drives::{members::SET_CHANGES_MAX, placement::Route}, task};
+use crate::{
+    body::Bodies,
+    drives::{members::SET_CHANGES_MAX, placement::Route},
+    task,
+};
 
 use super::{
     Set,

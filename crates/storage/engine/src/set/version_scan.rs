@@ -8,7 +8,6 @@ use holdfast_register::{
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId};
 
-
 use super::{
     Set,
     scan::{OpenOnes, ScanPosition, ScanRange, Scanning},

@@ -14,17 +14,22 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Blind, Destination, Failure, Machine, Reach, Refusal, Target, WRITE_ATTEMPTS_MAX,
 };
-use holdfast_engine_api::StoreError;
 use holdfast_types::{
     Ballot, BucketStamp, EntryKind, Keyspace, OperationId, VersionId,
     sabotage::{Bug, planted},
 };
 use tokio::time::Instant;
 
-use crate::{drives::{SetDrives, health::Wait, members::SET_CHANGES_MAX, placement::Route, restarts::read_bounds}, task};
+use crate::{
+    drives::{
+        SetDrives, health::Wait, members::SET_CHANGES_MAX, placement::Route, restarts::read_bounds,
+    },
+    task,
+};
 
 use super::{
     Set,

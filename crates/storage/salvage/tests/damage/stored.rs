@@ -13,8 +13,8 @@ use holdfast_drive::{
     drive::run_jobs,
     volume::VolumeSizes,
 };
-use holdfast_engine_api::ObjectMeta;
 use holdfast_drive_api::{Accept, DriveRequest, Scope, Settle, ShardSource, UploadTarget};
+use holdfast_engine_api::ObjectMeta;
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::HolderMask;
 use holdfast_types::{

@@ -6,8 +6,8 @@
 mod folders;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, settings::NOTIFICATION};
 use futures::future::join_all;
+use holdfast_engine_api::{StoreError, settings::NOTIFICATION};
 use holdfast_iam::Dialect;
 use holdfast_s3_gateway::{
     admin::{

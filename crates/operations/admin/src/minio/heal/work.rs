@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::ListObjects};
 use futures::StreamExt as _;
+use holdfast_engine_api::{ObjectStore, StoreError, api::ListObjects};
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
 use holdfast_types::{

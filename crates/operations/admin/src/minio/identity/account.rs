@@ -1,6 +1,10 @@
 //! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
 
-use holdfast_engine_api::{StoreError, replication::ReplicationConfig, settings::{OBJECT_LOCK, Versioning}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::ReplicationConfig,
+    settings::{OBJECT_LOCK, Versioning},
+};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminError, AdminResult},

@@ -17,7 +17,20 @@ use holdfast_engine_api::{StoreError, replication::ChangeQueue};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 
-use crate::{feed::{claims::{CLAIMED_MICROS, cut_off_node, read_claims}, courier::DUE_MICROS, records::{RecordRange, oldest_of_each_target}, sweeper::live_nodes_of}, set::{Set, actor::repairs::{NextPass, RepairJob}, sets::Sets}, task};
+use crate::{
+    feed::{
+        claims::{CLAIMED_MICROS, cut_off_node, read_claims},
+        courier::DUE_MICROS,
+        records::{RecordRange, oldest_of_each_target},
+        sweeper::live_nodes_of,
+    },
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
+    task,
+};
 
 use super::{
     held::RecordHold,

@@ -18,14 +18,23 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use holdfast_engine_api::{StoreError, replication::{ExpiryGuard, IgnoredWrites}};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ExpiryGuard, IgnoredWrites},
+};
 use holdfast_types::{
     limits::CLOCK_SKEW_MICROS_MAX,
     sabotage::{Bug, planted},
 };
 use parking_lot::Mutex;
 
-use crate::{feed::{format::CLAIM_TIME_BASE, records::{FeedRecord, RecordRange}}, set::{Set, sets::Sets}};
+use crate::{
+    feed::{
+        format::CLAIM_TIME_BASE,
+        records::{FeedRecord, RecordRange},
+    },
+    set::{Set, sets::Sets},
+};
 
 use super::{changes_in, scan_order};
 

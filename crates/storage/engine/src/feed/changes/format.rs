@@ -1,10 +1,12 @@
 //! The targets and the records of replication (`docs/internals/format/feed.md`). Pure.
 
 use bytes::Bytes;
-use holdfast_engine_api::{meta::ListedMeta, replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of}};
+use holdfast_engine_api::{
+    meta::ListedMeta,
+    replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of},
+};
 use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
 use prost::Message;
-
 
 /// In the order in which a change can pass through them.
 pub(super) const QUEUES: [ChangeQueue; 2] = [ChangeQueue::Small, ChangeQueue::Large];
@@ -75,8 +77,8 @@ pub(in crate::feed) fn changes_of(
 
 #[cfg(test)]
 mod tests {
-    use proptest::{prelude::*, sample::Index, test_runner::TestRunner};
     use holdfast_engine_api::replication::ChangeKind;
+    use proptest::{prelude::*, sample::Index, test_runner::TestRunner};
 
     use super::*;
 

@@ -10,14 +10,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, replication::{ChangeKind, ChangeQueue, ChangeSink, ExpiryGuard, SendOutcome, VersionChange}};
 use futures::future::join_all;
+use holdfast_engine_api::{
+    StoreError,
+    replication::{ChangeKind, ChangeQueue, ChangeSink, ExpiryGuard, SendOutcome, VersionChange},
+};
 use holdfast_types::SetIndex;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{feed::{format::RecordName, records::{FeedRecord, all_of, remove, replace, store}}, set::sets::Sets, task};
+use crate::{
+    feed::{
+        format::RecordName,
+        records::{FeedRecord, all_of, remove, replace, store},
+    },
+    set::sets::Sets,
+    task,
+};
 
 use super::{
     changes_in,

@@ -27,12 +27,22 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use holdfast_engine_api::{StoreError, error::damaged, replication::{ChangeBacklog, ChangeQueue, ChangeSink, ExpiryGuard, IgnoredWrites, ReplicaProgress, UNDATED_MICROS, VersionChange}};
+use holdfast_engine_api::{
+    StoreError,
+    error::damaged,
+    replication::{
+        ChangeBacklog, ChangeQueue, ChangeSink, ExpiryGuard, IgnoredWrites, ReplicaProgress,
+        UNDATED_MICROS, VersionChange,
+    },
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 use tokio::sync::Notify;
 
-use crate::{set::{Set, sets::Sets}, task};
+use crate::{
+    set::{Set, sets::Sets},
+    task,
+};
 
 use self::{
     drain::ChangeSweeper,

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use holdfast_engine_api::replication::ChangeSink;
+use parking_lot::Mutex;
 
 use crate::set::sets::Sets;
 

@@ -3,10 +3,16 @@
 //! Their true time is unknown, so they get [`UNDATED_MICROS`]. They are then sent first, and there
 //! is no recovery point until they have arrived (INV-FEED-4).
 
-use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 use holdfast_engine_api::{StoreError, replication::UNDATED_MICROS};
+use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
 
-use crate::{feed::{format::{CLAIM_TIME_BASE, RecordName}, records::{FeedRecord, RECORDS_AT_ONCE, RecordRange, all_of, remove, store}}, set::{Set, sets::Sets}};
+use crate::{
+    feed::{
+        format::{CLAIM_TIME_BASE, RecordName},
+        records::{FeedRecord, RECORDS_AT_ONCE, RecordRange, all_of, remove, store},
+    },
+    set::{Set, sets::Sets},
+};
 
 /// The records of a target whose time no node's clock has reached.
 pub(super) fn future_of(sets: &Sets, target: &str) -> RecordRange {

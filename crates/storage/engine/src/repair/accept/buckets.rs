@@ -17,7 +17,13 @@ use holdfast_types::{
 };
 
 use super::drives::tables;
-use crate::{bucket::{Buckets, record::BucketRecord}, set::{draft::{Draft, DraftDecision}, sets::Sets}};
+use crate::{
+    bucket::{Buckets, record::BucketRecord},
+    set::{
+        draft::{Draft, DraftDecision},
+        sets::Sets,
+    },
+};
 
 /// Stamps that are sent to a drive in one message.
 const STAMPS_AT_ONCE: usize = 256;

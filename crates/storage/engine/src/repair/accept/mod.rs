@@ -16,9 +16,9 @@ mod register;
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt as _, stream};
 use holdfast_drive_api::{DriveRequest, Filled, Gap, MemberRequest};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_register::HolderMask;
 use holdfast_types::{
@@ -31,7 +31,10 @@ use super::{
     compare::{Compared, Comparison},
     redundancy::Comparisons,
 };
-use crate::{bucket::Buckets, set::membership::{MembersOf, Membership}};
+use crate::{
+    bucket::Buckets,
+    set::membership::{MembersOf, Membership},
+};
 
 /// The first register after the objects, uploads and parts.
 const RECORDS: &[u8] = &[Keyspace::Bucket as u8];

@@ -12,7 +12,14 @@ use holdfast_types::{
 };
 
 use super::{buckets, drives::unfilled_ranges};
-use crate::{bucket::Buckets, repair::compare::{Compared, Comparison}, set::{Set, membership::{Holdings, Membership}}};
+use crate::{
+    bucket::Buckets,
+    repair::compare::{Compared, Comparison},
+    set::{
+        Set,
+        membership::{Holdings, Membership},
+    },
+};
 
 /// The inputs of a plan.
 pub(super) struct Planner<'a> {

@@ -6,10 +6,10 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, Issued, Prepare, Scope, Settle, ShardSource,
 };
+use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, KeyExtent, KeyView};
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, Geometry, HybridTime, Keyspace, ObjectLock, OperationId,
@@ -18,7 +18,11 @@ use holdfast_types::{
 };
 
 use super::{buckets::was_deleted, drives::AllDrives};
-use crate::{drives::placement::Route, repair::{census::Census, compare::Compared}, set::owed::ensure_event};
+use crate::{
+    drives::placement::Route,
+    repair::{census::Census, compare::Compared},
+    set::owed::ensure_event,
+};
 
 /// Attempts for one register. The first is often refused by the floors of reopened drives.
 const ATTEMPTS: u32 = 8;

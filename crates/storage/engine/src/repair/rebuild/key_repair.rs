@@ -6,7 +6,18 @@ use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{Candidate, Held, HolderMask, Judgement, Reach, Target, Verdict};
 use holdfast_types::{BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey};
 
-use crate::{body::stored::RegisterAt, drives::{placement::Route, question::{Question, check_scope}}, multipart::{UploadAt, UploadParts, record::UploadPhase}, repair::{census::Census, compare::Compared, comparison_record::ComparisonRecord, copies::EntryCopies, healer::EntryRepair}};
+use crate::{
+    body::stored::RegisterAt,
+    drives::{
+        placement::Route,
+        question::{Question, check_scope},
+    },
+    multipart::{UploadAt, UploadParts, record::UploadPhase},
+    repair::{
+        census::Census, compare::Compared, comparison_record::ComparisonRecord,
+        copies::EntryCopies, healer::EntryRepair,
+    },
+};
 
 use super::Rebuild;
 

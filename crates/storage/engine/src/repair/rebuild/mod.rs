@@ -26,15 +26,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, MemberRequest, Standing};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     ClusterLevel, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, view::RebuildView,
 };
 use parking_lot::Mutex;
 
-use crate::{drives::{describe, messages::outdated}, multipart::Uploads, set::{Set, actor::repairs::{NextPass, RepairJob}, membership::{Membership, Stands}}, task::{self, TaskGroup}};
+use crate::{
+    drives::{describe, messages::outdated},
+    multipart::Uploads,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        membership::{Membership, Stands},
+    },
+    task::{self, TaskGroup},
+};
 
 use self::{
     plan::{RangeTally, RebuildPass, RebuildPlan},

@@ -8,13 +8,20 @@
 //! The documents only save time. The proof does not rely on them (INV-MEMBER-2).
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::future::try_join_all;
 use holdfast_drive_api::Gap;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{BucketStamp, DriveId, OperationId, RegisterKey, VersionId};
 use prost::Message;
 
-use crate::{drives::{cork, preference}, repair::{compare::{Compared, Comparison}, throttle::Throttle}, set::{Set, task_documents}};
+use crate::{
+    drives::{cork, preference},
+    repair::{
+        compare::{Compared, Comparison},
+        throttle::Throttle,
+    },
+    set::{Set, task_documents},
+};
 
 const PLAN_DOCUMENT: &str = "set/rebuild/plan";
 const RANGE_PREFIX: &str = "set/rebuild/range/";

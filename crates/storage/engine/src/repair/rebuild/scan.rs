@@ -4,12 +4,18 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::Gap;
+use holdfast_engine_api::StoreError;
 use holdfast_types::view::ShortView;
 use parking_lot::Mutex;
 
-use crate::{repair::{compare::{Compared, Comparison}, quarantine::QuarantinedVersion}, task::TaskGroup};
+use crate::{
+    repair::{
+        compare::{Compared, Comparison},
+        quarantine::QuarantinedVersion,
+    },
+    task::TaskGroup,
+};
 
 use super::{
     Rebuild, display_name,

@@ -11,7 +11,10 @@ use holdfast_engine_api::StoreError;
 use holdfast_types::{ClusterLevel, DriveId, NodeIndex, error::limit_message};
 use tokio::time::Instant;
 
-use crate::{set::{Set, membership::Membership}, task::{self, TaskGroup}};
+use crate::{
+    set::{Set, membership::Membership},
+    task::{self, TaskGroup},
+};
 
 use super::{
     Rebuild, Rebuilds,

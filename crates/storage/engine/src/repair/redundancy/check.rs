@@ -10,7 +10,19 @@ use holdfast_types::{
     WriterId,
 };
 
-use crate::{body::stored::RegisterAt, repair::{census::Census, comparison_record::Shortfall, copies::{DISPUTED, EntryCopies, EntryFate}, healer::EntryRepair, quarantine::{Quarantine, QuarantinedVersion}, stamps::Stamps, throttle::Throttle}, set::Set};
+use crate::{
+    body::stored::RegisterAt,
+    repair::{
+        census::Census,
+        comparison_record::Shortfall,
+        copies::{DISPUTED, EntryCopies, EntryFate},
+        healer::EntryRepair,
+        quarantine::{Quarantine, QuarantinedVersion},
+        stamps::Stamps,
+        throttle::Throttle,
+    },
+    set::Set,
+};
 
 /// Attempts for one register. The first one often only learns the bucket's stamp.
 const ATTEMPTS_MAX: u32 = 4;

@@ -37,7 +37,11 @@ use holdfast_types::{
 };
 use parking_lot::Mutex;
 
-use crate::{bucket::{Buckets, LiveBucket}, replica::register_of, set::{Set, sets::Sets}};
+use crate::{
+    bucket::{Buckets, LiveBucket},
+    replica::register_of,
+    set::{Set, sets::Sets},
+};
 
 use self::{
     check::{Outcome, RegisterCheck, Trigger},

@@ -7,12 +7,22 @@ use futures::{
     future::{self, Either},
     stream,
 };
-use holdfast_engine_api::StoreError;
 use holdfast_drive_api::Gap;
+use holdfast_engine_api::StoreError;
 use holdfast_register::{HolderMask, ShardStatus};
 use parking_lot::Mutex;
 
-use crate::{repair::{compare::{Compared, Comparison}, comparison_record::{ComparisonRecord, PassRecord}, quarantine::Quarantine, rebuild::display_name, stamps::Stamps, throttle::Throttle}, set::Set};
+use crate::{
+    repair::{
+        compare::{Compared, Comparison},
+        comparison_record::{ComparisonRecord, PassRecord},
+        quarantine::Quarantine,
+        rebuild::display_name,
+        stamps::Stamps,
+        throttle::Throttle,
+    },
+    set::Set,
+};
 
 use super::{
     check::{Checked, Outcome, RegisterCheck, Trigger},

@@ -2,11 +2,17 @@
 
 use std::sync::Weak;
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_types::{RegisterKey, SetIndex, VersionId};
 
-use crate::{repair::{comparison_record::ComparisonRecord, stamps::Stamps}, set::{Set, actor::repairs::{NextPass, RepairJob}}};
+use crate::{
+    repair::{comparison_record::ComparisonRecord, stamps::Stamps},
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+    },
+};
 
 use super::{
     Comparisons,

@@ -6,7 +6,11 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::HolderMask;
 use holdfast_types::{limits::INLINE_SHARD_BYTES_MAX, view::ShardState};
 
-use crate::{body::stored::RegisterAt, repair::{compare::Compared, copies::EntryCopies, stamps::Stamps}, set::Set};
+use crate::{
+    body::stored::RegisterAt,
+    repair::{compare::Compared, copies::EntryCopies, stamps::Stamps},
+    set::Set,
+};
 
 use super::check::with_register;
 

@@ -6,14 +6,21 @@
 
 use std::{sync::Weak, time::Duration};
 
-use holdfast_macros::dyn_async;
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_register::HolderMask;
 use holdfast_types::view::ComparisonView;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{repair::comparison_record::{ComparisonRecord, PassRecord}, set::{Set, actor::repairs::{NextPass, RepairJob}}, task};
+use crate::{
+    repair::comparison_record::{ComparisonRecord, PassRecord},
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+    },
+    task,
+};
 
 use super::{
     Comparisons,

@@ -13,7 +13,10 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::HolderMask;
 use holdfast_types::ScrubOrder;
 
-use crate::{repair::comparison_record::{ComparisonRecord, Shortfall, SuspectDrive}, set::Set};
+use crate::{
+    repair::comparison_record::{ComparisonRecord, Shortfall, SuspectDrive},
+    set::Set,
+};
 
 /// A running scrub makes its drive suspect if it has found this many corrupt shards,
 const FOUND_MIN: u64 = 8;

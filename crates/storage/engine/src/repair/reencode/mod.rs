@@ -20,15 +20,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, DriveState, NodeIndex, SetIndex, view::ReencodingView};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::{bucket::progress::read_progress, drives::cork, moves::backup, multipart::Uploads, set::{Set, actor::repairs::{NextPass, RepairJob}, key_locks::KeyLocks, space::SetSpace}, task};
+use crate::{
+    bucket::progress::read_progress,
+    drives::cork,
+    moves::backup,
+    multipart::Uploads,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        key_locks::KeyLocks,
+        space::SetSpace,
+    },
+    task,
+};
 
 pub(super) use self::shortcut::ReencodeShortcut;
 use self::version::{NarrowVersion, check_space};

@@ -13,7 +13,29 @@ use holdfast_types::{
     note::without_note,
 };
 
-use crate::{body::{admission::Permit, data::Data, hashed::{hash_of, hashed}, reupload::Uploader}, bucket::LiveBucket, drives::question::Question, moves::backup, multipart::{UploadAt, UploadParts, staging::{draw_staging_id, staged_metadata}, uploads_with_parts}, set::{Set, draft::{Draft, DraftDecision}, read::FoundValue, space::{DriveBytes, SetSpace}}, task};
+use crate::{
+    body::{
+        admission::Permit,
+        data::Data,
+        hashed::{hash_of, hashed},
+        reupload::Uploader,
+    },
+    bucket::LiveBucket,
+    drives::question::Question,
+    moves::backup,
+    multipart::{
+        UploadAt, UploadParts,
+        staging::{draw_staging_id, staged_metadata},
+        uploads_with_parts,
+    },
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        read::FoundValue,
+        space::{DriveBytes, SetSpace},
+    },
+    task,
+};
 
 use super::Reencoder;
 

@@ -7,15 +7,19 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use actix::{Addr, Handler, Message};
-use holdfast_engine_api::{StoreError, wait_queue::CountGuard, waits};
 use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
+use holdfast_engine_api::{StoreError, wait_queue::CountGuard, waits};
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-use crate::{drives::cork, set::settler::{BATCH_NOTES_MAX, Chosen, settle}, task};
+use crate::{
+    drives::cork,
+    set::settler::{BATCH_NOTES_MAX, Chosen, settle},
+    task,
+};
 
 use super::SetActor;
 

@@ -1,0 +1,4 @@
+//! Provisioning files, and the history of their versions.
+
+mod files;
+mod history;

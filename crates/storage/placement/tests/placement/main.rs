@@ -1,0 +1,7 @@
+//! Layouts, and the placement of keys on drives.
+
+mod document;
+mod losses;
+mod placing;
+mod pools;
+mod small_objects;
