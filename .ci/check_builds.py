@@ -29,8 +29,9 @@ RELEASE = [
     "build --release -p holdfast-testbed",
 ]
 DEVELOPMENT = [EVERYTHING, "build --workspace", "build --bins", "build -p holdfast-sim"]
-# It is tested with --workspace. Listing the features of its dependencies would make every build compile them.
-GENERATOR = "holdfast-proto-generate"
+# These are tested with --workspace. To test one alone with the same features, every build would have to compile more for
+# the host.
+HOST_ONLY = ["holdfast-macros", "holdfast-proto-generate"]
 
 Unit = dict[str, Any]
 
@@ -139,7 +140,7 @@ def manifest_tables(listed: dict[tuple[str, str, str], set[str]]) -> str:
 
 def main() -> int:
     members = cargo("metadata", "--no-deps", "--format-version=1")["packages"]
-    development = DEVELOPMENT + [f"test -p {member['name']}" for member in members if member["name"] != GENERATOR]
+    development = DEVELOPMENT + [f"test -p {member['name']}" for member in members if member["name"] not in HOST_ONLY]
     if sys.argv[1:] == ["--fix"]:
         unify_features(development + [command.replace(" --release", "") for command in RELEASE])
     problems = repeated_work(development) + repeated_work(RELEASE)
