@@ -578,7 +578,7 @@ impl Process {
         let connect = move |index: NodeIndex, spec: &NodeSpec| members.connect(index, spec);
         let nodes = (0..).zip(&document.layout.nodes);
         Engine::new(EngineConfig {
-            workers: self.workers.clone(),
+            runner: self.workers.clone(),
             layout: document.layout.clone(),
             nodes: nodes.map(|(index, spec)| connect(NodeIndex(index), spec)).collect(),
             connect: Arc::new(connect),

@@ -135,7 +135,7 @@ impl Process {
     /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
     fn start_encryption(&self, engine: &Engine) -> EncryptionConfig {
         engine.keys.configure(self.root_keys.clone());
-        engine.keys.keep_fresh();
+        engine.start_key_refresh();
         EncryptionConfig {
             keys: Some(engine.keys.clone()),
             default: self.config.kms.mode,

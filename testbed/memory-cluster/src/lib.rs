@@ -8,7 +8,7 @@
 mod node;
 mod observed;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -192,7 +192,7 @@ impl Cluster {
             random: Arc::new(SeededRandom::new(seed)),
             knobs,
             level: self.level,
-            workers: WorkerRunner::new(self.clock.clone(), Box::new(|| {})),
+            runner: WorkerRunner::new(self.clock.clone(), Box::new(|| {})),
         })
     }
 }

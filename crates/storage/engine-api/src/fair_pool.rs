@@ -33,7 +33,8 @@ type QueueTicket = (Seniority, u64);
 
 /// The resource and its queue.
 #[derive(Debug)]
-pub(super) struct FairPool {
+/// A pool that is divided among users.
+pub struct FairPool {
     capacity: usize,
     waiting_max: usize,
     ledger: Mutex<PoolLedger>,
@@ -77,6 +78,7 @@ impl UserSlots {
 
     /// Takes a slot for the request's user if that needs no waiting.
     #[must_use]
+    /// Takes `amount` if that needs no wait.
     pub fn try_take(&self, request: &DriveWaits) -> Option<PoolGrant> {
         self.0.try_take(request.user(), 1)
     }
@@ -91,20 +93,21 @@ impl UserSlots {
 }
 
 impl FairPool {
-    pub(super) fn new(capacity: usize, waiting_max: usize) -> Arc<Self> {
+    /// A pool of `capacity` units, for which at most `waiting_max` requests wait.
+    pub fn new(capacity: usize, waiting_max: usize) -> Arc<Self> {
         assert!(capacity > 0, "a pool has something to grant");
         let ledger = Mutex::new(PoolLedger { free: capacity, ..PoolLedger::default() });
         Arc::new(Self { capacity, waiting_max, ledger })
     }
 
     /// Takes `amount` if that needs no waiting.
-    pub(super) fn try_take(self: &Arc<Self>, user: UserHash, amount: usize) -> Option<PoolGrant> {
+    pub fn try_take(self: &Arc<Self>, user: UserHash, amount: usize) -> Option<PoolGrant> {
         let is_taken = self.ledger.lock().try_take(user, amount);
         is_taken.then(|| PoolGrant { pool: self.clone(), user, amount, ticket: None })
     }
 
     /// Waits for `amount`, or for the whole pool if that is less. Safe to cancel.
-    pub(super) async fn take(
+    pub async fn take(
         self: &Arc<Self>,
         user: UserHash,
         amount: usize,
@@ -153,7 +156,8 @@ impl FairPool {
         Ok(ticket)
     }
 
-    pub(super) fn taken(&self) -> usize {
+    /// The units that are granted at present.
+    pub fn taken(&self) -> usize {
         self.capacity - self.ledger.lock().free
     }
 }
@@ -234,12 +238,13 @@ impl PoolLedger {
 }
 
 impl PoolGrant {
-    pub(super) const fn amount(&self) -> usize {
+    /// The units that it holds.
+    pub const fn amount(&self) -> usize {
         self.amount
     }
 
     /// Grows to at least `amount` if that needs no waiting.
-    pub(super) fn try_grow_to(&mut self, amount: usize) -> bool {
+    pub fn try_grow_to(&mut self, amount: usize) -> bool {
         if amount > self.amount && self.pool.ledger.lock().try_take(self.user, amount - self.amount)
         {
             self.amount = amount;
@@ -248,7 +253,7 @@ impl PoolGrant {
     }
 
     /// Whether a request waits for this grant's pool.
-    pub(super) fn is_contested(&self) -> bool {
+    pub fn is_contested(&self) -> bool {
         !self.pool.ledger.lock().turns.is_empty()
     }
 }

@@ -8,7 +8,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `object_store` | [`ObjectStore`], the operations on buckets, objects and uploads |
-//! | [`api`], `conditions`, [`error`] | their requests, preconditions, replies and errors |
+//! | [`api`], [`conditions`], [`error`] | their requests, preconditions, replies and errors |
+//! | `replica` | how a version from another store compares with a stored one |
 //! | [`meta`], [`attributes`], [`checksum`] | the stored metadata of an object |
 //! | [`settings`], [`settings_check`] | bucket settings, and the rules for changing them |
 //! | [`bucket_lock`], `site_setting` | two of those: object lock, and the role in a pair of sites |
@@ -25,13 +26,14 @@ pub mod attributes;
 pub mod bucket_lock;
 pub mod cached_document;
 pub mod checksum;
-mod conditions;
+pub mod conditions;
 pub mod error;
 pub mod events;
 pub mod fair_pool;
 pub mod keys;
 pub mod meta;
 mod object_store;
+mod replica;
 pub mod replication;
 pub mod settings;
 pub mod settings_check;

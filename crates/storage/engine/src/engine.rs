@@ -16,8 +16,9 @@ use crate::{
     body::{admission::Admission, cache::ReadCacheStats},
     bucket::{Buckets, cleanup},
     feed::Feed,
+    key_refresh::KeyRefresh,
     knobs::Knobs,
-    moves::{Moves, lost_sets::LostSets},
+    moves::{self, Moves, lost_sets::LostSets},
     multipart::Uploads,
     object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
@@ -48,7 +49,7 @@ pub struct EngineConfig {
     /// A level that the cluster is known to have reached.
     pub level: ClusterLevel,
     /// Runs the background work, and records its failures.
-    pub workers: Arc<WorkerRunner>,
+    pub runner: Arc<WorkerRunner>,
 }
 
 /// Objects across drives, by component.
@@ -88,7 +89,7 @@ impl Engine {
     /// within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
-        let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, workers: _ } =
+        let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, runner } =
             config;
         assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
@@ -98,7 +99,7 @@ impl Engine {
         let admission = Arc::new(Admission::new(&knobs));
         let level = SharedLevel::new(level);
         let nodes = NodeTable::new(nodes);
-        let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level };
+        let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level, runner };
         let sets = Arc::new(Sets::new(seams, layout, admission.clone(), connect));
         let feed = Arc::new(Feed::new(sets.clone()));
         let membership = Arc::new(Membership::new(sets.clone()));
@@ -126,7 +127,7 @@ impl Engine {
             reencoder.clone(),
         ));
         if knobs.background {
-            moves.start();
+            moves::workers::start(&moves);
             comparisons.start();
             buckets.start_heartbeat();
         }
@@ -154,6 +155,13 @@ impl Engine {
             feed,
             overview,
         })
+    }
+
+    /// Starts the worker that refreshes the key ring, once that has its root keys. Must be called
+    /// within a tokio runtime.
+    pub fn start_key_refresh(&self) {
+        let worker = KeyRefresh { keys: Arc::downgrade(&self.keys), has_failed: false };
+        self.membership.sets.seams.runner.start(worker);
     }
 
     /// Takes in a layout from a peer or a file. Its new nodes and sets can be used at once, and an

@@ -12,6 +12,7 @@
 //! | `latest` | values that are rarely replaced |
 //! | `live_meta` | an object's metadata from its entry |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | `background`, `key_refresh` | reporting to the worker runner; the worker of the key ring |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
 //! | `body` | bodies on their way to the drives of a set, and back |
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
@@ -29,12 +30,14 @@
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
 
+mod background;
 mod body;
 mod bucket;
 mod drives;
 mod encryption;
 pub mod engine;
 mod feed;
+mod key_refresh;
 mod knobs;
 mod latest;
 mod live_meta;

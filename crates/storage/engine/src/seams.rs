@@ -3,6 +3,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use holdfast_drive_api::node::Node;
+use holdfast_jobs::WorkerRunner;
 use holdfast_placement::NodeSpec;
 use holdfast_types::{
     NodeIndex, SharedLevel,
@@ -52,4 +53,5 @@ pub(crate) struct Seams {
     pub(crate) knobs: Arc<Knobs>,
     /// The highest cluster level that was read or stored.
     pub(crate) level: SharedLevel,
+    pub(crate) runner: Arc<WorkerRunner>,
 }

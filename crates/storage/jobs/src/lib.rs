@@ -33,4 +33,6 @@ pub use document::JsonDocument;
 pub use pages::{VersionPages, bucket_names, retry_outages};
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;
-pub use workers::{PeerWorkers, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope};
+pub use workers::{
+    PeerWorkers, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope, WorkerTask,
+};

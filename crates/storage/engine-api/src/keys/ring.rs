@@ -23,7 +23,6 @@ use crate::{
     cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
     error::StoreError,
     object_store::ObjectStore,
-    task,
 };
 
 use super::root::{RootKey, RootKeyError};
@@ -48,7 +47,7 @@ pub struct KeySettings {
     pub roots: Vec<Arc<dyn RootKey>>,
     /// The key for SSE-S3, if the operator names one.
     pub default_key: Option<String>,
-    /// How often [`KeyRing::keep_fresh`] unwraps all keys again.
+    /// How often all keys are unwrapped again.
     pub refresh: Duration,
     /// How long a key stays in use after it was last unwrapped.
     pub lifetime: Duration,
@@ -130,20 +129,11 @@ impl KeyRing {
         self.settings.read().clone()
     }
 
-    /// Calls [`Self::refresh`] now and then periodically, for as long as the ring exists.
-    pub fn keep_fresh(self: &Arc<Self>) {
-        let weak = Arc::downgrade(self);
-        task::detach(async move {
-            while let Some(keys) = weak.upgrade() {
-                let mut wait = keys.settings().refresh;
-                if let Err(error) = keys.refresh().await {
-                    tracing::debug!(%error, "cannot read the key ring");
-                    wait = wait.min(RING_FRESH);
-                }
-                drop(keys);
-                tokio::time::sleep(wait).await;
-            }
-        });
+    /// The pause between two calls of [`Self::refresh`], which is shorter after a failure.
+    #[must_use]
+    pub fn refresh_pause(&self, has_failed: bool) -> Duration {
+        let usual = self.settings().refresh;
+        if has_failed { usual.min(RING_FRESH) } else { usual }
     }
 
     /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed.

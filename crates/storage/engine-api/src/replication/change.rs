@@ -79,6 +79,39 @@ pub enum ChangeQueue {
     Large,
 }
 
+impl ChangeQueue {
+    /// The name of a notification target has no slash.
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Small => "small/",
+            Self::Large => "large/",
+        }
+    }
+
+    /// The name of this queue of a destination in the feed.
+    #[must_use]
+    pub fn target(self, destination: &str) -> String {
+        [self.prefix(), destination].concat()
+    }
+
+    /// The queue and the destination of a target, unless it is one for notifications.
+    #[must_use]
+    pub fn of_target(target: &str) -> Option<(Self, &str)> {
+        [Self::Small, Self::Large]
+            .into_iter()
+            .find_map(|queue| Some((queue, target.strip_prefix(queue.prefix())?)))
+    }
+
+    /// The changes of one record, which are sent together. With the longest keys they take 40 KiB.
+    #[must_use]
+    pub const fn record_changes_max(self) -> usize {
+        match self {
+            Self::Small => 32,
+            Self::Large => 1,
+        }
+    }
+}
+
 /// The result of sending a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendOutcome {

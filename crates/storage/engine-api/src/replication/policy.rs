@@ -30,10 +30,13 @@ use super::{
 /// Why an entry is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteCause {
+    /// A client's request.
     Client,
+    /// A lifecycle rule.
     Lifecycle,
     /// MinIO's deletion of a whole prefix or bucket.
     ForcedDelete,
+    /// A version that another store has sent.
     Replica,
 }
 

@@ -11,18 +11,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Read};
 use holdfast_engine_api::StoreError;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_register::{KeyExtent, Refusal, bucket::is_deleted};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, NodeIndex, RegisterKey, SetIndex,
 };
 
-use crate::{drives::SetDrives, task};
+use crate::{background::worker_error, drives::SetDrives};
 
 use super::Buckets;
 
@@ -31,17 +34,35 @@ const PAGE: usize = 1_000;
 
 /// Tells this node's drives, now and then, which buckets are gone.
 pub(crate) fn start(buckets: &Arc<Buckets>, node: NodeIndex) {
-    let every = buckets.sets.seams.knobs.buckets_every;
-    let buckets = Arc::downgrade(buckets);
-    task::detach(async move {
-        loop {
-            tokio::time::sleep(every).await;
-            let Some(buckets) = buckets.upgrade() else { return };
-            if let Err(error) = clean_up(&buckets, node).await {
-                tracing::info!(%error, "cleanup of deleted buckets is deferred");
-            }
-        }
-    });
+    let seams = &buckets.sets.seams;
+    let pause = seams.knobs.buckets_every;
+    seams.runner.start_after_pause(BucketCleanup { buckets: Arc::downgrade(buckets), node, pause });
+}
+
+struct BucketCleanup {
+    buckets: Weak<Buckets>,
+    node: NodeIndex,
+    pause: Duration,
+}
+
+#[dyn_async]
+impl Worker for BucketCleanup {
+    fn name(&self) -> &'static str {
+        "bucket-cleanup"
+    }
+
+    fn pause(&self) -> Duration {
+        self.pause
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let Some(buckets) = self.buckets.upgrade() else { return Ok(()) };
+        clean_up(&buckets, self.node).await.map_err(worker_error)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.buckets.strong_count() == 0
+    }
 }
 
 /// Tells the drives of `node` which of the buckets that they hold something of are gone: a drive

@@ -9,8 +9,10 @@
 //! | `record` | what the registry holds of a bucket |
 //! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
 //! | `progress` | the document of a move between pools |
+//! | `backup` | whether that document says that a backup is in progress |
 //! | `cleanup` | telling drives that were away of deletions |
 
+pub(crate) mod backup;
 pub(crate) mod cleanup;
 pub(crate) mod life;
 pub(crate) mod progress;

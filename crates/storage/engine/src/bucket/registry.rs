@@ -33,7 +33,7 @@ use super::{
     quota::QuotaMeters,
     record::{BucketRecord, damaged},
     remembered::{LiveBucket, RememberedBuckets, Routing},
-    suspension::Heartbeat,
+    suspension::{Heartbeat, SuspensionCheck},
 };
 
 /// [`Buckets::recent`] trusts a check against the registry for this long.
@@ -66,13 +66,17 @@ impl Buckets {
 
     /// Starts to watch for suspensions of this process. Must be called within a tokio runtime.
     pub(crate) fn start_heartbeat(&self) {
-        let heartbeat = self.heartbeat.clone();
+        let heartbeat = Arc::downgrade(&self.heartbeat);
         let clock = self.sets.seams.clock.clone();
         let cache = self.remembered.clone();
         self.sets.start_in_every_set(move |set| {
             // The only set of a cluster cannot be abandoned, so this begins with the second.
             if set.index() == SetIndex(1) {
-                heartbeat.start(clock.clone(), cache.clone());
+                set.drives.runner.start(SuspensionCheck {
+                    heartbeat: heartbeat.clone(),
+                    clock: clock.clone(),
+                    cache: cache.clone(),
+                });
             }
         });
     }

@@ -5,15 +5,15 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_types::{limits::SET_SILENCE_MIN, seam::Clock};
-
-use crate::task;
 
 use super::remembered::RememberedBuckets;
 
@@ -33,20 +33,36 @@ impl Heartbeat {
         let due = self.due_micros.load(Ordering::Acquire);
         due > 0 && clock.boottime_micros() > due
     }
+}
 
-    /// Empties `cache` after every suspension. Must be called within a tokio runtime.
-    pub(super) fn start(self: &Arc<Self>, clock: Arc<dyn Clock>, cache: Arc<RememberedBuckets>) {
-        let heartbeat = Arc::downgrade(self);
-        task::detach(async move {
-            while let Some(heartbeat) = heartbeat.upgrade() {
-                let due = clock.boottime_micros() + SET_SILENCE_MIN.as_micros() as u64;
-                if heartbeat.is_late(&*clock) {
-                    cache.clear();
-                }
-                heartbeat.due_micros.store(due, Ordering::Release);
-                drop(heartbeat);
-                tokio::time::sleep(HEARTBEAT_EVERY).await;
-            }
-        });
+/// Empties the cache of buckets after every suspension.
+pub(super) struct SuspensionCheck {
+    pub(super) heartbeat: Weak<Heartbeat>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) cache: Arc<RememberedBuckets>,
+}
+
+#[dyn_async]
+impl Worker for SuspensionCheck {
+    fn name(&self) -> &'static str {
+        "suspension-check"
+    }
+
+    fn pause(&self) -> Duration {
+        HEARTBEAT_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let Some(heartbeat) = self.heartbeat.upgrade() else { return Ok(()) };
+        let due = self.clock.boottime_micros() + SET_SILENCE_MIN.as_micros() as u64;
+        if heartbeat.is_late(&*self.clock) {
+            self.cache.clear();
+        }
+        heartbeat.due_micros.store(due, Ordering::Release);
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.heartbeat.strong_count() == 0
     }
 }

@@ -48,6 +48,7 @@ use actix::Recipient;
 use holdfast_drive_api::{DriveError, Scope, node::Node};
 use holdfast_engine_api::StoreError;
 use holdfast_erasure::Salt;
+use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
@@ -86,6 +87,7 @@ pub(crate) struct SetDrives {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
+    pub(crate) runner: Arc<WorkerRunner>,
     pub(crate) level: SharedLevel,
     pub(crate) rot_reports: RotReports,
     pub(crate) missed_entries: MissedEntries,
@@ -114,7 +116,7 @@ impl SetDrives {
         set: &SetLayout,
         actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let Seams { nodes, local, clock, random, knobs, level } = seams.clone();
+        let Seams { nodes, local, clock, random, knobs, level, runner } = seams.clone();
         Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),
@@ -126,6 +128,7 @@ impl SetDrives {
             clock,
             random,
             knobs,
+            runner,
             level,
             rot_reports: RotReports::default(),
             missed_entries: MissedEntries::default(),

@@ -52,7 +52,7 @@ async fn a_node_that_comes_back_is_healed_to_full_width() {
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(world.engine.overview.healed_ago_micros(), None);
         let pass = world.engine.workers.work_off(NodeIndex(0)).await;
-        assert_eq!(pass.error, "");
+        assert_eq!(pass.error, None);
         tokio::time::sleep(Duration::from_secs(7)).await;
         let healed = world.engine.overview.healed_ago_micros().expect("just now");
         assert!((7_000_000..8_000_000).contains(&healed), "{healed}");
@@ -127,7 +127,7 @@ async fn rot_is_recorded_and_healed() {
                 assert_eq!(recorded(node), 1, "{nodes}x{drives} {size} {round}");
                 assert!(!is_whole(&world, "k").await);
                 let pass = world.engine.workers.work_off(slot.node).await;
-                assert_eq!((pass.error.as_str(), pass.done, pass.left), ("", 1, 0));
+                assert_eq!((pass.error, pass.done, pass.left), (None, 1, 0));
                 assert!(is_whole(&world, "k").await, "{nodes}x{drives} {size} {round}");
                 assert_eq!(recorded(node), 0);
             }
@@ -267,7 +267,7 @@ async fn tombstones_go_by_hundreds() {
     let before = calls();
     let pass = world.engine.workers.work_off(NodeIndex(0)).await;
     let made = calls() - before;
-    assert_eq!((pass.done, pass.left, pass.error.as_str()), (300, 0, ""));
+    assert_eq!((pass.done, pass.left, pass.error), (300, 0, None));
     assert!(made < 150, "{made} calls, one and a half a key and node would be 2,400");
     let held =
         |(node, drive): &(std::sync::Arc<crate::testing::MemoryNode>, holdfast_types::DriveId)| {

@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use holdfast_engine_api::{
     StoreError,
     events::{Event, EventSink},
 };
 use holdfast_types::SetIndex;
 
-use crate::{set::sets::Sets, task};
+use crate::{background::EVENT_DELIVERY, set::sets::Sets, task};
 
 use super::{
     claims::while_claimed,
@@ -118,7 +119,9 @@ pub(super) async fn deliver(
     courier: Option<&Arc<Courier>>,
 ) -> bool {
     let delivery = Box::pin(send_and_remove(sets, sink, target, records, courier));
-    while_claimed(sets, target, records, delivery).await
+    let delivery = sets.seams.runner.catch_panic(EVENT_DELIVERY, delivery);
+    // The records of a delivery that panicked stay in the feed.
+    while_claimed(sets, target, records, delivery.map(Result::unwrap_or_default)).await
 }
 
 async fn send_and_remove(

@@ -22,6 +22,7 @@ use holdfast_types::{
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
+    background::EVENT_DELIVERY,
     set::{
         owed::{EventRecorder, ExpectedEvents},
         sets::Sets,
@@ -110,7 +111,9 @@ impl Outbox {
         let events_max = queue.map_or(usize::MAX, ChangeQueue::record_changes_max);
         let batches = batches_of(events, events_max).into_iter();
         let begun = sets.seams.clock.monotonic_micros();
-        join_all(batches.map(|batch| self.store_batch(&sets, &target, batch))).await;
+        let storing = join_all(batches.map(|batch| self.store_batch(&sets, &target, batch)));
+        // After a panic these writes fail, but the lane must go on for later ones.
+        let _ = sets.seams.runner.catch_panic(EVENT_DELIVERY, storing).await;
         self.flush_micros.store(sets.seams.clock.monotonic_micros().saturating_sub(begun), Relaxed);
     }
 

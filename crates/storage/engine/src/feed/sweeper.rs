@@ -9,17 +9,16 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use holdfast_engine_api::{StoreError, events::EventSink, replication::ChangeQueue};
+use holdfast_jobs::WorkerTask;
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 use tokio::sync::Mutex;
 
 use crate::{
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        sets::Sets,
-    },
+    background::{EVENT_DELIVERY, worker_error},
+    set::{Set, actor::repairs::RepairJob, sets::Sets},
     task,
 };
 
@@ -58,12 +57,13 @@ pub(super) struct Sweeper {
     set: SetIndex,
     sink: Arc<dyn EventSink>,
     /// By target. Each is locked while that target's records are delivered.
-    probes: HashMap<String, Arc<Mutex<BacklogProbe>>>,
+    probes: HashMap<String, Arc<Mutex<(BacklogProbe, WorkerTask)>>>,
+    last_sweep: Result<(), StoreError>,
 }
 
 impl Sweeper {
     pub(super) fn new(sets: Weak<Sets>, set: SetIndex, sink: Arc<dyn EventSink>) -> Self {
-        Self { sets, set, sink, probes: HashMap::new() }
+        Self { sets, set, sink, probes: HashMap::new(), last_sweep: Ok(()) }
     }
 
     /// Starts a task for each target that has due records and no task yet.
@@ -73,15 +73,18 @@ impl Sweeper {
         due.retain(|oldest| !(due_before(sets)..CLAIM_TIME_BASE).contains(&oldest.stored_micros));
         self.probes.retain(|target, _| due.iter().any(|oldest| oldest.target == *target));
         for target in due.into_iter().map(|oldest| oldest.target) {
-            let cursor = self.probes.entry(target.clone()).or_default().clone();
-            let Ok(mut probe) = cursor.try_lock_owned() else { continue };
+            let state = self.probes.entry(target.clone()).or_insert_with(|| {
+                let task = sets.seams.runner.add_task(EVENT_DELIVERY);
+                Arc::new(Mutex::new((BacklogProbe::default(), task)))
+            });
+            let Ok(mut state) = state.clone().try_lock_owned() else { continue };
             let sets = sets.clone();
             let set = set.clone();
             let sink = self.sink.clone();
             task::detach(async move {
-                if let Err(error) = drain(&sets, &set, &*sink, &target, &mut probe).await {
-                    tracing::debug!(%error, "the delivery of a backlog is deferred");
-                }
+                let (probe, task) = &mut *state;
+                let draining = drain(&sets, &set, &*sink, &target, probe).map_err(worker_error);
+                let _ = task.run(Box::pin(draining)).await;
             });
         }
         Ok(())
@@ -90,17 +93,19 @@ impl Sweeper {
 
 #[dyn_async]
 impl RepairJob for Sweeper {
-    async fn pass(&mut self, is_sweep: bool) -> NextPass {
-        let Some(sets) = self.sets.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        EVENT_DELIVERY
+    }
+
+    async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError> {
+        let Some(sets) = self.sets.upgrade() else { return Ok(()) };
         let set = &sets.every()[self.set.get()];
-        if is_sweep
-            && sets.level() >= ClusterLevel::EVENTS
-            && is_own_turn(set)
-            && let Err(error) = self.sweep(&sets, set).await
-        {
-            tracing::debug!(set = %self.set, %error, "the sweep of the feed is deferred");
+        if sets.level() < ClusterLevel::EVENTS || !is_own_turn(set) {
+            self.last_sweep = Ok(());
+        } else if is_sweep {
+            self.last_sweep = self.sweep(&sets, set).await;
         }
-        NextPass::Usual
+        self.last_sweep.clone()
     }
 }
 

@@ -10,17 +10,14 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits};
 
 use crate::{
-    bucket::progress::{Progress, edit_progress, read_progress},
+    bucket::{
+        backup::{CHECK_EVERY, is_in_progress},
+        progress::{Progress, edit_progress, read_progress},
+    },
     task,
 };
 
 use super::Moves;
-
-/// The status of the work that waits.
-pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";
-
-/// A node commits a re-encoding only if it has seen within this time that there is no backup.
-pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The time for all nodes to notice a backup, and to finish the commits that they have begun.
 const NOTICE: Duration = Duration::from_secs(3);
@@ -94,7 +91,7 @@ impl Moves {
     /// When the registry's set has no read quorum.
     #[dyn_async]
     pub async fn is_backing_up(&self) -> Result<bool, StoreError> {
-        Ok(read_progress(&self.buckets).await?.is_backing_up(self.sets.now_micros()))
+        is_in_progress(&self.buckets).await
     }
 
     async fn wait_for_movers(&self) -> Result<(), StoreError> {

@@ -20,9 +20,9 @@ use crate::{
         LiveBucket,
         progress::{Blocker, Progress, edit_progress, read_progress},
     },
-    repair::census::Census,
     set::{
         Set,
+        census::Census,
         draft::{Draft, DraftDecision},
         scan::prefix_end,
         space::SetSpace,

@@ -4,6 +4,7 @@
 //! | module | holds |
 //! |---|---|
 //! | this one | what operators ask for, and each node's rounds over the buckets |
+//! | `workers` | the background workers that run those rounds and measure free space |
 //! | `backup` | the pause of moves and re-encoding while the drives are copied |
 //! | `claim` | a mover's lease, counters and orders |
 //! | `subject` | what is moved: a bucket, or the registry |
@@ -24,7 +25,7 @@
 //! | `proof` | the scan of a drained pool |
 //! | `lost_sets` | giving up sets that are gone for good |
 
-pub(crate) mod backup;
+mod backup;
 mod behind;
 mod claim;
 mod copy;
@@ -43,6 +44,7 @@ mod sharing;
 pub(crate) mod space;
 mod subject;
 mod tasks;
+pub(crate) mod workers;
 
 use std::{
     collections::BTreeSet,
@@ -50,7 +52,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 use futures::{StreamExt, stream};
@@ -65,14 +66,15 @@ use holdfast_types::{
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::{
+    background::isolate,
     bucket::{
         Buckets,
+        backup::OBSTACLE,
         progress::{Blocker, MoverLease, Progress, edit_progress, read_progress},
     },
     multipart::Uploads,
     repair::throttle::Throttle,
     set::sets::Sets,
-    task,
 };
 
 use self::{
@@ -88,9 +90,6 @@ const LARGE_BODIES_MAX: usize = 32;
 
 /// A node copies one large body for this many bytes of its body buffers. Each takes some stripes.
 const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
-
-/// How often each process measures the sets' free space during a move.
-const SPACE_EVERY: Duration = Duration::from_secs(1);
 
 /// This process' part in moving data between pools.
 pub struct Moves {
@@ -132,42 +131,6 @@ impl Moves {
         }
     }
 
-    /// Starts the background tasks. Only nodes with drives move data, and neither task sends a
-    /// request while there is no move.
-    pub(crate) fn start(self: &Arc<Self>) {
-        let moves = Arc::downgrade(self);
-        let mut changes = self.sets.changes.subscribe();
-        task::detach(async move {
-            loop {
-                // At once for a new goal, so that a full set refuses no more writes.
-                let _ = tokio::time::timeout(SPACE_EVERY, changes.changed()).await;
-                let Some(moves) = moves.upgrade() else { return };
-                space::measure(&moves).await;
-            }
-        });
-        if self.sets.seams.local.is_none() {
-            return;
-        }
-        let every = self.sets.seams.knobs.pending_every;
-        let random = self.sets.seams.random.clone();
-        let moves = Arc::downgrade(self);
-        task::detach(async move {
-            loop {
-                // At random times, so that the nodes do not all ask for the same leases at once.
-                let percent = 50 + (random.next_u64() % 200) as u32;
-                tokio::time::sleep(every * percent / 100).await;
-                let Some(moves) = moves.upgrade() else { return };
-                let outcome = match moves.round().await {
-                    Ok(false) => moves.assist().await,
-                    outcome => outcome.map(drop),
-                };
-                if let Err(error) = outcome {
-                    tracing::debug!(%error, "the move between pools is deferred");
-                }
-            }
-        });
-    }
-
     /// Moves the buckets that no other node is moving. Returns whether all have reached the goal.
     pub(crate) async fn round(&self) -> Result<bool, StoreError> {
         let goal = self.sets.layout().goal().0;
@@ -189,7 +152,8 @@ impl Moves {
             return Ok(false);
         }
         let move_bucket = |(name, id): (String, BucketId)| async move {
-            if let Err(error) = self.move_bucket(&name, id, goal).await {
+            let moving = self.move_bucket(&name, id, goal);
+            if let Err(error) = isolate(&self.sets.seams.runner, workers::MOVER, moving).await {
                 tracing::warn!(bucket = name, %error, "cannot move the bucket now");
             }
         };
@@ -307,7 +271,7 @@ impl Moves {
             |MoverLease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
         if progress.is_backing_up(now) && !left.is_empty() {
             let bucket = left[0].0.clone();
-            let cause = backup::OBSTACLE.to_owned();
+            let cause = OBSTACLE.to_owned();
             progress.blockers.insert(0, Blocker { bucket, cause, ..Blocker::default() });
         }
         let blocker = |Blocker { bucket, key, cause, .. }| MoveBlocker { bucket, key, cause };

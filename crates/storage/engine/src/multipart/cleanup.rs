@@ -1,11 +1,19 @@
 //! What finished uploads leave behind: registers of parts, and kept answers past their time. [`UploadSweep`] decides
 //! what may go.
 
-use std::{collections::BTreeSet, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    future::ready,
+    ops::ControlFlow,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_engine_api::{StoreError, error::damaged};
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
 use holdfast_register::upload::{
     SweepCommand, SweepReply, UploadSweep, UploadTransition,
     sweep::{Swept, is_everywhere},
@@ -15,6 +23,7 @@ use holdfast_types::{
 };
 
 use crate::{
+    background::{isolate, worker_error},
     bucket::{LiveBucket, record::BucketRecord},
     drives::cork,
     set::{
@@ -32,6 +41,8 @@ use super::{
     schedule::{self, DueSweep, SweepSchedule},
     staging::{is_staged, may_be_in_use, seal_staged},
 };
+
+const WORKER: &str = "upload-cleanup";
 
 /// Parts asked after or freed at once.
 const PARTS_AT_ONCE: usize = 64;
@@ -262,31 +273,57 @@ impl<'a> UploadWalk<'a> {
     }
 }
 
+/// The worker that sweeps this node's turn of the schedule.
+struct UploadCleanup {
+    uploads: Weak<Uploads>,
+    node: NodeIndex,
+    schedule: SweepSchedule,
+    /// It stays the worker's result during the rounds in which no sweep is due.
+    last_sweep: Result<bool, StoreError>,
+}
+
+#[dyn_async]
+impl Worker for UploadCleanup {
+    fn name(&self) -> &'static str {
+        WORKER
+    }
+
+    fn pause(&self) -> Duration {
+        schedule::TICK
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let Some(uploads) = self.uploads.upgrade() else { return Ok(()) };
+        let sets = uploads.sets.all();
+        let mut nodes = BTreeSet::from([self.node]);
+        for set in sets {
+            nodes.extend(set.drives.members.now().slots.iter().map(|slot| slot.node));
+        }
+        self.schedule.take_place(nodes.range(..self.node).count() as u64, nodes.len() as u64);
+        let is_degraded = sets.iter().any(|set| set.drives.health.down_count() > 0);
+        if let Some(due) = self.schedule.tick(is_degraded) {
+            self.last_sweep = uploads.sweep(due).await;
+            if self.last_sweep == Ok(true) {
+                self.schedule.found_clean();
+            }
+        }
+        self.last_sweep.clone().map(drop).map_err(worker_error)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.uploads.strong_count() == 0
+    }
+}
+
 impl Uploads {
     /// Starts this node's periodic sweeps.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let mut schedule = SweepSchedule::new(node.0.into(), self.sets.seams.nodes.len() as u64);
-        let uploads = Arc::downgrade(self);
-        task::detach(async move {
-            loop {
-                tokio::time::sleep(schedule::TICK).await;
-                let Some(uploads) = uploads.upgrade() else { return };
-                let sets = uploads.sets.all();
-                let mut nodes = BTreeSet::from([node]);
-                for set in sets {
-                    nodes.extend(set.drives.members.now().slots.iter().map(|slot| slot.node));
-                }
-                schedule.take_place(nodes.range(..node).count() as u64, nodes.len() as u64);
-                let is_degraded = sets.iter().any(|set| set.drives.health.down_count() > 0);
-                let Some(due) = schedule.tick(is_degraded) else { continue };
-                match (uploads.sweep(due).await, due) {
-                    (Ok(true), _) => schedule.found_clean(),
-                    (Err(error), DueSweep::All) => {
-                        tracing::info!(%error, "some finished uploads will be cleaned up later");
-                    }
-                    _ => {}
-                }
-            }
+        let seams = &self.sets.seams;
+        seams.runner.start_after_pause(UploadCleanup {
+            uploads: Arc::downgrade(self),
+            node,
+            schedule: SweepSchedule::new(node.0.into(), seams.nodes.len() as u64),
+            last_sweep: Ok(true),
         });
     }
 
@@ -351,8 +388,8 @@ impl Uploads {
             }
             for at in uploads {
                 let sweep = |live| self.sweep_upload(live, &at, walk.space);
-                let swept = self.buckets.with_live(name, sweep).await;
-                outcome = both(outcome, swept);
+                let sweeping = self.buckets.with_live(name, sweep);
+                outcome = both(outcome, isolate(&self.sets.seams.runner, WORKER, sweeping).await);
             }
         }
         outcome

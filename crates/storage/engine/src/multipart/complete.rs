@@ -24,6 +24,7 @@ use crate::{
     bucket::{LiveBucket, Reservation, reserve_quota},
     drives::placement::FrozenUpload,
     live_meta::live_meta,
+    replica::{add_default_retention, check_bucket, stored_meta, wait_for_clock, write_replica},
     set::{
         draft::{Draft, DraftDecision, Reconsider},
         owed::ensure_event,
@@ -99,7 +100,7 @@ impl Uploads {
         complete: &CompleteUpload,
     ) -> Result<ObjectInfo, StoreError> {
         if let Some(replica) = &complete.replica {
-            replica.wait_for_clock(&self.sets).await?;
+            wait_for_clock(replica, &self.sets).await?;
         }
         let mut next = CompletionIds::from(self.sets.draw_operation());
         let request = request_digest(&complete.parts);
@@ -306,8 +307,8 @@ impl Uploads {
         meta: &mut ObjectMeta,
     ) -> Result<Option<Reservation>, StoreError> {
         if let Some(replica) = &complete.replica {
-            *meta = replica.record(std::mem::take(meta));
-            replica.add_default_retention(live, meta);
+            *meta = stored_meta(replica, std::mem::take(meta));
+            add_default_retention(replica, live, meta);
             return Ok(None);
         }
         let now = self.sets.now_micros();
@@ -357,10 +358,9 @@ impl Uploads {
             .of_client(client);
         if let Some(replica) = &complete.replica {
             let bucket = (complete.bucket.as_str(), &live);
-            replica
-                .check_bucket(&self.buckets, bucket, draft.kind, made.meta.lock.protects())
+            check_bucket(replica, &self.buckets, bucket, draft.kind, made.meta.lock.protects())
                 .await?;
-            let register = replica.write(set, &live, at.object(), draft).await?;
+            let register = write_replica(replica, set, &live, at.object(), draft).await?;
             return Ok(without_parts(register, made.meta));
         }
         let draft = draft.noting(&complete.key, ObjectChange::Created);

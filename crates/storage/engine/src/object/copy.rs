@@ -55,7 +55,7 @@ impl Copies {
         let read = self.read_source(&copy.source).await?;
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
-        let attributes = copy.target_attributes(&meta)?;
+        let attributes = target_attributes(&copy, &meta)?;
         // A copy that replaces its source must not undo a write that came in between.
         let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
         let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
@@ -92,7 +92,7 @@ impl Copies {
             }
             check_copy_source(&copy.source.conditions, old)?;
             check_write(&copy.conditions, Some(old))?;
-            let attributes = copy.target_attributes(old)?;
+            let attributes = target_attributes(copy, old)?;
             let modified_micros = self.objects.sets.now_micros();
             // A bucket without versions has no object lock.
             let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
@@ -162,28 +162,29 @@ fn wanted_algorithm(copy: &CopyObject) -> Result<Option<Algorithm>, StoreError> 
     Algorithm::by_name(name).map(Some).ok_or_else(unknown)
 }
 
-impl CopyObject {
-    /// What the target gets.
-    ///
-    /// # Errors
-    /// [`StoreError::AccessDenied`] when the source has tags that the client may not copy.
-    fn target_attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
-        let mut target = self.attributes.clone();
-        if !self.replace_metadata {
-            let redirect = target.headers.remove_entry(REDIRECT);
-            target.headers.clone_from(&source.headers);
-            target.headers.remove(REDIRECT);
-            target.headers.extend(redirect);
-            target.user.clone_from(&source.user);
-        }
-        match self.tags {
-            TagsOfCopy::Replaced => {}
-            TagsOfCopy::Denied if !source.tags.is_empty() => {
-                let message = "the source has x-amz-tagging, which may not be copied".to_owned();
-                return Err(StoreError::AccessDenied { message });
-            }
-            TagsOfCopy::Copied | TagsOfCopy::Denied => target.tags.clone_from(&source.tags),
-        }
-        Ok(target)
+/// The attributes of the target of a copy.
+///
+/// # Errors
+/// [`StoreError::AccessDenied`] when the source has tags that the client may not copy.
+fn target_attributes(
+    copy: &CopyObject,
+    source: &ObjectMeta,
+) -> Result<ObjectAttributes, StoreError> {
+    let mut target = copy.attributes.clone();
+    if !copy.replace_metadata {
+        let redirect = target.headers.remove_entry(REDIRECT);
+        target.headers.clone_from(&source.headers);
+        target.headers.remove(REDIRECT);
+        target.headers.extend(redirect);
+        target.user.clone_from(&source.user);
     }
+    match copy.tags {
+        TagsOfCopy::Replaced => {}
+        TagsOfCopy::Denied if !source.tags.is_empty() => {
+            let message = "the source has x-amz-tagging, which may not be copied".to_owned();
+            return Err(StoreError::AccessDenied { message });
+        }
+        TagsOfCopy::Copied | TagsOfCopy::Denied => target.tags.clone_from(&source.tags),
+    }
+    Ok(target)
 }

@@ -2,7 +2,7 @@
 //! byte came.
 
 use holdfast_engine_api::{
-    ObjectMeta, StoreError,
+    StoreError,
     api::{BoxBody, ObjectInfo, PutObject},
     bucket_lock::lock_of_new_version,
     conditions::check_write,

@@ -9,7 +9,10 @@ use holdfast_types::{EntryKind, RegisterKey};
 
 use crate::{
     bucket::LiveBucket,
-    replica::{IS_THERE, stale},
+    replica::{
+        IS_THERE, add_default_retention, check_bucket, stale, stored_meta, wait_for_clock,
+        write_replica,
+    },
     set::draft::Draft,
 };
 
@@ -30,21 +33,20 @@ impl Replicas<'_> {
         check_key(&put.key)?;
         let live = buckets.allowed(&put.bucket).await?;
         let live = buckets.wait_for_room(&put.bucket, live, (&put.key[..], put.length)).await?;
-        replica.wait_for_clock(sets).await?;
+        wait_for_clock(replica, sets).await?;
         let (received, meta) = IncomingObject::receive(self.0, &live, &mut put, body).await?;
-        let meta = replica.record(meta);
+        let meta = stored_meta(replica, meta);
         let incoming = &received;
         let record = &meta;
         let bucket = &put.bucket;
         let write = |live: LiveBucket| async move {
             let mut record = record.clone();
-            replica.add_default_retention(&live, &mut record);
+            add_default_retention(replica, &live, &mut record);
             let (set, draft, _memory) = incoming.draft(&live, &record).await?;
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
-            replica
-                .check_bucket(buckets, (bucket, &live), draft.kind, record.lock.protects())
+            check_bucket(replica, buckets, (bucket, &live), draft.kind, record.lock.protects())
                 .await?;
-            replica.write(set, &live, incoming.key.clone(), draft).await
+            write_replica(replica, set, &live, incoming.key.clone(), draft).await
         };
         let outcome = buckets.with_live(bucket, write).await;
         // The revision may have to wait for the memory that the body holds.
@@ -91,16 +93,16 @@ impl Replicas<'_> {
         check_key(key)?;
         // A request without the permission does not get to wait.
         buckets.allowed(bucket).await?;
-        replica.wait_for_clock(sets).await?;
-        let meta = &replica.record(ObjectMeta::default());
+        wait_for_clock(replica, sets).await?;
+        let meta = &stored_meta(replica, ObjectMeta::default());
         let write = |live: LiveBucket| async move {
             let draft = Draft::record(sets.draw_operation(), meta.to_bytes());
             let draft = Draft { kind: EntryKind::DeleteMarker, ..draft };
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
             let set = buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
-            replica.check_bucket(buckets, (bucket, &live), draft.kind, false).await?;
-            replica.write(set, &live, key, draft).await
+            check_bucket(replica, buckets, (bucket, &live), draft.kind, false).await?;
+            write_replica(replica, set, &live, key, draft).await
         };
         buckets.with_live(bucket, write).await.map(drop)
     }

@@ -16,7 +16,10 @@ use holdfast_types::{
 
 use crate::{
     bucket::LiveBucket,
-    replica::{merge::merge_lock, stale},
+    replica::{
+        check_age, check_bucket, find_register, has_read_after, merge::merge_lock, stale,
+        wait_for_clock,
+    },
     set::{
         draft::{Draft, DraftDecision},
         owed::ensure_event,
@@ -62,7 +65,7 @@ impl ReplicaRemoval<'_> {
         }
         check_key(key)?;
         objects.buckets.allowed(bucket).await?;
-        replica.wait_for_clock(&objects.sets).await?;
+        wait_for_clock(replica, &objects.sets).await?;
         let delete_marker = objects.buckets.with_live(bucket, |live| self.under(live)).await?;
         Ok(Deleted { version, delete_marker })
     }
@@ -70,12 +73,11 @@ impl ReplicaRemoval<'_> {
     /// Returns whether it removed a delete marker.
     async fn under(&self, live: LiveBucket) -> Result<bool, StoreError> {
         let Self { objects, bucket, replica, .. } = *self;
-        replica
-            .check_bucket(&objects.buckets, (bucket, &live), EntryKind::Tombstone, false)
+        check_bucket(replica, &objects.buckets, (bucket, &live), EntryKind::Tombstone, false)
             .await?;
         let set = objects.buckets.set_of(&live, self.key).await?;
         let key = RegisterKey::object(live.stamp.id, self.key.clone());
-        let register = replica.find_register(set, live.stamp, &key).await?;
+        let register = find_register(replica, set, live.stamp, &key).await?;
         let client = objects.buckets.writer_of(bucket, &live);
         let mut event_stored = None;
         for _ in 0..ROUNDS_MAX {
@@ -129,7 +131,7 @@ impl ReplicaRemoval<'_> {
         tombstone: Draft,
         event_stored: Option<OperationId>,
     ) -> Result<DraftDecision<RemovalStep>, StoreError> {
-        self.replica.sender.check_age(self.objects.sets.now_micros())?;
+        check_age(self.replica.sender, self.objects.sets.now_micros())?;
         let done = RemovalStep::Done { was_marker: false };
         Ok(match current {
             Some(found) if found.entry.kind != EntryKind::Tombstone => {
@@ -159,7 +161,7 @@ impl ReplicaRemoval<'_> {
         if is_null
             && found.entry.order.time == replica.order
             && matches!(replica.sender, ReplicaSender::Holdfast { .. })
-            && !replica.sender.has_read_after(found)
+            && !has_read_after(replica.sender, found)
         {
             return Err(stale("the object may have been written again after it was deleted"));
         }

@@ -40,6 +40,7 @@ use crate::{
     live_meta::live_meta,
     replica::{
         IS_THERE, check_named,
+        lost_body::find_lost,
         merge::{merged, raise_times},
         register_of,
     },
@@ -118,7 +119,7 @@ pub(super) async fn revise(
             let set = objects.buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
             // This makes the sender send the body.
-            if replica.find_lost(set, live.stamp, &key).await?.is_some() {
+            if find_lost(replica, set, live.stamp, &key).await?.is_some() {
                 return Err(StoreError::NoSuchVersion);
             }
         }

@@ -350,7 +350,7 @@ async fn healing_rebuilds_lists_and_deletes_need_no_key() {
     down(&nodes[2], false);
     for _ in 0..3 {
         tokio::time::sleep(Duration::from_secs(30)).await;
-        assert_eq!(engine.workers.work_off(NodeIndex(0)).await.error, "");
+        assert_eq!(engine.workers.work_off(NodeIndex(0)).await.error, None);
     }
     let lost = nodes[3].drives()[0];
     let blank = DriveId(0xf5e5);

@@ -191,7 +191,7 @@ async fn keys_outlast_an_unreachable_kms_for_an_hour_but_not_a_refusal() {
     let kms = Arc::new(Kms::default());
     engine.keys.configure(KeySettings { roots: vec![kms.clone()], ..KeySettings::default() });
     let key = current(&engine, "default").await.unwrap();
-    engine.keys.keep_fresh();
+    engine.start_key_refresh();
     minutes(1).await;
     let calls = kms.unwraps.load(Ordering::SeqCst);
     assert!(has(&engine, "default", &key).await);

@@ -65,7 +65,7 @@ impl Node for LongLink {
 async fn a_multipart_object_takes_no_more_round_trips_than_a_single_upload() {
     let cluster = Cluster::new(4, 4);
     let engine = Engine::new(EngineConfig {
-        workers: holdfast_jobs::WorkerRunner::new(cluster.clock.clone(), Box::new(|| {})),
+        runner: holdfast_jobs::WorkerRunner::new(cluster.clock.clone(), Box::new(|| {})),
         layout: cluster.layout.clone(),
         nodes: cluster.nodes.iter().map(|node| Arc::new(LongLink(node.clone())) as _).collect(),
         connect: cluster.connect(),

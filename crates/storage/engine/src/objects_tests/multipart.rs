@@ -426,7 +426,7 @@ async fn rot_in_a_part_of_an_object_heals() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 1, "part {n} is recorded");
         let pass = engine.workers.work_off(slot.node).await;
-        assert_eq!((pass.error.as_str(), pass.done, pass.left), ("", 1, 0), "part {n}");
+        assert_eq!((pass.error, pass.done, pass.left), (None, 1, 0), "part {n}");
         assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 0, "part {n} is whole again");
         let again = engine.workers.work_off(slot.node).await;
         assert_eq!((again.done, again.left), (0, 0), "nothing is left to do");

@@ -10,14 +10,13 @@
 //! | `copies` | whether an entry that few drives hold is live, or was deleted and purged |
 //! | `reencode` | versions that were stored with fewer data shards get the usual number |
 //! | `throttle` | how fast all of that goes: clients come first |
-//! | `quarantine`, `census` | versions that too few good shards are left of, by the word of all drives |
+//! | `quarantine` | versions that too few good shards are left of, by the word of all drives |
 //! | `scrub` | orders to the scrub of every drive |
 //! | `accept` | making drives agree after an operator has accepted a loss |
 //! | `stamps` | under which stamps the requests of the background go out |
 
 pub(crate) mod accept;
 mod backlog;
-pub(crate) mod census;
 mod compare;
 mod comparison_record;
 mod copies;

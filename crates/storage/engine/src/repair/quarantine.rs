@@ -27,13 +27,14 @@ use holdfast_types::{
 use parking_lot::Mutex;
 
 use crate::{
+    background::HEALER,
+    background::isolate,
     body::stored::RegisterAt,
     bucket::Buckets,
-    set::{Set, sets::Sets},
+    set::{Set, census::Census, sets::Sets},
 };
 
 use super::{
-    census::Census,
     copies::{DISPUTED, EntryCopies, EntryFate},
     healer::{EntryRepair, still_there},
     stamps::Stamps,
@@ -310,7 +311,8 @@ impl Quarantine {
                 retried = Ok(Retried::Gone);
                 break;
             }
-            retried = self.retry_under(set, stamp, (key, version), &entry, by).await;
+            let retrying = self.retry_under(set, stamp, (key, version), &entry, by);
+            retried = isolate(&set.drives.runner, HEALER, retrying).await;
             match &retried {
                 Err(StoreError::BucketChanged { current }) => stamps.learn(*current),
                 Err(StoreError::SetChanged { .. }) => {}

@@ -30,13 +30,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::{
+    background::HEALER,
+    background::{isolate, keep_worst},
     bucket::{Buckets, progress::open_windows},
     drives::cork,
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        sets::Sets,
-    },
+    set::{Set, actor::repairs::RepairJob, sets::Sets},
 };
 
 use super::{
@@ -104,9 +102,6 @@ impl WorkerStatus {
         }
         self.done += other.done;
         self.left += other.left;
-        if !other.error.is_empty() {
-            self.error.clone_from(&other.error);
-        }
     }
 }
 
@@ -136,7 +131,7 @@ impl WorkerKind {
     const fn name(self) -> &'static str {
         match self {
             Self::Resolve => "resolver",
-            Self::Heal => "healer",
+            Self::Heal => HEALER,
             Self::Purge => "purger",
         }
     }
@@ -157,8 +152,8 @@ pub struct WorkerPass {
     pub done: u64,
     /// Items left for later.
     pub left: u64,
-    /// The last error.
-    pub error: String,
+    /// The worst error.
+    pub error: Option<StoreError>,
 }
 
 /// Whose work a pass takes.
@@ -211,6 +206,9 @@ impl Workers {
                 None => all.push(status.clone()),
             }
         }
+        for status in &mut all {
+            status.error = self.sets.seams.runner.current_obstacle(status.name).unwrap_or_default();
+        }
         all
     }
 
@@ -226,6 +224,7 @@ impl Workers {
                     node,
                     set: set.index(),
                     done: 0,
+                    is_futile: false,
                     backlogs: Backlogs::new(),
                 }));
             }
@@ -369,7 +368,7 @@ impl SetPass<'_> {
                     .is_none_or(|keys| item.key.placing_name().is_ok_and(|it| !keys.contains(&it)))
             }),
             Err(error) => {
-                self.sum.error = error.to_string();
+                keep_worst(&mut self.sum.error, error);
                 page.clear();
             }
         }
@@ -515,7 +514,8 @@ impl SetPass<'_> {
         let shortcut = (reach != PassReach::All).then_some(&shortcut);
         let work = stream::iter(due).map(|(claim, item)| async move {
             let terms = HealTerms { claim, throttle: &workers.throttle, shortcut };
-            (workers.do_one(job, set, &item, stamps, &terms).await, item)
+            let working = workers.do_one(job, set, &item, stamps, &terms);
+            (isolate(&set.drives.runner, job.name(), working).await, item)
         });
         let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
         let tried = outcomes.len();
@@ -526,7 +526,7 @@ impl SetPass<'_> {
                 Ok(Worked::Partly) => self.sum.left += 1,
                 Ok(Worked::Later) => failed.push(item),
                 Err(error) => {
-                    self.sum.error = error.to_string();
+                    keep_worst(&mut self.sum.error, error);
                     failed.push(item);
                 }
             }
@@ -570,13 +570,16 @@ struct SetWorker {
     node: NodeIndex,
     set: SetIndex,
     done: u64,
+    /// Whether the last pass left work and did none.
+    is_futile: bool,
     backlogs: Backlogs,
 }
 
 impl SetWorker {
     fn publish(&self, workers: &Workers, state: WorkerState, pass: &WorkerPass) {
         let name = self.kind.name();
-        let error = pass.error.clone();
+        // The runner has the error.
+        let error = String::new();
         let status = WorkerStatus { name, state, done: self.done, left: pass.left, error };
         workers.statuses.lock().insert((name, self.set), status);
     }
@@ -584,8 +587,12 @@ impl SetWorker {
 
 #[dyn_async]
 impl RepairJob for SetWorker {
-    async fn pass(&mut self, is_sweep: bool) -> NextPass {
-        let Some(workers) = self.workers.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        self.kind.name()
+    }
+
+    async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError> {
+        let Some(workers) = self.workers.upgrade() else { return Ok(()) };
         let _turn = workers.turns[self.kind as usize].lock().await;
         let set = &workers.sets.every()[self.set.get()];
         let mut pass = WorkerPass::default();
@@ -601,8 +608,20 @@ impl RepairJob for SetWorker {
         self.done += pass.done;
         let state = if pass.left > 0 { WorkerState::Throttled } else { WorkerState::Idle };
         self.publish(&workers, state, &pass);
-        // What cannot be purged yet costs a request to every drive each time.
-        let is_futile = self.kind == WorkerKind::Purge && pass.done == 0 && pass.left > 0;
-        if is_futile { NextPass::BackOff } else { NextPass::Usual }
+        self.is_futile = pass.done == 0 && pass.left > 0;
+        pass.error.map_or(Ok(()), Err)
+    }
+
+    /// What cannot be purged yet costs a request to every drive each time.
+    fn backs_off(&self) -> bool {
+        self.kind == WorkerKind::Purge && self.is_futile
+    }
+
+    fn reset(&mut self) {
+        self.backlogs.clear();
+        self.is_futile = false;
+        if let Some(workers) = self.workers.upgrade() {
+            self.publish(&workers, WorkerState::Throttled, &WorkerPass::default());
+        }
     }
 }

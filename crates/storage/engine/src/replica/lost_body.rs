@@ -9,66 +9,60 @@ use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey};
 
-use super::{IS_THERE, stale};
-use crate::{
-    repair::census::Census,
-    set::{
-        Set,
-        draft::{Draft, DraftDecision},
-        owed::ensure_event,
-    },
+use super::{IS_THERE, find_register, stale};
+use crate::set::{
+    Set,
+    census::Census,
+    draft::{Draft, DraftDecision},
+    owed::ensure_event,
 };
 
-impl Replica {
-    /// The stored copy of this version, if all drives together cannot restore its body.
-    #[dyn_async]
-    pub(crate) async fn find_lost(
-        &self,
-        set: &Set,
-        stamp: BucketStamp,
-        key: &RegisterKey,
-    ) -> Result<Option<(Candidate, ObjectMeta)>, StoreError> {
-        if !matches!(self.sender, ReplicaSender::Holdfast { .. }) {
-            return Ok(None);
-        }
-        let register = self.find_register(set, stamp, key).await?;
-        let found = set.read(stamp, key, Some(register)).await?;
-        let Some(found) = found.filter(|it| it.entry.kind == EntryKind::Put) else {
-            return Ok(None);
-        };
-        let stored = ObjectMeta::from_bytes(&found.entry.metadata).map_err(|e| damaged(key, &e))?;
-        let is_lost = stored.size > 0
-            && self.describes(&stored)
-            && Census::take(set, stamp, (key, register), found.entry.operation).await?.is_lost();
-        Ok(is_lost.then_some((found, stored)))
+/// The stored copy of this version, if all drives together cannot restore its body.
+#[dyn_async]
+pub(crate) async fn find_lost(
+    replica: &Replica,
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+) -> Result<Option<(Candidate, ObjectMeta)>, StoreError> {
+    if !matches!(replica.sender, ReplicaSender::Holdfast { .. }) {
+        return Ok(None);
     }
+    let register = find_register(replica, set, stamp, key).await?;
+    let found = set.read(stamp, key, Some(register)).await?;
+    let Some(found) = found.filter(|it| it.entry.kind == EntryKind::Put) else {
+        return Ok(None);
+    };
+    let stored = ObjectMeta::from_bytes(&found.entry.metadata).map_err(|e| damaged(key, &e))?;
+    let is_lost = stored.size > 0
+        && replica.describes(&stored)
+        && Census::take(set, stamp, (key, register), found.entry.operation).await?.is_lost();
+    Ok(is_lost.then_some((found, stored)))
+}
 
-    /// Gives such a copy the body of `draft`. It is a revision, so the order and the lock stay.
-    /// Fails with [`IS_THERE`] if the copy needs no body.
-    #[dyn_async]
-    pub(super) async fn restore_body(
-        &self,
-        set: &Set,
-        stamp: BucketStamp,
-        key: &RegisterKey,
-        draft: Draft,
-    ) -> Result<(), StoreError> {
-        let (lost, stored) = self.find_lost(set, stamp, key).await?.ok_or(IS_THERE)?;
-        let sent = ObjectMeta::from_bytes(&draft.metadata).map_err(|e| damaged(key, &e))?;
-        if sent.size != stored.size || sent.etag != stored.etag {
-            return Err(IS_THERE);
-        }
-        ensure_event(set, stamp, key, &lost).await?;
-        let ObjectMeta { tags, acl, lock, times, .. } = stored;
-        let metadata = ObjectMeta { tags, acl, lock, times, ..sent }.to_bytes();
-        let draft = Draft { metadata, is_revision: true, ..draft };
-        let decide = |current: Option<&Candidate>| match current.map(|it| it.entry.operation) {
-            Some(found) if found == draft.operation => Ok(DraftDecision::Keep(())),
-            Some(found) if found == lost.entry.operation => {
-                Ok(DraftDecision::Write(draft.clone(), ()))
-            }
-            _ => Err(stale("the version changed while its body was being restored")),
-        };
-        set.update(stamp, key.clone(), lost.version, decide).await
+/// Gives such a copy the body of `draft`. It is a revision, so the order and the lock stay.
+/// Fails with [`IS_THERE`] if the copy needs no body.
+#[dyn_async]
+pub(super) async fn restore_body(
+    replica: &Replica,
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+    draft: Draft,
+) -> Result<(), StoreError> {
+    let (lost, stored) = find_lost(replica, set, stamp, key).await?.ok_or(IS_THERE)?;
+    let sent = ObjectMeta::from_bytes(&draft.metadata).map_err(|e| damaged(key, &e))?;
+    if sent.size != stored.size || sent.etag != stored.etag {
+        return Err(IS_THERE);
     }
+    ensure_event(set, stamp, key, &lost).await?;
+    let ObjectMeta { tags, acl, lock, times, .. } = stored;
+    let metadata = ObjectMeta { tags, acl, lock, times, ..sent }.to_bytes();
+    let draft = Draft { metadata, is_revision: true, ..draft };
+    let decide = |current: Option<&Candidate>| match current.map(|it| it.entry.operation) {
+        Some(found) if found == draft.operation => Ok(DraftDecision::Keep(())),
+        Some(found) if found == lost.entry.operation => Ok(DraftDecision::Write(draft.clone(), ())),
+        _ => Err(stale("the version changed while its body was being restored")),
+    };
+    set.update(stamp, key.clone(), lost.version, decide).await
 }

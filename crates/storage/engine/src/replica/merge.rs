@@ -10,7 +10,7 @@ use holdfast_engine_api::{
 };
 use holdfast_types::{Retention, RetentionMode};
 
-use super::IS_THERE;
+use super::{IS_THERE, check_age};
 
 /// Raises the time of the attribute that a local revision sets, even if the clock is behind it.
 pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros: u64) {
@@ -39,7 +39,7 @@ pub(crate) fn merged(
     metadata: Option<&ObjectAttributes>,
     now_micros: u64,
 ) -> Result<ObjectMeta, StoreError> {
-    replica.sender.check_age(now_micros)?;
+    check_age(replica.sender, now_micros)?;
     if replica.version.is_null() && !replica.describes(old) {
         return Err(StoreError::NoSuchVersion);
     }

@@ -9,7 +9,7 @@
 //! A foreign ID is kept in the version's metadata. Clients see and name only that ID, so a request
 //! that names one searches the versions of its key.
 
-mod lost_body;
+pub(crate) mod lost_body;
 pub(crate) mod merge;
 
 use std::time::Duration;
@@ -27,7 +27,7 @@ use holdfast_engine_api::{
 };
 use holdfast_register::Candidate;
 use holdfast_types::{
-    Ballot, BucketStamp, EntryKind, RegisterKey, VersionId, WriterId, limits,
+    BucketStamp, EntryKind, RegisterKey, VersionId, limits,
     sabotage::{Bug, planted},
 };
 
@@ -41,238 +41,211 @@ use crate::{
     },
 };
 
+use self::lost_body::restore_body;
+
 /// Versions in the first page of a search. Most requests name one of the newest.
 const FIRST_PAGE_VERSIONS: usize = 16;
 
 /// The error of a replica write whose version is already stored.
 pub(crate) const IS_THERE: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
 
-/// An import knows the times of MinIO's versions only to the millisecond.
-const IMPORTED_PRECISION_MICROS: u64 = 1000;
-
 pub(crate) fn stale(reason: impl Into<String>) -> StoreError {
     StoreError::StaleReplica { reason: reason.into() }
 }
 
-impl ReplicaSender {
-    /// Whether it is MinIO's replication.
-    #[must_use]
-    pub const fn is_minio(self) -> bool {
-        matches!(self, Self::Minio { .. })
+/// Fails if a tombstone that is newer than the sender's read may have been purged
+/// (INV-REPLICA-3). MinIO is exempt, because it cannot split a slow body into parts.
+pub(crate) fn check_age(sender: ReplicaSender, now_micros: u64) -> Result<(), StoreError> {
+    let ReplicaSender::Holdfast { read_micros } = sender else { return Ok(()) };
+    let seconds = read_micros.abs_diff(now_micros) / 1_000_000;
+    if read_micros > now_micros + limits::CLOCK_SKEW_MICROS_MAX {
+        let reason = format!("the sender's clock is {seconds} s ahead; synchronize the clocks");
+        return Err(stale(reason));
     }
-
-    /// Fails if a tombstone that is newer than the sender's read may have been purged
-    /// (INV-REPLICA-3). MinIO is exempt, because it cannot split a slow body into parts.
-    pub(crate) fn check_age(self, now_micros: u64) -> Result<(), StoreError> {
-        let Self::Holdfast { read_micros } = self else { return Ok(()) };
-        let seconds = read_micros.abs_diff(now_micros) / 1_000_000;
-        if read_micros > now_micros + limits::CLOCK_SKEW_MICROS_MAX {
-            let reason = format!("the sender's clock is {seconds} s ahead; synchronize the clocks");
-            return Err(stale(reason));
-        }
-        if now_micros > read_micros + limits::REQUEST_MICROS_MAX && !planted(Bug::ReplicaAgeIgnored)
-        {
-            tracing::debug!(rare_path = "replica too old", "refused a late replica write");
-            return Err(stale(format!(
-                "the version was read {seconds} s ago, so the link is slow or the clocks differ"
-            )));
-        }
-        Ok(())
+    if now_micros > read_micros + limits::REQUEST_MICROS_MAX && !planted(Bug::ReplicaAgeIgnored) {
+        tracing::debug!(rare_path = "replica too old", "refused a late replica write");
+        return Err(stale(format!(
+            "the version was read {seconds} s ago, so the link is slow or the clocks differ"
+        )));
     }
+    Ok(())
+}
 
-    /// Whether the sender certainly read its version after `found` was written here.
-    pub(crate) const fn has_read_after(self, found: &Candidate) -> bool {
-        match self {
-            Self::Importer => true,
-            Self::Minio { arrival_micros: micros } | Self::Holdfast { read_micros: micros } => {
-                micros > found.entry.ballot.time.micros() + limits::CLOCK_SKEW_MICROS_MAX
-            }
+/// Whether the sender certainly read its version after `found` was written here.
+pub(crate) const fn has_read_after(sender: ReplicaSender, found: &Candidate) -> bool {
+    match sender {
+        ReplicaSender::Importer => true,
+        ReplicaSender::Minio { arrival_micros: micros }
+        | ReplicaSender::Holdfast { read_micros: micros } => {
+            micros > found.entry.ballot.time.micros() + limits::CLOCK_SKEW_MICROS_MAX
         }
     }
 }
 
-impl Replica {
-    /// Its order. A foreign ID takes the place of the writer, so that equal times do not collide.
-    fn ballot(&self) -> Ballot {
-        let sent = Ballot { generation: 0, time: self.order, writer: WriterId(self.version.0) };
-        self.version.order().unwrap_or(sent)
-    }
+/// The register that has this version, or will have it.
+pub(crate) async fn find_register(
+    replica: &Replica,
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+) -> Result<VersionId, StoreError> {
+    let found = match replica.sender {
+        // It has compared the listings.
+        ReplicaSender::Importer => replica.version,
+        // An import may have stored a foreign ID under a less exact time.
+        _ => register_of(set, stamp, key, replica.version).await?,
+    };
+    Ok(if found.is_foreign() { VersionId::of(replica.ballot()) } else { found })
+}
 
-    /// The register that has this version, or will have it.
-    pub(crate) async fn find_register(
-        &self,
-        set: &Set,
-        stamp: BucketStamp,
-        key: &RegisterKey,
-    ) -> Result<VersionId, StoreError> {
-        let found = match self.sender {
-            // It has compared the listings.
-            ReplicaSender::Importer => self.version,
-            // An import may have stored a foreign ID under a less exact time.
-            _ => register_of(set, stamp, key, self.version).await?,
-        };
-        Ok(if found.is_foreign() { VersionId::of(self.ballot()) } else { found })
+/// Waits until this node's clock has passed the replica's order. Its entry then gets a higher
+/// ballot, and so does every later write to the key (INV-REPLICA-1).
+pub(crate) async fn wait_for_clock(replica: &Replica, sets: &Sets) -> Result<(), StoreError> {
+    let ahead = (replica.ballot().time.micros() + 1).saturating_sub(sets.now_micros());
+    if ahead > limits::CLOCK_SKEW_MICROS_MAX {
+        let seconds = ahead / 1_000_000;
+        let message = format!(
+            "the replica's time is {seconds} s ahead of this node's clock; synchronize the \
+             clocks of both servers"
+        );
+        return Err(StoreError::Overloaded { message });
     }
-
-    /// Whether its Last-Modified is this time, as far as its sender can tell.
-    #[must_use]
-    pub const fn has_time(&self, modified_micros: u64) -> bool {
-        let tolerance = if self.sender.is_minio() { IMPORTED_PRECISION_MICROS } else { 0 };
-        self.modified_micros.abs_diff(modified_micros) <= tolerance
+    if ahead > 0 {
+        tokio::time::sleep(Duration::from_micros(ahead)).await;
     }
+    Ok(())
+}
 
-    /// Whether `stored` is this version. The ID `null` does not tell.
-    fn describes(&self, stored: &ObjectMeta) -> bool {
-        self.has_time(stored.modified_micros)
-            && self.etag.as_ref().is_none_or(|etag| *etag == stored.etag)
+/// The record of this version, given that of the body that was received.
+pub(crate) fn stored_meta(replica: &Replica, mut received: ObjectMeta) -> ObjectMeta {
+    if let Some(state) = &replica.state {
+        received.tags.clone_from(&state.tags);
+        received.acl = state.acl;
+        received.lock = state.lock;
+        received.times = state.times;
     }
-
-    /// Waits until this node's clock has passed the replica's order. Its entry then gets a higher
-    /// ballot, and so does every later write to the key (INV-REPLICA-1).
-    pub(crate) async fn wait_for_clock(&self, sets: &Sets) -> Result<(), StoreError> {
-        let ahead = (self.ballot().time.micros() + 1).saturating_sub(sets.now_micros());
-        if ahead > limits::CLOCK_SKEW_MICROS_MAX {
-            let seconds = ahead / 1_000_000;
-            let message = format!(
-                "the replica's time is {seconds} s ahead of this node's clock; synchronize the \
-                 clocks of both servers"
-            );
-            return Err(StoreError::Overloaded { message });
-        }
-        if ahead > 0 {
-            tokio::time::sleep(Duration::from_micros(ahead)).await;
-        }
-        Ok(())
+    let foreign_id = match replica.version.is_foreign() {
+        true => Bytes::copy_from_slice(&replica.version.0.to_be_bytes()),
+        false => Bytes::new(),
+    };
+    let origin = ReplicaOrigin {
+        foreign_id,
+        order_micros: replica.ballot().time.micros(),
+        hides_parts: replica.single_part.is_some(),
+        source: replica.source,
+    };
+    ObjectMeta {
+        etag: replica.etag.clone().unwrap_or(received.etag),
+        modified_micros: replica.modified_micros,
+        origin: Some(Box::new(origin)),
+        ..received
     }
+}
 
-    /// The record of this version, given that of the body that was received.
-    pub(crate) fn record(&self, mut received: ObjectMeta) -> ObjectMeta {
-        if let Some(state) = &self.state {
-            received.tags.clone_from(&state.tags);
-            received.acl = state.acl;
-            received.lock = state.lock;
-            received.times = state.times;
-        }
-        let foreign_id = match self.version.is_foreign() {
-            true => Bytes::copy_from_slice(&self.version.0.to_be_bytes()),
-            false => Bytes::new(),
-        };
-        let origin = ReplicaOrigin {
-            foreign_id,
-            order_micros: self.ballot().time.micros(),
-            hides_parts: self.single_part.is_some(),
-            source: self.source,
-        };
-        ObjectMeta {
-            etag: self.etag.clone().unwrap_or(received.etag),
-            modified_micros: self.modified_micros,
-            origin: Some(Box::new(origin)),
-            ..received
-        }
+/// Gives an object without a retention the bucket's default, as a change that directly follows
+/// its creation. An import and a standby keep exact copies.
+pub(crate) fn add_default_retention(replica: &Replica, live: &LiveBucket, meta: &mut ObjectMeta) {
+    let texts = &live.settings.texts;
+    if replica.sender != ReplicaSender::Importer
+        && let Ok(lock) = lock_of_new_version(texts, meta.lock, meta.modified_micros)
+        && lock.retention != meta.lock.retention
+        && SiteSetting::of(texts).is_none_or(|site| site.accepts_writes())
+    {
+        let mut default = ReplicaState { lock, ..(&*meta).into() };
+        default.times.retention = meta.modified_micros + 1;
+        merge::merge_lock(meta, &default, replica.sender);
     }
+}
 
-    /// Gives an object without a retention the bucket's default, as a change that directly follows
-    /// its creation. An import and a standby keep exact copies.
-    pub(crate) fn add_default_retention(&self, live: &LiveBucket, meta: &mut ObjectMeta) {
-        let texts = &live.settings.texts;
-        if self.sender != ReplicaSender::Importer
-            && let Ok(lock) = lock_of_new_version(texts, meta.lock, meta.modified_micros)
-            && lock.retention != meta.lock.retention
-            && SiteSetting::of(texts).is_none_or(|site| site.accepts_writes())
-        {
-            let mut default = ReplicaState { lock, ..(&*meta).into() };
-            default.times.retention = meta.modified_micros + 1;
-            merge::merge_lock(meta, &default, self.sender);
+/// Fails if the bucket lacks the versioning or the object lock that the new entry needs.
+pub(crate) async fn check_bucket(
+    replica: &Replica,
+    buckets: &Buckets,
+    (name, live): (&str, &LiveBucket),
+    kind: EntryKind,
+    is_locked: bool,
+) -> Result<(), StoreError> {
+    let needs_versions = !replica.version.is_null() || kind == EntryKind::DeleteMarker;
+    let refusal = if needs_versions && live.settings.versioning() == Versioning::Unversioned {
+        let message = format!("enable versioning on bucket {name}, which is to receive versions");
+        Some(StoreError::InvalidRequest { message })
+    } else if is_locked {
+        BucketLock::required(&live.settings.texts).err()
+    } else {
+        None
+    };
+    let Some(refusal) = refusal else { return Ok(()) };
+    // A refused write reaches no drive that could report newer settings.
+    let current = Box::pin(buckets.newest(name)).await?.stamp;
+    Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
+}
+
+/// Writes `draft` unless the version is there, and returns its register.
+/// The bucket's quota does not apply.
+pub(crate) async fn write_replica(
+    replica: &Replica,
+    set: &Set,
+    live: &LiveBucket,
+    key: RegisterKey,
+    draft: Draft,
+) -> Result<VersionId, StoreError> {
+    let register = find_register(replica, set, live.stamp, &key).await?;
+    let replica_order = register.is_null().then(|| Box::new(replica.ballot()));
+    let is_import = replica.sender == ReplicaSender::Importer;
+    let draft = Draft { replica_order, bypass_governance: is_import, ..draft };
+    let change = match draft.kind {
+        EntryKind::DeleteMarker => ObjectChange::MarkerCreated,
+        _ => ObjectChange::Created,
+    };
+    let without_note = Box::new(draft.clone());
+    let draft = draft.noting_as(&key.name, change, WriteCause::Replica);
+    let decide = |current: Option<&Candidate>| {
+        if current.is_some_and(|own| own.entry.operation == draft.operation) {
+            return Ok(DraftDecision::Keep(()));
         }
+        check_age(replica.sender, set.drives.clock.wall_micros())?;
+        current.map_or(Ok(()), |found| check_replaces(replica, &key, found))?;
+        Ok(DraftDecision::Write(draft.clone(), ()))
+    };
+    match set.update(live.stamp, key.clone(), register, decide).await {
+        Err(StoreError::ObjectLocked { reason }) if !is_import => {
+            Err(StoreError::ReplicaLockConflict { reason })
+        }
+        Err(error) if error == IS_THERE && draft.kind == EntryKind::Put => {
+            restore_body(replica, set, live.stamp, &key, *without_note).await.map(|()| register)
+        }
+        outcome => outcome.map(|()| register),
     }
+}
 
-    /// Fails if the bucket lacks the versioning or the object lock that the new entry needs.
-    pub(crate) async fn check_bucket(
-        &self,
-        buckets: &Buckets,
-        (name, live): (&str, &LiveBucket),
-        kind: EntryKind,
-        is_locked: bool,
-    ) -> Result<(), StoreError> {
-        let needs_versions = !self.version.is_null() || kind == EntryKind::DeleteMarker;
-        let refusal = if needs_versions && live.settings.versioning() == Versioning::Unversioned {
-            let message =
-                format!("enable versioning on bucket {name}, which is to receive versions");
-            Some(StoreError::InvalidRequest { message })
-        } else if is_locked {
-            BucketLock::required(&live.settings.texts).err()
-        } else {
-            None
-        };
-        let Some(refusal) = refusal else { return Ok(()) };
-        // A refused write reaches no drive that could report newer settings.
-        let current = Box::pin(buckets.newest(name)).await?.stamp;
-        Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
+/// Fails unless this version may replace what its register has.
+fn check_replaces(
+    replica: &Replica,
+    key: &RegisterKey,
+    found: &Candidate,
+) -> Result<(), StoreError> {
+    let entry = &found.entry;
+    if entry.kind == EntryKind::Tombstone {
+        if has_read_after(replica.sender, found) || planted(Bug::ReplicaTombstoneIgnored) {
+            return Ok(());
+        }
+        tracing::debug!(rare_path = "replica after tombstone", "refused a replica write");
+        return Err(stale("the version may have been deleted after it was read"));
     }
-
-    /// Writes `draft` unless the version is there, and returns its register.
-    /// The bucket's quota does not apply.
-    pub(crate) async fn write(
-        &self,
-        set: &Set,
-        live: &LiveBucket,
-        key: RegisterKey,
-        draft: Draft,
-    ) -> Result<VersionId, StoreError> {
-        let register = self.find_register(set, live.stamp, &key).await?;
-        let replica_order = register.is_null().then(|| Box::new(self.ballot()));
-        let is_import = self.sender == ReplicaSender::Importer;
-        let draft = Draft { replica_order, bypass_governance: is_import, ..draft };
-        let change = match draft.kind {
-            EntryKind::DeleteMarker => ObjectChange::MarkerCreated,
-            _ => ObjectChange::Created,
-        };
-        let without_note = Box::new(draft.clone());
-        let draft = draft.noting_as(&key.name, change, WriteCause::Replica);
-        let decide = |current: Option<&Candidate>| {
-            if current.is_some_and(|own| own.entry.operation == draft.operation) {
-                return Ok(DraftDecision::Keep(()));
-            }
-            self.sender.check_age(set.drives.clock.wall_micros())?;
-            current.map_or(Ok(()), |found| self.check_replaces(&key, found))?;
-            Ok(DraftDecision::Write(draft.clone(), ()))
-        };
-        match set.update(live.stamp, key.clone(), register, decide).await {
-            Err(StoreError::ObjectLocked { reason }) if !is_import => {
-                Err(StoreError::ReplicaLockConflict { reason })
-            }
-            Err(error) if error == IS_THERE && draft.kind == EntryKind::Put => {
-                self.restore_body(set, live.stamp, &key, *without_note).await.map(|()| register)
-            }
-            outcome => outcome.map(|()| register),
-        }
+    if !found.version.is_null() || entry.order.time > replica.order {
+        return Err(IS_THERE);
     }
-
-    /// Fails unless this version may replace what its register has.
-    fn check_replaces(&self, key: &RegisterKey, found: &Candidate) -> Result<(), StoreError> {
-        let entry = &found.entry;
-        if entry.kind == EntryKind::Tombstone {
-            if self.sender.has_read_after(found) || planted(Bug::ReplicaTombstoneIgnored) {
-                return Ok(());
-            }
-            tracing::debug!(rare_path = "replica after tombstone", "refused a replica write");
-            return Err(stale("the version may have been deleted after it was read"));
-        }
-        if !found.version.is_null() || entry.order.time > self.order {
-            return Err(IS_THERE);
-        }
-        let stored = ObjectMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
-        let is_same = self.describes(&stored);
-        match self.sender {
-            ReplicaSender::Minio { .. } if is_same => Err(IS_THERE),
-            _ if entry.order.time < self.order => Ok(()),
-            // Two writes to an unversioned bucket can have one time. A later read shows which won.
-            ReplicaSender::Holdfast { .. } if !is_same => match self.sender.has_read_after(found) {
-                true => Ok(()),
-                false => Err(stale("the object may have been overwritten after it was read")),
-            },
-            _ => Err(IS_THERE),
-        }
+    let stored = ObjectMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
+    let is_same = replica.describes(&stored);
+    match replica.sender {
+        ReplicaSender::Minio { .. } if is_same => Err(IS_THERE),
+        _ if entry.order.time < replica.order => Ok(()),
+        // Two writes to an unversioned bucket can have one time. A later read shows which won.
+        ReplicaSender::Holdfast { .. } if !is_same => match has_read_after(replica.sender, found) {
+            true => Ok(()),
+            false => Err(stale("the object may have been overwritten after it was read")),
+        },
+        _ => Err(IS_THERE),
     }
 }
 

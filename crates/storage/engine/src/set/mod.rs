@@ -14,6 +14,7 @@
 //! | `thin` | encoding a version again that a client is about to see without a spare shard |
 //! | `notes` | the notes that drafts get for notifications and replication |
 //! | `owed` | storing the event of an entry before it is settled |
+//! | `census` | counting the shards of a version on all drives |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
@@ -25,6 +26,7 @@
 //! | `key_locks` | writers of one key go one after the other |
 
 pub(crate) mod actor;
+pub(crate) mod census;
 pub(crate) mod coordinator;
 mod copy_batch;
 pub(crate) mod digests;
@@ -469,6 +471,6 @@ impl Set {
 
     /// Has the set's actor run `job` regularly.
     pub(crate) fn schedule_repair(&self, job: Box<dyn RepairJob>) {
-        self.coordination.actor.do_send(ScheduleRepair::first(job));
+        self.coordination.actor.do_send(ScheduleRepair::first(job, &self.drives.runner));
     }
 }

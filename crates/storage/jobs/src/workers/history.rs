@@ -36,6 +36,8 @@ pub(super) struct RoundHistory {
     failing_since: Option<u64>,
     /// The time and text of the last warning about that series.
     warned: Option<(u64, String)>,
+    /// What the last round waited for, if it ended for that reason.
+    pub(super) waiting_for: Option<String>,
 }
 
 impl RoundHistory {
@@ -55,6 +57,18 @@ impl RoundHistory {
         view
     }
 
+    /// Keeps the counts and the last error of a task that has ended.
+    pub(super) fn absorb(&mut self, ended: Self) {
+        add_view(&mut self.view, NodeWorkerView { needs_failover: false, ..ended.view });
+    }
+
+    /// Counts a panic that did not end a round.
+    pub(super) fn record_panic(&mut self, error: &WorkerError) {
+        self.view.last_error = error.to_string();
+        self.view.failures += 1;
+        self.view.panics += 1;
+    }
+
     /// Returns whether this is a change.
     pub(super) fn set_active(&mut self, is_active: bool) -> bool {
         if !is_active {
@@ -67,13 +81,22 @@ impl RoundHistory {
     /// Returns whether this ends failures that were logged.
     pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
         self.running = None;
+        self.waiting_for = None;
         self.view.last_success_micros = Some(wall_micros);
         self.end_failures()
+    }
+
+    /// Records a round that ended because it has to wait.
+    pub(super) fn record_wait(&mut self, reason: &str) {
+        self.running = None;
+        self.waiting_for = Some(reason.to_owned());
+        self.end_failures();
     }
 
     /// Returns whether a warning is due.
     pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
         self.running = None;
+        self.waiting_for = None;
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
         let view = &mut self.view;
         view.last_error = error.to_string();
@@ -100,4 +123,18 @@ impl RoundHistory {
         self.view.needs_failover = false;
         self.warned.take().is_some()
     }
+}
+
+/// Adds the view of one task to that of its worker, which gets the worst state of its tasks.
+pub(super) fn add_view(sum: &mut NodeWorkerView, task: NodeWorkerView) {
+    let is_worse = task.failing_seconds > sum.failing_seconds;
+    if is_worse || (sum.failing_seconds.is_none() && !task.last_error.is_empty()) {
+        sum.last_error = task.last_error;
+    }
+    sum.is_active |= task.is_active;
+    sum.needs_failover |= task.needs_failover;
+    sum.failing_seconds = sum.failing_seconds.max(task.failing_seconds);
+    sum.last_success_micros = sum.last_success_micros.max(task.last_success_micros);
+    sum.failures += task.failures;
+    sum.panics += task.panics;
 }

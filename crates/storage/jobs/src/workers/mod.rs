@@ -3,7 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `worker` | [`Worker`], which each kind of work implements |
-//! | `runner` | [`WorkerRunner`]: timers, recovery from panics, and shutdown |
+//! | `runner` | [`WorkerRunner`] and [`WorkerTask`]: timers, recovery from panics, and shutdown |
 //! | `election` | which node does the work that needs only one |
 //! | `history` | the results of a worker's rounds, and which of them are logged |
 
@@ -15,6 +15,6 @@ mod worker;
 pub(crate) use self::runner::panic_message;
 pub use self::{
     election::{PeerWorkers, WorkerPeers},
-    runner::WorkerRunner,
+    runner::{WorkerRunner, WorkerTask},
     worker::{Worker, WorkerError, WorkerScope},
 };

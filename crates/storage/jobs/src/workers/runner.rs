@@ -6,11 +6,14 @@ use std::{
     future::poll_fn,
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use holdfast_macros::dyn_async;
 use holdfast_types::{seam::Clock, view::NodeWorkerView};
 use parking_lot::Mutex;
@@ -18,7 +21,7 @@ use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     election::{WorkerElection, WorkerPeers},
-    history::{RoundHistory, RunningRound},
+    history::{RoundHistory, RunningRound, add_view},
     worker::{Worker, WorkerError, WorkerScope},
 };
 
@@ -28,13 +31,52 @@ const ELECTION_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a panic.
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 
+/// A worker's name, and the number of one of its [`WorkerTask`]s. The worker itself is 0.
+type HistoryKey = (&'static str, u64);
+
 /// The workers of this process, and the results of their rounds.
 pub struct WorkerRunner {
     clock: Arc<dyn Clock>,
     before_round: Box<dyn Fn() + Send + Sync>,
     election: OnceLock<WorkerElection>,
-    histories: Mutex<BTreeMap<&'static str, RoundHistory>>,
+    histories: Mutex<BTreeMap<HistoryKey, RoundHistory>>,
+    last_task_number: AtomicU64,
     tasks: Mutex<JoinSet<()>>,
+}
+
+/// A part of a worker whose rounds its owner schedules, such as the healing of one erasure set.
+/// All tasks with one name are listed as one worker, in the worst state of any of them. Their
+/// rounds may wait for any time.
+pub struct WorkerTask {
+    runner: Arc<WorkerRunner>,
+    key: HistoryKey,
+}
+
+impl WorkerTask {
+    /// Runs one round and records its outcome. After [`WorkerError::Panicked`], the caller must
+    /// discard whatever the round may have left half changed.
+    pub async fn run(
+        &self,
+        round: BoxFuture<'_, Result<(), WorkerError>>,
+    ) -> Result<(), WorkerError> {
+        let began = self.runner.clock.monotonic_micros();
+        let round = async {
+            (self.runner.before_round)();
+            round.await
+        };
+        let outcome = AssertUnwindSafe(round).catch_unwind().await;
+        let outcome = outcome.unwrap_or_else(|it| Err(WorkerError::Panicked(panic_message(&*it))));
+        self.runner.record(self.key, &outcome, began);
+        outcome
+    }
+}
+
+impl Drop for WorkerTask {
+    fn drop(&mut self) {
+        let mut histories = self.runner.histories.lock();
+        let ended = histories.remove(&self.key).unwrap_or_default();
+        histories.entry((self.key.0, 0)).or_default().absorb(ended);
+    }
 }
 
 impl WorkerRunner {
@@ -46,6 +88,7 @@ impl WorkerRunner {
             before_round,
             election: OnceLock::new(),
             histories: Mutex::default(),
+            last_task_number: AtomicU64::new(0),
             tasks: Mutex::default(),
         })
     }
@@ -65,6 +108,26 @@ impl WorkerRunner {
         self.spawn(worker.pause(), Box::new(worker));
     }
 
+    /// Adds a task to the worker with this name.
+    #[must_use]
+    pub fn add_task(self: &Arc<Self>, name: &'static str) -> WorkerTask {
+        let key = (name, self.last_task_number.fetch_add(1, Ordering::Relaxed) + 1);
+        self.update(key, |history| history.set_active(true));
+        WorkerTask { runner: self.clone(), key }
+    }
+
+    /// Runs one item of a worker's work, so that its panic does not stop the other items.
+    ///
+    /// # Errors
+    /// [`WorkerError::Panicked`], which is already counted.
+    pub async fn catch_panic<T>(
+        &self,
+        name: &'static str,
+        item: impl Future<Output = T>,
+    ) -> Result<T, WorkerError> {
+        AssertUnwindSafe(item).catch_unwind().await.map_err(|it| self.count_panic(name, &*it))
+    }
+
     /// Stops all workers, also within a round.
     pub fn stop(&self) {
         self.tasks.lock().abort_all();
@@ -74,7 +137,14 @@ impl WorkerRunner {
     #[must_use]
     pub fn views(&self) -> Vec<NodeWorkerView> {
         let now = self.clock.monotonic_micros();
-        self.histories.lock().iter().map(|(name, history)| history.view(name, now)).collect()
+        let mut views: Vec<NodeWorkerView> = Vec::new();
+        for ((name, _), history) in &*self.histories.lock() {
+            match views.last_mut().filter(|sum| sum.name == *name) {
+                Some(sum) => add_view(sum, history.view(name, now)),
+                None => views.push(history.view(name, now)),
+            }
+        }
+        views
     }
 
     /// Whether this node runs a worker at present.
@@ -89,6 +159,15 @@ impl WorkerRunner {
         self.view(name).filter(|view| view.failing_seconds.is_some()).map(|view| view.last_error)
     }
 
+    /// The same, or else what a last round of the worker had to wait for.
+    #[must_use]
+    pub fn current_obstacle(&self, name: &'static str) -> Option<String> {
+        self.current_error(name).or_else(|| {
+            let histories = self.histories.lock();
+            histories.range((name, 0)..=(name, u64::MAX)).find_map(|it| it.1.waiting_for.clone())
+        })
+    }
+
     /// Whether another node is known to run a worker with success.
     #[dyn_async]
     pub async fn works_elsewhere(&self, name: &str) -> bool {
@@ -101,12 +180,18 @@ impl WorkerRunner {
     }
 
     fn view(&self, name: &str) -> Option<NodeWorkerView> {
-        Some(self.histories.lock().get(name)?.view(name, self.clock.monotonic_micros()))
+        let now = self.clock.monotonic_micros();
+        let histories = self.histories.lock();
+        let own = histories.iter().filter(|((known, _), _)| *known == name);
+        own.map(|(_, history)| history.view(name, now)).reduce(|mut sum, task| {
+            add_view(&mut sum, task);
+            sum
+        })
     }
 
     fn spawn(self: &Arc<Self>, pause: Duration, worker: Box<dyn Worker>) {
         let is_active = matches!(worker.scope(), WorkerScope::EveryNode);
-        self.update(worker.name(), |history| history.set_active(is_active));
+        self.update((worker.name(), 0), |history| history.set_active(is_active));
         self.tasks.lock().spawn(self.clone().supervise(worker, pause));
     }
 
@@ -116,12 +201,12 @@ impl WorkerRunner {
             let rounds = AssertUnwindSafe(self.run_rounds(&mut *worker, pause));
             let Err(panic) = rounds.catch_unwind().await else { break };
             let error = WorkerError::Panicked(panic_message(&*panic));
-            self.record_failure(name, &error, self.clock.monotonic_micros());
+            self.record((name, 0), &Err(error), self.clock.monotonic_micros());
             worker.reset();
             tokio::time::sleep(RESTART_AFTER).await;
             pause = Duration::ZERO;
         }
-        self.histories.lock().remove(name);
+        self.histories.lock().remove(&(name, 0));
     }
 
     async fn run_rounds(&self, worker: &mut dyn Worker, mut pause: Duration) {
@@ -131,11 +216,7 @@ impl WorkerRunner {
             let began = self.clock.monotonic_micros();
             (self.before_round)();
             let outcome = self.run_round(worker, began, rank).await;
-            if let Err(error) = &outcome {
-                self.record_failure(name, error, began);
-            } else if self.update(name, |it| it.record_success(self.clock.wall_micros())) {
-                tracing::info!("worker {name} works again");
-            }
+            self.record((name, 0), &outcome, began);
             // If the work fails everywhere, all nodes try it, so the later ones do so rarely.
             pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
         }
@@ -149,10 +230,13 @@ impl WorkerRunner {
         rank: u32,
     ) -> Result<(), WorkerError> {
         let name = worker.name();
+        if worker.may_wait() {
+            return worker.round().await;
+        }
         let mut round = pin!(worker.round());
         poll_fn(|context| {
             let running = RunningRound { began, moved: self.clock.monotonic_micros(), rank };
-            self.update(name, |history| history.running = Some(running));
+            self.update((name, 0), |history| history.running = Some(running));
             round.as_mut().poll(context)
         })
         .await
@@ -173,7 +257,7 @@ impl WorkerRunner {
                 Some(election) => election.rank(name, worker.scope()).await,
                 None => None,
             };
-            if self.update(name, |history| history.set_active(rank.is_some())) {
+            if self.update((name, 0), |history| history.set_active(rank.is_some())) {
                 match rank {
                     None => worker.reset(),
                     Some(0) => {}
@@ -188,16 +272,37 @@ impl WorkerRunner {
         }
     }
 
-    fn record_failure(&self, name: &'static str, error: &WorkerError, began: u64) {
-        let now = self.clock.monotonic_micros();
-        match self.update(name, |history| history.record_failure(error, began, now)) {
-            true => tracing::warn!("worker {name}: {error}"),
-            false => tracing::debug!("worker {name}: {error}"),
+    fn record(&self, key: HistoryKey, outcome: &Result<(), WorkerError>, began: u64) {
+        let name = key.0;
+        match outcome {
+            Ok(()) => {
+                if self.update(key, |it| it.record_success(self.clock.wall_micros())) {
+                    tracing::info!("worker {name} works again");
+                }
+            }
+            Err(WorkerError::Waiting(reason)) => {
+                self.update(key, |history| history.record_wait(reason));
+                tracing::debug!("worker {name} waits: {reason}");
+            }
+            Err(error) => {
+                let now = self.clock.monotonic_micros();
+                match self.update(key, |history| history.record_failure(error, began, now)) {
+                    true => tracing::warn!("worker {name}: {error}"),
+                    false => tracing::debug!("worker {name}: {error}"),
+                }
+            }
         }
     }
 
-    fn update<T>(&self, name: &'static str, edit: impl FnOnce(&mut RoundHistory) -> T) -> T {
-        edit(self.histories.lock().entry(name).or_default())
+    /// The panic hook has logged it.
+    fn count_panic(&self, name: &'static str, panic: &(dyn Any + Send)) -> WorkerError {
+        let error = WorkerError::Panicked(panic_message(panic));
+        self.update((name, 0), |history| history.record_panic(&error));
+        error
+    }
+
+    fn update<T>(&self, key: HistoryKey, edit: impl FnOnce(&mut RoundHistory) -> T) -> T {
+        edit(self.histories.lock().entry(key).or_default())
     }
 }
 

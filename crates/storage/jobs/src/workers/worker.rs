@@ -22,6 +22,12 @@ pub trait Worker: Send + 'static {
     /// Does the work once. It may take any time, but a single wait of a minute counts as a failure.
     async fn round(&mut self) -> Result<(), WorkerError>;
 
+    /// Whether a round may wait for longer on purpose, as for a rate limit. It then never counts as
+    /// stalled.
+    fn may_wait(&self) -> bool {
+        false
+    }
+
     /// Ends a pause early by returning. Must be safe to cancel.
     async fn wait_for_trigger(&mut self) {
         std::future::pending::<()>().await;
@@ -61,6 +67,10 @@ pub enum WorkerError {
     /// The work waits for an operator, so no other node tries it.
     #[error("{0}")]
     Blocked(String),
+    /// The work waits for something that has a status of its own, such as an offline drive. This is
+    /// not a failure of the worker.
+    #[error("{0}")]
+    Waiting(String),
     /// The runner caught a panic with this message.
     #[error("internal error (panic): {0}")]
     Panicked(String),

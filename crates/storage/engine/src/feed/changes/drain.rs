@@ -13,22 +13,20 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use holdfast_engine_api::{StoreError, replication::ChangeQueue};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 
 use crate::{
+    background::{REPLICATION_DELIVERY, worker_error},
     feed::{
         claims::{CLAIMED_MICROS, cut_off_node, read_claims},
         courier::DUE_MICROS,
         records::{RecordRange, oldest_of_each_target},
         sweeper::live_nodes_of,
     },
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        sets::Sets,
-    },
+    set::{Set, actor::repairs::RepairJob, sets::Sets},
     task,
 };
 
@@ -57,23 +55,28 @@ pub(super) struct ChangeSweeper {
     sweeps: u64,
     /// Set by a pass that stands in for another node. New writes then depend on the sweeps.
     is_urgent: Arc<AtomicBool>,
+    last_sweep: Result<(), StoreError>,
 }
 
 impl ChangeSweeper {
     pub(super) fn new(lanes: Arc<ChangeLanes>, set: SetIndex) -> Self {
-        Self { lanes, set, sweeps: 0, is_urgent: Arc::default() }
+        Self { lanes, set, sweeps: 0, is_urgent: Arc::default(), last_sweep: Ok(()) }
     }
 
     /// Starts a task for each target that has records or claims, and no task yet.
-    pub(super) async fn sweep(&self, sets: &Arc<Sets>, has_new_repair: bool) {
+    pub(super) async fn sweep(
+        &self,
+        sets: &Arc<Sets>,
+        has_new_repair: bool,
+    ) -> Result<(), StoreError> {
         let set = &sets.every()[self.set.get()];
         if sets.level() >= ClusterLevel::RECOVERY
             && set.drives.is_active()
             && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
-            && let Err(error) = self.start_passes(sets, set, has_new_repair).await
         {
-            tracing::debug!(set = %self.set, %error, "the sweep of changes is deferred");
+            self.start_passes(sets, set, has_new_repair).await?;
         }
+        Ok(())
     }
 
     async fn start_passes(
@@ -93,11 +96,11 @@ impl ChangeSweeper {
             let is_urgent = self.is_urgent.clone();
             let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane, is_urgent };
             task::detach(async move {
+                let task = pass.sets.seams.runner.add_task(REPLICATION_DELIVERY);
                 loop {
                     let reads_young = share.has_new_repair.swap(false, Relaxed);
-                    if let Err(error) = pass.run(&mut position, reads_young).await {
-                        tracing::debug!(%error, "the sending of a backlog is deferred");
-                    }
+                    let sending = pass.run(&mut position, reads_young).map_err(worker_error);
+                    let _ = task.run(Box::pin(sending)).await;
                     if !share.has_new_repair.load(Relaxed) {
                         break;
                     }
@@ -110,15 +113,19 @@ impl ChangeSweeper {
 
 #[dyn_async]
 impl RepairJob for ChangeSweeper {
-    async fn pass(&mut self, is_sweep: bool) -> NextPass {
-        let Some(sets) = self.lanes.sets.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        REPLICATION_DELIVERY
+    }
+
+    async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError> {
+        let Some(sets) = self.lanes.sets.upgrade() else { return Ok(()) };
         self.sweeps += u64::from(is_sweep);
         if (self.is_urgent.swap(false, Relaxed) || is_sweep)
             && (self.lanes.sink.has_destinations() || self.sweeps.is_multiple_of(IDLE_SWEEPS))
         {
-            self.sweep(&sets, false).await;
+            self.last_sweep = self.sweep(&sets, false).await;
         }
-        NextPass::Usual
+        self.last_sweep.clone()
     }
 }
 

@@ -11,33 +11,6 @@ use prost::Message;
 /// In the order in which a change can pass through them.
 pub(super) const QUEUES: [ChangeQueue; 2] = [ChangeQueue::Small, ChangeQueue::Large];
 
-impl ChangeQueue {
-    /// The name of a notification target has no slash.
-    const fn prefix(self) -> &'static str {
-        match self {
-            Self::Small => "small/",
-            Self::Large => "large/",
-        }
-    }
-
-    pub(super) fn target(self, destination: &str) -> String {
-        [self.prefix(), destination].concat()
-    }
-
-    /// The queue and the destination of a target, unless it is one for notifications.
-    pub(in crate::feed) fn of_target(target: &str) -> Option<(Self, &str)> {
-        QUEUES.into_iter().find_map(|queue| Some((queue, target.strip_prefix(queue.prefix())?)))
-    }
-
-    /// The changes of one record, which are sent together. With the longest keys they take 40 KiB.
-    pub(in crate::feed) const fn record_changes_max(self) -> usize {
-        match self {
-            Self::Small => 32,
-            Self::Large => 1,
-        }
-    }
-}
-
 /// The metadata of a record. Two of them concatenated are a record with the changes of both.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct StoredChanges {

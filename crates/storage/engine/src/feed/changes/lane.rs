@@ -21,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
+    background::REPLICATION_DELIVERY,
     feed::{
         format::RecordName,
         records::{FeedRecord, all_of, remove, replace, store},
@@ -222,8 +223,19 @@ impl ChangeLane {
     pub(super) async fn deliver(
         self: Arc<Self>,
         sets: Arc<Sets>,
-        mut record: ChangeRecord,
+        record: ChangeRecord,
         _hold: RecordHold,
+        permits: OwnedSemaphorePermit,
+    ) {
+        let sending = self.send_writes_then_deletes(sets.clone(), record, permits);
+        // After a panic the record stays in the feed.
+        let _ = sets.seams.runner.catch_panic(REPLICATION_DELIVERY, sending).await;
+    }
+
+    async fn send_writes_then_deletes(
+        self: Arc<Self>,
+        sets: Arc<Sets>,
+        mut record: ChangeRecord,
         permits: OwnedSemaphorePermit,
     ) {
         let window = permits.semaphore().clone();

@@ -147,7 +147,8 @@ impl ChangeFeed {
         for set in self.sets.all() {
             let sweeper = ChangeSweeper::new(lanes.clone(), set.index());
             let sets = self.sets.clone();
-            task::detach(async move { sweeper.sweep(&sets, true).await });
+            // If this fails, the next regular sweep takes the records, or reports the error.
+            task::detach(async move { drop(sweeper.sweep(&sets, true).await) });
         }
     }
 

@@ -20,8 +20,8 @@ use holdfast_types::{
 use super::{buckets::was_deleted, drives::AllDrives};
 use crate::{
     drives::placement::Route,
-    repair::{census::Census, compare::Compared},
-    set::owed::ensure_event,
+    repair::compare::Compared,
+    set::{census::Census, owed::ensure_event},
 };
 
 /// Attempts for one register. The first is often refused by the floors of reopened drives.

@@ -13,31 +13,32 @@ use std::sync::Arc;
 
 use holdfast_drive_api::{DriveReply, Filled, Gap, Issue, MemberReply, MemberRequest, RotRange};
 use holdfast_engine_api::StoreError;
+use holdfast_jobs::WorkerError;
 use holdfast_types::SetEpoch;
 
-use crate::set::membership::MembersOf;
+use crate::{background::worker_error, set::membership::MembersOf};
 
 use super::{Rebuild, plan::RebuildPass};
 
 impl Rebuild {
     /// All steps; the number of ranges that are still to be filled.
-    pub(super) async fn fill(self: &Arc<Self>) -> Result<usize, String> {
-        let in_words = |error: StoreError| error.to_string();
+    pub(super) async fn fill(self: &Arc<Self>) -> Result<usize, WorkerError> {
         if self.set.drives.n() == 1 {
-            return Err("a set with one drive has no other drive to restore from".to_owned());
+            let why = "a set with one drive has no other drive to restore from";
+            return Err(WorkerError::Waiting(why.to_owned()));
         }
-        let open = self.open().await.map_err(in_words)?;
+        let open = self.open().await.map_err(worker_error)?;
         let gap = |range: &RotRange| Gap { first: range.start.clone(), end: range.behind() };
         let gaps: Vec<Gap> = open.iter().map(gap).collect();
         self.note(|view| view.error.clear());
         self.progress.lock().begin_pass(RebuildPass::All);
-        self.scan(RebuildPass::All, gaps.clone()).await.map_err(in_words)?;
-        let (epoch, failures) = self.prove(gaps, &mut None).await.map_err(in_words)?;
+        self.scan(RebuildPass::All, gaps.clone()).await.map_err(worker_error)?;
+        let (epoch, failures) = self.prove(gaps, &mut None).await.map_err(worker_error)?;
         failures.check()?;
         let count = open.len();
         let filled = MemberRequest::Filled(Filled { epoch, ranges: open });
-        self.ask(self.slots[0], filled).await.map_err(in_words)?;
-        let left = self.ranges().await.map_err(in_words)?;
+        self.ask(self.slots[0], filled).await.map_err(worker_error)?;
+        let left = self.ranges().await.map_err(worker_error)?;
         let left = left.iter().filter(|range| range.is_unfilled()).count();
         let drive = self.drives[0];
         tracing::info!(%drive, ranges = count, left, "corrupt key ranges are restored");

@@ -18,7 +18,9 @@ impl Rebuilds {
         let slots = rebuilding_slots(set, set.drives.slot(slot).node).await;
         if slots.contains(&slot) {
             let state = &mut RebuildState::default();
-            Box::pin(Rebuild::of_drives(self.clone(), set, slots, state).rebuild(state)).await?;
+            Box::pin(Rebuild::of_drives(self.clone(), set, slots, state).rebuild(state))
+                .await
+                .map_err(|error| error.to_string())?;
         }
         Ok(self.views.lock().get(&drive).ok_or("the drive is not being rebuilt")?.clone())
     }
@@ -31,7 +33,11 @@ impl Rebuilds {
         let set = self.membership.sets.at(set).map_err(|error| error.to_string())?;
         let slot = set.membership().slot_of(drive).ok_or("the drive is no member of the set")?;
         self.begin(set, slot);
-        Rebuild::new(self.clone(), set, vec![slot], Arc::default()).shown().fill().await?;
+        Rebuild::new(self.clone(), set, vec![slot], Arc::default())
+            .shown()
+            .fill()
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(self.views.lock()[&drive].clone())
     }
 }

@@ -14,9 +14,10 @@ use crate::{
     },
     multipart::{UploadAt, UploadParts, record::UploadPhase},
     repair::{
-        census::Census, compare::Compared, comparison_record::ComparisonRecord,
-        copies::EntryCopies, healer::EntryRepair,
+        compare::Compared, comparison_record::ComparisonRecord, copies::EntryCopies,
+        healer::EntryRepair,
     },
+    set::census::Census,
 };
 
 use super::Rebuild;

@@ -3,7 +3,8 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | which drives are rebuilt, the order of the passes, and the proof |
+//! | this one | the order of the passes, and the proof |
+//! | `schedule` | which drives are rebuilt, and the retries |
 //! | `plan` | the key ranges and their stored positions |
 //! | `sharing` | how all nodes work on those ranges |
 //! | `scan`, `key_repair` | one pass over one range, and the repair of one register |
@@ -17,52 +18,38 @@ mod key_repair;
 mod plan;
 mod progress;
 mod scan;
+mod schedule;
 mod sharing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak},
-    time::Duration,
+    sync::Arc,
 };
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, MemberRequest, Standing};
 use holdfast_engine_api::StoreError;
-use holdfast_macros::dyn_async;
-use holdfast_types::{
-    ClusterLevel, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, view::RebuildView,
-};
+use holdfast_jobs::WorkerError;
+use holdfast_types::{ClusterLevel, DriveId, NodeIndex, RegisterKey, SetEpoch, view::RebuildView};
 use parking_lot::Mutex;
 
 use crate::{
+    background::worker_error,
     drives::{describe, messages::outdated},
     multipart::Uploads,
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        membership::{Membership, Stands},
-    },
-    task::{self, TaskGroup},
+    set::{Set, membership::Membership},
+    task::TaskGroup,
 };
 
 use self::{
     plan::{RangeTally, RebuildPass, RebuildPlan},
     progress::RebuildProgress,
     scan::{RangeScan, ScanFailures},
-    sharing::{PlanOwner, RangeWorker},
+    schedule::RebuildCheck,
+    sharing::PlanOwner,
 };
 
 use super::{quarantine::Quarantine, stamps::Stamps, throttle::Throttle};
-
-/// The wait before a rebuild that could not be completed is retried. It doubles for corrupt key
-/// ranges, which often wait for other drives to come back.
-const AGAIN: Duration = Duration::from_secs(2);
-
-/// The longest wait before a retry.
-const AGAIN_MAX: Duration = Duration::from_secs(60);
-
-/// A rebuild waits this many passes for the node's other drives, which may be about to join.
-const JOIN_PASSES_MAX: u32 = 5;
 
 /// A node scans one range for this many registers that it may restore at once: one for each core.
 const REGISTERS_PER_SCAN: usize = 8;
@@ -74,8 +61,6 @@ pub struct Rebuilds {
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
     views: Mutex<BTreeMap<DriveId, RebuildView>>,
-    /// The sets in which this node is rebuilding drives of its own.
-    owned_sets: Mutex<BTreeSet<SetIndex>>,
 }
 
 /// Work for some drives of one set.
@@ -116,7 +101,6 @@ impl Rebuilds {
             quarantine: quarantine.clone(),
             throttle: throttle.clone(),
             views: Mutex::default(),
-            owned_sets: Mutex::default(),
         }
     }
 
@@ -124,36 +108,8 @@ impl Rebuilds {
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let rebuilds = Arc::downgrade(self);
         self.membership.sets.start_in_every_set(move |set| {
-            set.schedule_repair(Box::new(RebuildCheck {
-                rebuilds: rebuilds.clone(),
-                node,
-                set: set.index(),
-                waited_passes: 0,
-                assisting: TaskGroup::default(),
-            }));
+            set.schedule_repair(Box::new(RebuildCheck::new(rebuilds.clone(), node, set.index())));
         });
-    }
-
-    /// Starts to fill a drive's corrupt key ranges, and completes what a crash left undone.
-    async fn look_after(self: &Arc<Self>, set: &Set, stands: &Stands) {
-        let Stands { slot, standing, unfilled, .. } = *stands;
-        let member = set.drives.slot(slot);
-        if standing != Standing::Counting {
-            return;
-        }
-        if member.rebuilding {
-            // Raising the epoch now would void the proof of the node's other drives.
-            if self.owned_sets.lock().contains(&set.index()) {
-                return;
-            }
-            self.finish_view(member.drive);
-            if let Err(error) = self.membership.note_rebuilt(set, member.drive).await {
-                tracing::warn!(drive = %member.drive, %error, "cannot record that a drive is \
-                     rebuilt");
-            }
-        } else if unfilled > 0 && set.drives.n() > 1 && self.begin(set, slot) {
-            task::detach(fill_drive(Arc::downgrade(self), set.clone(), slot));
-        }
     }
 
     /// The rebuilds of this node's drives since it was started.
@@ -216,128 +172,11 @@ impl Rebuilds {
     }
 }
 
-/// Starts the rebuild of one node's drives in one set, or helps with that of another node.
-struct RebuildCheck {
-    rebuilds: Weak<Rebuilds>,
-    node: NodeIndex,
-    set: SetIndex,
-    waited_passes: u32,
-    assisting: TaskGroup<()>,
-}
-
-#[dyn_async]
-impl RepairJob for RebuildCheck {
-    async fn pass(&mut self, _: bool) -> NextPass {
-        let Some(rebuilds) = self.rebuilds.upgrade() else { return NextPass::Never };
-        let set = &rebuilds.membership.sets.every()[self.set.get()];
-        rebuilds.throttle.note_local_clients();
-        rebuilds.forget_gone(set);
-        if !set.drives.is_active() {
-            return NextPass::Usual;
-        }
-        let slots = set.drives.members.now().of_node(self.node);
-        let standings = Membership::standings(set, slots.clone()).await;
-        // An idle node would otherwise learn of a new drive only much later.
-        if let Some(epoch) = standings.iter().map(|stands| stands.epoch).max() {
-            set.drives.refresh(epoch).await;
-        }
-        for stands in &standings {
-            rebuilds.look_after(set, stands).await;
-        }
-        let count = |wanted| standings.iter().filter(|it| it.standing == wanted).count();
-        let rebuilding = count(Standing::Rebuilding);
-        self.assisting.try_next();
-        if rebuilding == 0 {
-            self.waited_passes = 0;
-            if slots.iter().any(|slot| !set.drives.slot(*slot).rebuilding) {
-                self.assist(&rebuilds, set);
-            }
-            return NextPass::Usual;
-        }
-        self.assisting = TaskGroup::default();
-        self.waited_passes = self.waited_passes.saturating_add(1);
-        let has_all = rebuilding + count(Standing::Counting) == slots.len();
-        if (has_all || self.waited_passes > JOIN_PASSES_MAX)
-            && rebuilds.owned_sets.lock().insert(self.set)
-        {
-            task::detach(rebuild_drives(self.rebuilds.clone(), set.clone(), self.node));
-        }
-        NextPass::Usual
-    }
-}
-
-impl RebuildCheck {
-    fn assist(&mut self, rebuilds: &Arc<Rebuilds>, set: &Set) {
-        if !self.assisting.is_empty()
-            || set.drives.members.now().set.rebuilding().next().is_none()
-            || !sharing::can_share(rebuilds, set)
-        {
-            return;
-        }
-        let rebuilds = rebuilds.clone();
-        let set = set.clone();
-        let node = self.node;
-        self.assisting.spawn(async move {
-            if let Err(error) = Box::pin(RangeWorker::assist(rebuilds, &set, node)).await {
-                tracing::debug!(%error, "cannot help with a rebuild now");
-            }
-        });
-    }
-}
-
 /// The slots of those drives of `node` that say that they are being rebuilt.
 async fn rebuilding_slots(set: &Set, node: NodeIndex) -> Vec<usize> {
     let standings = Membership::standings(set, set.drives.members.now().of_node(node)).await;
     let rebuilding = standings.iter().filter(|stands| stands.standing == Standing::Rebuilding);
     rebuilding.map(|stands| stands.slot).collect()
-}
-
-/// Works until the node has no drive in the set that can be rebuilt.
-async fn rebuild_drives(rebuilds: Weak<Rebuilds>, set: Set, node: NodeIndex) {
-    let mut state = RebuildState::default();
-    while let Some(all) = rebuilds.upgrade() {
-        let slots = rebuilding_slots(&set, node).await;
-        if slots.is_empty() || !set.drives.is_active() {
-            all.owned_sets.lock().remove(&set.index());
-            return;
-        }
-        let rebuild = Rebuild::of_drives(all, &set, slots, &mut state);
-        let was_restored = state.is_restored;
-        let begun = task::after(Duration::ZERO);
-        let Err(why) = Box::pin(rebuild.rebuild(&mut state)).await else { continue };
-        tracing::debug!(drives = ?rebuild.drives, why, "rebuild: will retry");
-        rebuild.note(|view| view.error.clone_from(&why));
-        drop(rebuild);
-        // A proof that keeps failing leaves the drives to others for as long as it took.
-        let took = if was_restored { task::since(begun) } else { Duration::ZERO };
-        tokio::time::sleep(took.clamp(AGAIN, AGAIN_MAX)).await;
-    }
-}
-
-/// Works until the drive's corrupt key ranges are filled, it is replaced, or its pool is retired.
-async fn fill_drive(rebuilds: Weak<Rebuilds>, set: Set, slot: usize) {
-    let drive = set.drives.slot(slot).drive;
-    tracing::info!(set = %set.index(), %drive, "restoring corrupt key ranges");
-    let progress = Arc::new(Mutex::default());
-    let mut wait = AGAIN;
-    while let Some(all) = rebuilds.upgrade() {
-        if set.drives.slot(slot).drive != drive || !set.drives.is_active() {
-            return;
-        }
-        let rebuild = Rebuild::new(all, &set, vec![slot], progress.clone()).shown();
-        match Box::pin(rebuild.fill()).await {
-            Ok(0) => return,
-            // More corruption was found meanwhile.
-            Ok(_) => {}
-            Err(why) => {
-                tracing::debug!(%drive, why, "restoring corrupt key ranges: will retry");
-                rebuild.note(|view| view.error.clone_from(&why));
-            }
-        }
-        drop(rebuild);
-        tokio::time::sleep(wait).await;
-        wait = (2 * wait).min(AGAIN_MAX);
-    }
 }
 
 impl Rebuild {
@@ -400,17 +239,17 @@ impl Rebuild {
     }
 
     /// All passes that `state` does not show as finished. The drives count afterwards.
-    async fn rebuild(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), String> {
-        let in_words = |error: StoreError| error.to_string();
+    async fn rebuild(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), WorkerError> {
         if !state.is_restored {
             self.note(|view| view.error.clear());
-            self.restore(state).await.map_err(in_words)?;
+            self.restore(state).await.map_err(worker_error)?;
             state.is_restored = true;
         }
         let ranges = state.plan.iter().flat_map(RebuildPlan::ranges).collect();
-        let (epoch, failures) = self.prove(ranges, &mut state.unproven).await.map_err(in_words)?;
+        let (epoch, failures) =
+            self.prove(ranges, &mut state.unproven).await.map_err(worker_error)?;
         // A drive that refuses entries does not keep the others from counting.
-        self.conclude(epoch, &failures.slots).await.map_err(in_words)?;
+        self.conclude(epoch, &failures.slots).await.map_err(worker_error)?;
         failures.check()
     }
 

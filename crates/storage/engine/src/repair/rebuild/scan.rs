@@ -6,10 +6,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use holdfast_drive_api::Gap;
 use holdfast_engine_api::StoreError;
+use holdfast_jobs::WorkerError;
 use holdfast_types::view::ShortView;
 use parking_lot::Mutex;
 
 use crate::{
+    background::{REBUILD, is_failure, isolate},
     repair::{
         compare::{Compared, Comparison},
         quarantine::QuarantinedVersion,
@@ -49,6 +51,8 @@ pub(super) struct ScanFailures {
     /// The first of them.
     pub(super) registers: Vec<Bytes>,
     pub(super) last_error: String,
+    /// Whether any of them does more than wait for a drive.
+    has_failure: bool,
     /// The new drives that lack any of them.
     pub(super) slots: BTreeSet<usize>,
 }
@@ -136,16 +140,19 @@ impl RangeScan {
 
     async fn restore(&self, register: Bytes, lacking: Lacking) {
         let Lacking { compared, is_shown, short } = lacking;
-        let repaired = match self.rebuild.repair(&compared).await {
-            Err(error) if is_shown => self.rebuild.judge_failed(&compared, error).await,
-            repaired => repaired,
+        let repairing = async {
+            match self.rebuild.repair(&compared).await {
+                Err(error) if is_shown => self.rebuild.judge_failed(&compared, error).await,
+                repaired => repaired,
+            }
         };
-        match repaired {
+        match isolate(&self.rebuild.set.drives.runner, REBUILD, repairing).await {
             Ok(repaired) => self.count(&compared, repaired, short),
             Err(error) => {
                 tracing::debug!(key = ?compared.key, %error, "rebuild: key deferred");
                 let failures = &mut self.state.lock().failures;
                 failures.count += 1;
+                failures.has_failure |= is_failure(&error);
                 failures
                     .slots
                     .extend(self.rebuild.slots.iter().filter(|it| compared.is_lacking(**it)));
@@ -246,15 +253,17 @@ impl ScanState {
 
 impl ScanFailures {
     /// Fails with a description unless there are none.
-    pub(super) fn check(&self) -> Result<(), String> {
-        match self.count {
-            0 => Ok(()),
-            count => Err(format!("{count} versions are not restored yet: {}", self.last_error)),
+    pub(super) fn check(&self) -> Result<(), WorkerError> {
+        if self.count == 0 {
+            return Ok(());
         }
+        let why = format!("{} versions are not restored yet: {}", self.count, self.last_error);
+        Err(if self.has_failure { WorkerError::Failed(why) } else { WorkerError::Waiting(why) })
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.count += other.count;
+        self.has_failure |= other.has_failure;
         self.slots.extend(other.slots);
         self.registers.extend(other.registers);
         self.registers.truncate(FAILED_MAX);

@@ -13,7 +13,6 @@ use holdfast_types::{
 use crate::{
     body::stored::RegisterAt,
     repair::{
-        census::Census,
         comparison_record::Shortfall,
         copies::{DISPUTED, EntryCopies, EntryFate},
         healer::EntryRepair,
@@ -21,7 +20,7 @@ use crate::{
         stamps::Stamps,
         throttle::Throttle,
     },
-    set::Set,
+    set::{Set, census::Census},
 };
 
 /// Attempts for one register. The first one often only learns the bucket's stamp.

@@ -13,6 +13,7 @@ use holdfast_register::{HolderMask, ShardStatus};
 use parking_lot::Mutex;
 
 use crate::{
+    background::{COMPARISON, isolate},
     repair::{
         compare::{Compared, Comparison},
         comparison_record::{ComparisonRecord, PassRecord},
@@ -198,7 +199,8 @@ impl ComparisonPass<'_> {
         let check = &RegisterCheck { set, quarantine, stamps, throttle, trigger: Trigger::Pass };
         let checks = stream::iter(registers).map(|compared| async move {
             let _turn = throttle.turn().await;
-            (check.run(&compared.key, compared.version).await, compared)
+            let checking = check.run(&compared.key, compared.version);
+            (isolate(&set.drives.runner, COMPARISON, checking).await, compared)
         });
         let mut checks = Box::pin(checks.buffer_unordered(throttle.width()));
         let mut has_healed = false;

@@ -7,11 +7,9 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{RegisterKey, SetIndex, VersionId};
 
 use crate::{
+    background::{isolate, keep_worst},
     repair::{comparison_record::ComparisonRecord, stamps::Stamps},
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-    },
+    set::{Set, actor::repairs::RepairJob},
 };
 
 use super::{
@@ -26,19 +24,26 @@ pub(super) struct ReadRepair {
 
 #[dyn_async]
 impl RepairJob for ReadRepair {
-    async fn pass(&mut self, _: bool) -> NextPass {
-        let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        "read-repair"
+    }
+
+    async fn pass(&mut self, _: bool) -> Result<(), StoreError> {
+        let Some(comparisons) = self.comparisons.upgrade() else { return Ok(()) };
         if comparisons.is_suspended() {
-            return NextPass::Usual;
+            return Ok(());
         }
         let set = &comparisons.sets.every()[self.set.get()].for_repair();
         let stamps = &Stamps::default();
+        let mut worst = None;
         for (key, version) in set.drives.missed_entries.take() {
-            if let Err(error) = repair(&comparisons, set, stamps, &key, version).await {
+            let repairing = repair(&comparisons, set, stamps, &key, version);
+            if let Err(error) = isolate(&set.drives.runner, self.name(), repairing).await {
                 tracing::debug!(?key, %error, "read repair failed; the next read retries it");
+                keep_worst(&mut worst, error);
             }
         }
-        NextPass::Usual
+        worst.map_or(Ok(()), Err)
     }
 }
 

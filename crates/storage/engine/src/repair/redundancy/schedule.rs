@@ -14,11 +14,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
+    background::COMPARISON,
     repair::comparison_record::{ComparisonRecord, PassRecord},
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-    },
+    set::{Set, actor::repairs::RepairJob},
     task,
 };
 
@@ -63,24 +61,29 @@ pub(super) struct ComparisonSchedule {
     next_poll: Instant,
     /// The record that waits for another node, and since when on the monotonic clock.
     waiting: Option<(ComparisonRecord, u64)>,
+    last_poll: Result<(), StoreError>,
 }
 
 #[dyn_async]
 impl RepairJob for ComparisonSchedule {
-    async fn pass(&mut self, _: bool) -> NextPass {
-        let Some(comparisons) = self.comparisons.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        COMPARISON
+    }
+
+    async fn pass(&mut self, _: bool) -> Result<(), StoreError> {
+        let Some(comparisons) = self.comparisons.upgrade() else { return Ok(()) };
         let set = &comparisons.sets.every()[self.set].for_repair();
         self.note_returns(set);
         let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
         let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
         let is_paused = comparisons.throttle.bounds().0 || comparisons.is_suspended();
-        if is_poll_due && !is_paused && set.drives.is_active() && set.drives.is_writable() {
+        if is_paused || !set.drives.is_active() || !set.drives.is_writable() {
+            self.last_poll = Ok(());
+        } else if is_poll_due {
             self.next_poll = task::after(POLL_EVERY);
-            if let Err(error) = self.poll(&comparisons, set).await {
-                tracing::debug!(set = %set.index(), %error, "the comparison will be retried");
-            }
+            self.last_poll = self.poll(&comparisons, set).await;
         }
-        NextPass::Usual
+        self.last_poll.clone()
     }
 }
 
@@ -96,6 +99,7 @@ impl ComparisonSchedule {
             unusable: Vec::new(),
             next_poll,
             waiting: None,
+            last_poll: Ok(()),
         }
     }
 

@@ -29,16 +29,11 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
-    bucket::progress::read_progress,
+    background::{isolate, keep_worst},
+    bucket::backup,
     drives::cork,
-    moves::backup,
     multipart::Uploads,
-    set::{
-        Set,
-        actor::repairs::{NextPass, RepairJob},
-        key_locks::KeyLocks,
-        space::SetSpace,
-    },
+    set::{Set, actor::repairs::RepairJob, key_locks::KeyLocks, space::SetSpace},
     task,
 };
 
@@ -64,6 +59,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Such a pause is also at least this many times as long as the round.
 const BACKOFF_ROUND_FACTOR: u32 = 10;
+
+const WORKER: &str = "re-encoding";
 
 /// The re-encoding of one node.
 pub(crate) struct Reencoder {
@@ -111,6 +108,7 @@ impl Reencoder {
                 healthy_passes: 0,
                 last: NarrowCount::default(),
                 backoff: None,
+                last_round: Ok(()),
             }));
         });
     }
@@ -169,8 +167,7 @@ impl Reencoder {
             return Ok(is_backing_up);
         }
         let expiry = task::after(backup::CHECK_EVERY);
-        let progress = read_progress(&self.uploads.buckets).await?;
-        let is_backing_up = progress.is_backing_up(self.uploads.sets.now_micros());
+        let is_backing_up = backup::is_in_progress(&self.uploads.buckets).await?;
         *self.backup.lock() = Some((is_backing_up, expiry));
         Ok(is_backing_up)
     }
@@ -180,13 +177,23 @@ impl Reencoder {
         Ok(records.into_iter().map(|(name, record)| (record.stamp().id, name)).collect())
     }
 
-    /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded.
-    pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
-        let mut round = ReencodeRound { reencoder: self, set, node, done: 0, failure: None };
-        let failure = round.run().await.err().map(cause).or(round.failure);
+    /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded,
+    /// and the worst error.
+    async fn run_round(&self, set: &Set, node: NodeIndex) -> (u64, Option<StoreError>) {
+        let mut round =
+            ReencodeRound { reencoder: self, set, node, done: 0, failure: None, worst: None };
+        let error = round.run().await.err();
+        let failure = error.clone().map(cause).or(round.failure);
+        error.into_iter().for_each(|error| keep_worst(&mut round.worst, error));
         self.report(set, |view| view.obstacle = failure.unwrap_or_default());
         self.count(set, node).await;
-        round.done
+        (round.done, round.worst)
+    }
+
+    /// One round, now. Returns how many versions it re-encoded.
+    #[cfg(test)]
+    pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
+        self.run_round(set, node).await.0
     }
 }
 
@@ -198,6 +205,7 @@ struct ReencodeRound<'a> {
     done: u64,
     /// The last version that was left for a later round, and why.
     failure: Option<String>,
+    worst: Option<StoreError>,
 }
 
 impl ReencodeRound<'_> {
@@ -246,10 +254,8 @@ impl ReencodeRound<'_> {
         let work = stream::iter(page).map(|PendingItem { key, version, .. }| async move {
             let Some(bucket) = names.get(&key.bucket) else { return Ok(false) };
             let narrow = NarrowVersion { reencoder, set, bucket, key: &key, version };
-            let outcome = Box::pin(narrow.reencode()).await;
-            outcome
-                .map_err(cause)
-                .map_err(|why| format!("{bucket}/{}: {why}", String::from_utf8_lossy(&key.name)))
+            let outcome = isolate(&set.drives.runner, WORKER, Box::pin(narrow.reencode())).await;
+            outcome.map_err(|it| (format!("{bucket}/{}", String::from_utf8_lossy(&key.name)), it))
         });
         let mut outcomes = work.buffer_unordered(VERSIONS_AT_ONCE);
         while let Some(outcome) = outcomes.next().await {
@@ -259,7 +265,9 @@ impl ReencodeRound<'_> {
                     self.done += 1;
                     reencoder.report(set, |view| view.done += 1);
                 }
-                Err(failure) => {
+                Err((name, error)) => {
+                    let failure = format!("{name}: {}", cause(error.clone()));
+                    keep_worst(&mut self.worst, error);
                     tracing::debug!(failure, "re-encoding is deferred");
                     self.failure = Some(failure);
                 }
@@ -285,6 +293,7 @@ struct ReencodeJob {
     last: NarrowCount,
     /// The length and the end of the pause after a round that achieved nothing.
     backoff: Option<(Duration, Instant)>,
+    last_round: Result<(), StoreError>,
 }
 
 impl ReencodeJob {
@@ -320,11 +329,18 @@ impl ReencodeJob {
 
 #[dyn_async]
 impl RepairJob for ReencodeJob {
-    async fn pass(&mut self, _is_sweep: bool) -> NextPass {
-        let Some(reencoder) = self.reencoder.upgrade() else { return NextPass::Never };
+    fn name(&self) -> &'static str {
+        WORKER
+    }
+
+    async fn pass(&mut self, _is_sweep: bool) -> Result<(), StoreError> {
+        let Some(reencoder) = self.reencoder.upgrade() else { return Ok(()) };
         let set = &reencoder.uploads.sets.every()[self.set.get()];
         if !self.is_due(&reencoder, set).await {
-            return NextPass::Usual;
+            if self.backoff.is_none() || self.last.versions == 0 {
+                self.last_round = Ok(());
+            }
+            return self.last_round.clone();
         }
         let every = set.drives.knobs.pending_every;
         let began = task::after(Duration::ZERO);
@@ -339,8 +355,8 @@ impl RepairJob for ReencodeJob {
                 }
             }
         };
-        let done = tokio::select! {
-            done = reencoder.round(set, self.node) => done,
+        let (done, worst) = tokio::select! {
+            ended = reencoder.run_round(set, self.node) => ended,
             never = keep_counting => never,
         };
         let took = task::after(Duration::ZERO) - began;
@@ -348,6 +364,7 @@ impl RepairJob for ReencodeJob {
         // A round that failed for the first time may have waited for a timeout.
         let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);
         self.backoff = (done == 0).then(|| (pause, task::after(pause.max(least))));
-        NextPass::Usual
+        self.last_round = worst.map_or(Ok(()), Err);
+        self.last_round.clone()
     }
 }

@@ -20,9 +20,8 @@ use crate::{
         hashed::{hash_of, hashed},
         reupload::Uploader,
     },
-    bucket::LiveBucket,
+    bucket::{LiveBucket, backup},
     drives::question::Question,
-    moves::backup,
     multipart::{
         UploadAt, UploadParts,
         staging::{draw_staging_id, staged_metadata},

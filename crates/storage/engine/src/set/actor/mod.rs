@@ -97,6 +97,7 @@ impl SetActor {
         let Some(drives) = self.drives.upgrade() else { return };
         self.probes = self.probes.wrapping_add(1);
         let queries_membership = self.probes.is_multiple_of(PROBES_PER_MEMBERSHIP_QUERY);
+        let runner = drives.runner.clone();
         let probing = async move {
             if !drives.is_active() {
                 return;
@@ -106,7 +107,9 @@ impl SetActor {
                 drives.hear_members().await;
             }
         };
-        ctx.spawn(probing, |(), actor, ctx| {
+        // Without further probes, a drive that is down would never come back.
+        let probing = async move { runner.catch_panic("drive-probes", probing).await };
+        ctx.spawn(probing, |_, actor, ctx| {
             actor.is_probing = false;
             if let Some(drives) = actor.drives.upgrade() {
                 actor.schedule_probe(&drives, ctx);

@@ -1,10 +1,16 @@
 //! The repair schedule of a set's actor. A job is with the actor while it waits and in a task of
-//! its own during a pass, so passes of one job never overlap.
+//! its own during a pass, so passes of one job never overlap. The worker runner records the
+//! outcome of each pass, and catches its panic.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actix::{Handler, Message};
+use futures::TryFutureExt as _;
+use holdfast_engine_api::StoreError;
+use holdfast_jobs::{WorkerError, WorkerRunner, WorkerTask};
 use holdfast_macros::dyn_async;
+
+use crate::background::worker_error;
 
 use super::SetActor;
 
@@ -17,19 +23,19 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Recurring work on one set.
 #[dyn_async]
 pub(crate) trait RepairJob: Send + 'static {
-    /// Runs one pass.
-    async fn pass(&mut self, is_sweep: bool) -> NextPass;
-}
+    /// The worker in `adminctl status workers` that this job is a part of. It never changes.
+    fn name(&self) -> &'static str;
 
-/// When a job should run again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NextPass {
-    /// After the usual wait.
-    Usual,
-    /// After twice the last wait.
-    BackOff,
-    /// The engine is gone.
-    Never,
+    /// Runs one pass. A job that works only in some passes repeats its last result in the others.
+    async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError>;
+
+    /// Whether the next pass should wait twice as long as the last one.
+    fn backs_off(&self) -> bool {
+        false
+    }
+
+    /// Discards what a pass that panicked may have left half changed.
+    fn reset(&mut self) {}
 }
 
 /// Schedules the next pass of a job.
@@ -37,35 +43,38 @@ pub(crate) enum NextPass {
 #[rtype(result = "()")]
 pub(crate) struct ScheduleRepair {
     job: Box<dyn RepairJob>,
+    task: WorkerTask,
     passes: u64,
     last_wait: Duration,
-    next: NextPass,
 }
 
 impl ScheduleRepair {
-    pub(crate) fn first(job: Box<dyn RepairJob>) -> Self {
-        Self { job, passes: 0, last_wait: Duration::ZERO, next: NextPass::Usual }
+    pub(crate) fn first(job: Box<dyn RepairJob>, runner: &Arc<WorkerRunner>) -> Self {
+        Self { task: runner.add_task(job.name()), job, passes: 0, last_wait: Duration::ZERO }
+    }
+
+    async fn run_pass(mut self) -> Self {
+        self.passes += 1;
+        let pass = self.job.pass(self.passes.is_multiple_of(PASSES_PER_SWEEP));
+        let outcome = self.task.run(Box::pin(pass.map_err(worker_error))).await;
+        if let Err(WorkerError::Panicked(_)) = outcome {
+            self.job.reset();
+        }
+        self
     }
 }
 
 impl Handler<ScheduleRepair> for SetActor {
     type Result = ();
 
-    fn handle(&mut self, schedule: ScheduleRepair, ctx: &mut Self::Context) {
+    fn handle(&mut self, mut schedule: ScheduleRepair, ctx: &mut Self::Context) {
         let Some(drives) = self.drives.upgrade() else { return };
-        let ScheduleRepair { mut job, passes, last_wait, next } = schedule;
-        let wait = match next {
-            NextPass::Usual => drives.knobs.pending_every,
-            NextPass::BackOff => (last_wait * 2).min(BACKOFF_MAX),
-            NextPass::Never => return,
+        schedule.last_wait = match schedule.job.backs_off() {
+            true => (schedule.last_wait * 2).min(BACKOFF_MAX),
+            false => drives.knobs.pending_every,
         };
-        ctx.run_later(wait, move |_, ctx| {
-            let pass = async move {
-                let passes = passes + 1;
-                let next = job.pass(passes.is_multiple_of(PASSES_PER_SWEEP)).await;
-                ScheduleRepair { job, passes, last_wait: wait, next }
-            };
-            ctx.spawn(pass, |schedule, actor, ctx| actor.handle(schedule, ctx));
+        ctx.run_later(schedule.last_wait, move |_, ctx| {
+            ctx.spawn(schedule.run_pass(), |schedule, actor, ctx| actor.handle(schedule, ctx));
         });
     }
 }

@@ -1,0 +1,42 @@
+//! How a [`Replica`] compares with the versions that are stored.
+
+use holdfast_types::{Ballot, WriterId};
+
+use crate::{
+    api::{Replica, ReplicaSender},
+    meta::ObjectMeta,
+};
+
+/// An import knows the times of MinIO's versions only to the millisecond.
+const IMPORTED_PRECISION_MICROS: u64 = 1000;
+
+impl ReplicaSender {
+    /// Whether it is MinIO's replication.
+    #[must_use]
+    pub const fn is_minio(self) -> bool {
+        matches!(self, Self::Minio { .. })
+    }
+}
+
+impl Replica {
+    /// Its order. A foreign ID takes the place of the writer, so that equal times do not collide.
+    #[must_use]
+    pub fn ballot(&self) -> Ballot {
+        let sent = Ballot { generation: 0, time: self.order, writer: WriterId(self.version.0) };
+        self.version.order().unwrap_or(sent)
+    }
+
+    /// Whether its Last-Modified is this time, as far as its sender can tell.
+    #[must_use]
+    pub const fn has_time(&self, modified_micros: u64) -> bool {
+        let tolerance = if self.sender.is_minio() { IMPORTED_PRECISION_MICROS } else { 0 };
+        self.modified_micros.abs_diff(modified_micros) <= tolerance
+    }
+
+    /// Whether `stored` is this version. The ID `null` does not tell.
+    #[must_use]
+    pub fn describes(&self, stored: &ObjectMeta) -> bool {
+        self.has_time(stored.modified_micros)
+            && self.etag.as_ref().is_none_or(|etag| *etag == stored.etag)
+    }
+}

@@ -1,0 +1,45 @@
+//! How the engine's background work reports to the worker runner.
+//!
+//! Work for the whole node is a [`Worker`](holdfast_jobs::Worker). Work for one set is a
+//! `RepairJob`, which the set's actor schedules. Both appear in `adminctl status workers`.
+
+use holdfast_engine_api::StoreError;
+use holdfast_jobs::{WorkerError, WorkerRunner};
+use holdfast_types::ErrorClass;
+
+// The names of the workers whose work is spread over several modules.
+pub(crate) const HEALER: &str = "healer";
+pub(crate) const REBUILD: &str = "rebuild";
+pub(crate) const COMPARISON: &str = "comparison";
+pub(crate) const EVENT_DELIVERY: &str = "event-delivery";
+pub(crate) const REPLICATION_DELIVERY: &str = "replication-delivery";
+
+/// Whether an error is a failure of the worker that met it. Offline or full drives, overload, an
+/// unfinished upgrade and lost races only make it wait, and `adminctl status` reports them itself.
+pub(crate) const fn is_failure(error: &StoreError) -> bool {
+    matches!(error.class(), ErrorClass::Internal | ErrorClass::Invalid)
+        || matches!(error, StoreError::Unsupported { .. })
+}
+
+/// The outcome of a round that ended with `error`.
+pub(crate) fn worker_error(error: StoreError) -> WorkerError {
+    if is_failure(&error) { error.into() } else { WorkerError::Waiting(error.to_string()) }
+}
+
+/// Keeps the latest error of a round's items, except that a wait does not replace a failure.
+pub(crate) fn keep_worst(worst: &mut Option<StoreError>, error: StoreError) {
+    if is_failure(&error) || !worst.as_ref().is_some_and(is_failure) {
+        *worst = Some(error);
+    }
+}
+
+/// Runs one item of a worker's round. A panic is counted and becomes the item's error, so that the
+/// items behind it still get their turn.
+pub(crate) async fn isolate<T>(
+    runner: &WorkerRunner,
+    worker: &'static str,
+    item: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let caught = runner.catch_panic(worker, item).await;
+    caught.unwrap_or_else(|panic| Err(StoreError::Internal { message: panic.to_string() }))
+}

@@ -1,0 +1,19 @@
+//! How background work learns of a running backup, which the document of moves records. Moves and
+//! re-encoding pause during one (INV-BACKUP-1).
+
+use std::time::Duration;
+
+use holdfast_engine_api::StoreError;
+
+use super::{Buckets, progress::read_progress};
+
+/// The status of the work that waits.
+pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";
+
+/// A node commits a re-encoding only if it has seen within this time that there is no backup.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Whether a backup is in progress. Fails if the registry's set has no read quorum.
+pub(crate) async fn is_in_progress(buckets: &Buckets) -> Result<bool, StoreError> {
+    Ok(read_progress(buckets).await?.is_backing_up(buckets.sets.now_micros()))
+}

@@ -1,0 +1,93 @@
+//! The background workers of moves between pools. Neither sends a request while there is no move.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
+
+use crate::background::worker_error;
+
+use super::{Moves, space};
+
+pub(super) const MOVER: &str = "mover";
+
+/// How often each process measures the sets' free space during a move.
+const SPACE_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts the workers. Only nodes with drives move data.
+pub(crate) fn start(moves: &Arc<Moves>) {
+    let runner = &moves.sets.seams.runner;
+    let changes = moves.sets.changes.subscribe();
+    runner.start_after_pause(SpaceWorker { moves: Arc::downgrade(moves), changes });
+    if moves.sets.seams.local.is_some() {
+        runner.start_after_pause(MoveWorker(Arc::downgrade(moves)));
+    }
+}
+
+struct SpaceWorker {
+    moves: Weak<Moves>,
+    changes: tokio::sync::watch::Receiver<u64>,
+}
+
+#[dyn_async]
+impl Worker for SpaceWorker {
+    fn name(&self) -> &'static str {
+        "move-space"
+    }
+
+    fn pause(&self) -> Duration {
+        SPACE_EVERY
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        if let Some(moves) = self.moves.upgrade() {
+            space::measure(&moves).await;
+        }
+        Ok(())
+    }
+
+    /// A new goal is measured at once, so that a full set refuses no more writes.
+    async fn wait_for_trigger(&mut self) {
+        let _ = self.changes.changed().await;
+    }
+
+    fn is_finished(&self) -> bool {
+        self.moves.strong_count() == 0
+    }
+}
+
+struct MoveWorker(Weak<Moves>);
+
+#[dyn_async]
+impl Worker for MoveWorker {
+    fn name(&self) -> &'static str {
+        MOVER
+    }
+
+    /// Random, so that the nodes do not all request the same leases at once.
+    fn pause(&self) -> Duration {
+        let Some(moves) = self.0.upgrade() else { return Duration::ZERO };
+        let percent = 50 + (moves.sets.seams.random.next_u64() % 200) as u32;
+        moves.sets.seams.knobs.pending_every * percent / 100
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        let Some(moves) = self.0.upgrade() else { return Ok(()) };
+        if !moves.round().await.map_err(worker_error)? {
+            moves.assist().await.map_err(worker_error)?;
+        }
+        Ok(())
+    }
+
+    /// A move follows its rate limit.
+    fn may_wait(&self) -> bool {
+        true
+    }
+
+    fn is_finished(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
