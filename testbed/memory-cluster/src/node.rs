@@ -246,6 +246,7 @@ impl MemoryNode {
         self.blocks_read.load(SeqCst)
     }
 
+    /// The time on the node's clock.
     pub fn now(&self) -> HybridTime {
         HybridTime::from_micros(self.clock.wall_micros())
     }

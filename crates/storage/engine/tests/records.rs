@@ -7,8 +7,7 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use bytes::Bytes;
-// The sources below find them here.
-use holdfast_engine_api::{api, checksum, error, meta, settings};
+use holdfast_engine_api::{api, meta};
 use holdfast_register::{bucket::Ownership, upload::UploadStatus};
 use holdfast_types::{
     BucketId, ObjectLock, OperationId,
