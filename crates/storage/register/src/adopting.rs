@@ -1,11 +1,12 @@
-//! [`Adopting`]: Accept of what heads a register under a new ballot.
-//! Writes that finish, conditional writes, seals and resolutions all do it alike.
+//! [`Adopting`]: the round of Accept that writes a register's value again under a new ballot.
+//!
+//! Unconditional writes, conditional writes and resolutions share it, also to seal a register.
 //!
 //! ```text
-//! begin -> Accept on every drive up, shards restored where they are missing
-//!            |- A_v whole, all heard or the grace over ----> Chosen
-//!            |- A_v cannot be reached, a ballot won -------> Refused: ask for a higher one
-//!            `- all heard, below A_v ----------------------> Short
+//! begin -> Accept on every online drive, with restored shards where they are missing
+//!            |- A_v holders, and all replied or the grace time is over --> Chosen
+//!            |- A_v is out of reach, and a higher ballot won ------------> Refused
+//!            `- all replied, fewer than A_v holders ---------------------> Short
 //! ```
 
 use holdfast_types::{
@@ -20,13 +21,13 @@ use crate::{
     state::HolderMask,
 };
 
-/// One adoption under way.
+/// One adoption in progress.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Adopting {
     round: AcceptRound,
-    /// What is adopted, under the new ballot.
+    /// The adopted entry, under the new ballot.
     candidate: Candidate,
-    /// `A_v` of it.
+    /// The entry's `A_v`.
     need: u8,
     /// Whether the full drives were sent the entry without their shards.
     has_omitted: bool,
@@ -42,31 +43,32 @@ pub(crate) enum Fallback {
     None,
 }
 
-/// Fewer shards than wanted.
+/// A shortage of shards or holders.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct TooFew {
     pub need: u8,
     pub have: u8,
 }
 
-/// How far an adoption has come.
+/// The state of an adoption after the replies so far.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) enum AdoptionProgress {
-    /// Replies are to come that matter.
+    /// The outcome depends on outstanding replies.
     Wait,
-    /// It is chosen, and more drives may yet hold it.
+    /// `A_v` drives hold the entry, and more may accept it within the grace time.
     Grace,
-    /// `A_v` drives hold it.
+    /// `A_v` drives hold the entry, and the wait for more is over.
     Chosen,
-    /// It cannot come to `A_v` drives under its ballot: this one won.
+    /// The entry cannot get `A_v` holders under its ballot. The next ballot must exceed this one.
     Refused(Ballot),
-    /// Every drive was heard, and too few hold it.
+    /// Every drive has replied, and too few hold the entry.
     Short(TooFew),
 }
 
 impl Adopting {
-    /// Adopts `head` under `ballot` on every drive that is up. `own` are the drives whose shard the
-    /// caller has, `None` when the operation is another's: then `k_v` shards must be held.
+    /// Starts adopting `head` under `ballot` on every online drive. `own` names the drives whose
+    /// shards the caller has. It is `None` for another writer's operation, which must have `k_v`
+    /// shards on the drives (see [`shortage`]).
     pub fn begin(
         drives: Drives,
         head: Candidate,
@@ -80,12 +82,12 @@ impl Adopting {
         (Self { round: AcceptRound::new(drives.up), candidate, need, has_omitted: false }, commands)
     }
 
-    /// Takes a reply; false when it was not waited for.
+    /// Records a reply. Returns false if none was expected from this drive.
     pub fn note(&mut self, drive: u8, reply: &Reply) -> bool {
         self.round.note(drive, reply)
     }
 
-    /// How far it has come; `grace_over` when the grace time for more holders has passed.
+    /// `grace_over` says that the grace time for further holders has passed.
     pub fn progress(&self, grace_over: bool) -> AdoptionProgress {
         let Self { round, need, .. } = self;
         let have = round.acknowledging(&self.candidate.entry);
@@ -129,14 +131,14 @@ impl Adopting {
         Fallback::Send(full.iter().map(|drive| (drive, accept.clone())).collect())
     }
 
-    /// Whether a firm entry was chosen again. That seals its register, even if too few drives are
-    /// online for the `A_v` holders that the entry once had.
+    /// Whether a [firm](Candidate::is_firm) entry was chosen again. That seals its register, even
+    /// if too few drives are online for the `A_v` holders that the entry once had.
     pub(crate) fn has_sealed(&self, quorum: Quorum) -> bool {
         self.candidate.is_firm(quorum)
             && self.round.accepted.count() >= quorum.chosen(self.candidate.entry.data_shards())
     }
 
-    /// What is adopted, under the new ballot.
+    /// The adopted entry, under the new ballot.
     pub fn candidate(&self) -> &Candidate {
         &self.candidate
     }
@@ -152,36 +154,36 @@ impl Adopting {
         self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }
 
-    /// Why nobody accepted, when that is no ballot's doing.
+    /// The refusal that explains why no drive accepted, if it names no higher ballot.
     pub fn refusal(&self) -> Option<Refusal> {
         self.round.refusal.filter(|_| self.round.accepted.is_empty())
     }
 
-    /// Whether replies are still out.
+    /// Whether replies are outstanding.
     pub fn is_waiting(&self) -> bool {
         !self.round.waiting.is_empty()
     }
 
-    /// It was chosen: what is left is to hear the stragglers, and then to settle it.
+    /// Ends an adoption whose entry was chosen, and may be settled.
     pub fn chosen(self) -> Tail {
         let Self { round, candidate, .. } = self;
         Tail::settling(round, candidate.version, &candidate.entry, candidate.flagged)
     }
 
-    /// It was given up: nothing may be settled.
+    /// Ends an adoption whose entry must not be settled.
     pub fn given_up(self) -> Tail {
         Tail::of(self.round)
     }
 }
 
-/// The shards that another's operation lacks before it can be adopted, if any.
+/// The shortage, if `head` has fewer than the `k_v` shards needed to restore the others.
 pub(crate) fn shortage(head: &Candidate) -> Option<TooFew> {
     let (need, have) = (head.entry.data_shards(), head.shards.count());
     (have < need).then_some(TooFew { need, have })
 }
 
-/// A tombstone about to be written as a seal: nothing below its ballot can come up in the register
-/// any more.
+/// The tombstone that seals a register without a value. Once it is chosen, no entry with a lower
+/// ballot can become the register's value.
 pub(crate) fn seal(version: VersionId, operation: OperationId, ballot: Ballot) -> Candidate {
     let entry = Entry {
         ballot,

@@ -1,14 +1,17 @@
-//! [`DecidedAnswers`]: what the caller of a conditional write is told.
+//! [`DecidedAnswers`]: the result that a conditional write returns to its caller.
+//!
+//! A conditional write may be decided several times, because other writers change the key
+//! meanwhile. An earlier decision can turn out to have taken effect, so the result of every
+//! decision is kept, and the operation that was written selects one.
 
 use holdfast_types::OperationId;
 
 use crate::conditional::{Decided, Decision};
 
-/// What was decided so far, with the answer to each. Others write meanwhile, so that a write may be decided several times, and one of
-/// unknown effect may turn out to have been done: the operation that was written tells which answer is true.
+/// The decisions so far, each with the result to return if it takes effect.
 #[derive(Debug)]
 pub struct DecidedAnswers<T, E> {
-    /// Each decision to write with the operations that it was written as.
+    /// Each decision to write, with the operation IDs of all its encodings.
     written: Vec<(Vec<OperationId>, T)>,
     kept: Option<Result<T, E>>,
 }
@@ -20,7 +23,8 @@ impl<T, E> Default for DecidedAnswers<T, E> {
 }
 
 impl<T, E> DecidedAnswers<T, E> {
-    /// Decided to write `operation`. Answers whether that is what was decided last: then it goes on in the shape that it has.
+    /// Records a decision to write `operation`. Returns true if it repeats the last such decision,
+    /// in which case the caller keeps the encoding that it already has.
     pub fn write(&mut self, operation: OperationId, answer: T) -> bool {
         match self.written.last_mut() {
             Some((shapes, slot)) if shapes.contains(&operation) => {
@@ -34,26 +38,27 @@ impl<T, E> DecidedAnswers<T, E> {
         }
     }
 
-    /// What was decided last is written as `operation` from now on, for an operation has one shape.
+    /// Records that the last decision was encoded again as `operation`. Each encoding needs its own
+    /// operation ID.
     pub fn reshape(&mut self, operation: OperationId) {
         if let Some((shapes, _)) = self.written.last_mut() {
             shapes.push(operation);
         }
     }
 
-    /// Decided to write nothing.
+    /// Records a decision to write nothing.
     pub fn keep(&mut self, answer: Result<T, E>) -> Decision {
         self.kept = Some(answer);
         Decision::Keep
     }
 
-    /// What came of it all.
+    /// The result of the decision that took effect.
     ///
     /// # Errors
-    /// The one that was decided on.
+    /// The error that was passed to [`Self::keep`], if that decision took effect.
     ///
     /// # Panics
-    /// When that was never decided.
+    /// When `decided` matches no recorded decision.
     pub fn of(self, decided: &Decided) -> Result<T, E> {
         let Decided::Written(entry) = decided else {
             return self.kept.expect("kept is answered after a decision to keep");

@@ -1,4 +1,8 @@
-//! What machines and their callers say to each other: commands to drives, replies, steps, failures.
+//! The interface between the protocol's state machines and the code that drives them.
+//!
+//! A [`Machine`] does no I/O. It returns a [`Step`], which its caller carries out, and the caller
+//! passes the result back. A *round* is one command to each of several drives, with their replies.
+//! The *grace time* is a short wait for slower drives, once enough have replied to continue.
 //!
 //! ```text
 //!            start()                on_ballot / on_reply / on_grace / on_decision
@@ -15,13 +19,12 @@ use crate::{
     state::{HolderMask, KeyView, ShardStatus},
 };
 
-/// The set as a coordinator knows it. Drives are named by shard index: the place in the key's drive
-/// order.
+/// A coordinator's view of an erasure set. Drives are identified by their shard index for the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Drives {
     /// The quorums of the set.
     pub quorum: Quorum,
-    /// Drives not known to be down; no other drive is asked.
+    /// The drives that are not known to be offline. Only these get commands.
     pub up: HolderMask,
 }
 
@@ -84,21 +87,21 @@ impl From<VersionId> for Destination {
     }
 }
 
-/// Numbers the rounds of one machine, so that late replies to an earlier round are told apart.
+/// Numbers the rounds of one machine, so that it can recognize late replies to an earlier round.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash)]
 pub struct Round(pub u32);
 
-/// Where the shard comes from that a drive shall hold with an entry.
+/// The source of the shard that a drive stores with an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Source {
     /// The entry has no data of its own.
     NoData,
-    /// The writer has it: inline, or uploaded to this drive before.
+    /// The writer has the shard: it is sent inline, or was already uploaded to this drive.
     Own,
     /// The drive holds it already.
     Held,
-    /// It must first be restored from `k_v` shards of the candidate. If that fails the caller does
-    /// not send the command and replies [`Reply::Silent`] or [`Reply::Full`].
+    /// The caller must first restore the shard from `k_v` others. If that fails, it does not send
+    /// the command, and replies with [`Reply::Silent`] or [`Reply::Full`].
     Restore,
     /// The drive has no space for it, and stores only the entry.
     Omitted,
@@ -116,14 +119,16 @@ pub enum Command {
         /// Where the drive's shard comes from.
         source: Source,
     },
-    /// Promise a ballot; the reply has the [`Machine::extent`], and what is remembered since then.
+    /// Promise a ballot. The reply has the registers of [`Machine::extent`], and the drive's memory
+    /// of the operations that it accepted.
     Prepare {
         /// The ballot.
         ballot: Ballot,
-        /// The time of the asker's first ballot.
+        /// The time of the sender's first ballot. The reply says whether the drive's memory is
+        /// complete from then on.
         since: HybridTime,
     },
-    /// Read what is held, as far as the machine's [`Machine::extent`] goes.
+    /// Read the registers of [`Machine::extent`].
     Read,
 }
 
@@ -136,85 +141,88 @@ impl Command {
     }
 }
 
-/// What came of a command. Every command sent gets exactly one reply.
+/// The result of a command. Every command that is sent gets exactly one reply.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Reply {
-    /// To Accept: durable, the shard in this state.
+    /// The entry of an Accept is durable, and its shard has this status.
     Accepted(ShardStatus),
-    /// To Prepare and Read.
+    /// The drive's state of the key, in reply to a Prepare or a Read.
     View(KeyView),
-    /// Refused by the rules.
+    /// The drive refused the command under the protocol's rules.
     Refused(Refusal),
-    /// No answer in time, or a failure that does not say whether it was carried out.
+    /// The drive did not reply in time, or failed. It may have carried out the command.
     Silent,
     /// The drive has no space. This counts as silence, except that a retry would not help.
     Full,
 }
 
-/// What the caller does next.
+/// The caller's next action.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Step<O> {
-    /// Draw a ballot above this one and call `on_ballot`. When `attempt` is above 1, others write to
-    /// the key: wait a little, at random.
+    /// Pick a ballot and call `on_ballot`. An `attempt` above 1 usually means that other writers
+    /// compete for the key, so wait for a short random time first.
     Ballot {
-        /// What the ballot must exceed.
+        /// The new ballot must be higher than this one.
         above: Ballot,
         /// Counts the ballots of this machine, from 1.
         attempt: u32,
     },
-    /// Send each drive its command; then wait for replies. All commands of a round carry one scope
-    /// (bucket stamp and set epoch): the one that was current when the round's ballot was drawn.
+    /// Send each drive its command, and then wait for replies. All commands of a round carry the
+    /// bucket stamp and set epoch that were current when the round's ballot was picked.
     Send {
-        /// To be named with each reply.
+        /// Pass this to `on_reply` with each reply.
         round: Round,
         /// Drive (by shard index) and command.
         commands: Vec<(u8, Command)>,
     },
     /// Wait for the next reply.
     Wait,
-    /// The machine could conclude, but drives are still out: wait for the next reply, and call
-    /// `on_grace` when the grace time has passed since this step was first returned.
+    /// The machine could continue, but some drives have not replied. Wait for the next reply, and
+    /// call `on_grace` when the grace time has passed since this step was first returned.
     Grace,
-    /// Decide what to do with the current, settled candidate (`None`: the key has none) and call
-    /// `on_decision`. It may be a tombstone or a delete marker. Only [`crate::Conditional`].
+    /// Decide what to do with the current, settled value, and call `on_decision`. The value may be
+    /// a tombstone or a delete marker, and is `None` if there is no entry. Only
+    /// [`crate::Conditional`] returns this step.
     Evaluate(Option<Candidate>),
-    /// Over. Replies may still be given to the machine: they complete [`Machine::settlement`].
+    /// The machine has finished. Late replies may still be passed to it, and add holders to its
+    /// [`Machine::settlement`].
     Done(O),
 }
 
-/// What a Settle may name.
+/// The content of the Settle that the caller may send for a chosen operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Settlement {
     /// The register.
     pub version: VersionId,
     /// The operation that was chosen.
     pub operation: OperationId,
-    /// Drives known to hold it with their shard; at least `A_v`.
+    /// The drives known to hold the entry with its shard. These are at least `A_v`, unless drives
+    /// accepted an entry without data of its own while they lacked shards of its parts.
     pub holders: HolderMask,
     /// See [`Candidate::owes_event`]. If so, the Settle must wait until the event is stored.
     pub owes_event: bool,
 }
 
-/// Why a machine did not do what it was for.
+/// The reason why a machine failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Hash)]
 pub enum Failure {
-    /// Too few drives; nothing was written.
+    /// Too few drives are available. Nothing was written.
     #[error("need {need} drives, have {have}; nothing was written")]
     Unavailable {
         /// Drives needed.
         need: u8,
-        /// Drives there are.
+        /// Drives available.
         have: u8,
     },
-    /// Whether the operation takes effect is not known, and may not be decided yet.
+    /// The operation may or may not have taken effect, and may still do so later.
     #[error("effect unknown: need {need} drives, have {have}")]
     Unknown {
         /// Drives needed.
         need: u8,
-        /// Drives that did.
+        /// Drives that accepted or replied.
         have: u8,
     },
-    /// Every drive refused for a reason that a higher ballot does not cure; nothing was written.
+    /// Drives refused for a reason that a higher ballot does not fix. Nothing was written.
     #[error("refused: {0}")]
     Refused(Refusal),
     /// Other writers won too often; nothing was written.
@@ -223,8 +231,8 @@ pub enum Failure {
         /// Ballots tried.
         attempts: u32,
     },
-    /// Another write took this one's place among the key's versions. Its traces are sealed, so
-    /// nothing was written. It can be retried, but only under a new operation ID.
+    /// Another write took this one's rank among the key's versions. This write's register is
+    /// sealed, so nothing was written. It can be retried, but only under a new operation ID.
     #[error("a concurrent write to the key took precedence")]
     Overtaken,
     /// See [`Machine::withdraw`]. Nothing was written, and a retry needs a new operation ID.
@@ -237,7 +245,7 @@ pub enum Failure {
         operation: OperationId,
         /// Shards needed, `k_v`.
         need: u8,
-        /// Shards there are.
+        /// Shards available.
         have: u8,
     },
 }
@@ -251,19 +259,19 @@ impl Failure {
 
 /// A coordinator as a state machine. It does no I/O: the caller carries out its steps.
 pub trait Machine {
-    /// How it ends.
+    /// The result that [`Step::Done`] carries.
     type Outcome;
 
     /// The first step. Called once.
     fn start(&mut self) -> Step<Self::Outcome>;
 
-    /// The ballot asked for by [`Step::Ballot`].
+    /// Continues with the ballot that [`Step::Ballot`] requested.
     fn on_ballot(&mut self, ballot: Ballot) -> Step<Self::Outcome>;
 
-    /// The reply of a drive to its command of `round`.
+    /// Continues with a drive's reply to its command of `round`.
     fn on_reply(&mut self, round: Round, drive: u8, reply: Reply) -> Step<Self::Outcome>;
 
-    /// The grace time has passed.
+    /// Continues after the grace time of [`Step::Grace`] has passed.
     fn on_grace(&mut self) -> Step<Self::Outcome>;
 
     /// Makes a write succeed only if one of its rounds so far has chosen it (INV-BUCKET-6). If it
@@ -276,18 +284,18 @@ pub trait Machine {
     /// The registers that its present Read or Prepare asks for.
     fn extent(&self) -> KeyExtent;
 
-    /// What may be settled now, holders of late replies included. `None` when nothing was chosen or
-    /// fewer than `A_v` drives are known to hold it.
+    /// The Settle that may be sent now, including the holders from late replies. `None` if nothing
+    /// is known to be chosen, or too few drives are known to hold it.
     fn settlement(&self) -> Option<Settlement>;
 
-    /// Whether replies to the last round are still out.
+    /// Whether replies to the last round are outstanding.
     fn is_waiting(&self) -> bool;
 }
 
-/// Most ballots one machine draws before it gives up as contended. Each lost attempt means that
-/// another coordinator made progress.
+/// The most ballots that one machine tries before it gives up. Each lost attempt means that another
+/// coordinator made progress.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
-/// Times a write whose body is at hand is begun, within a call's deadline: shaped for a set that lost drives, or
-/// finished after drives vanished in its midst.
+/// The most times that a caller starts a write whose body it still has, within one call's deadline.
+/// A retry encodes the body for the remaining drives, or finishes a write that lost drives midway.
 pub const WRITE_ATTEMPTS_MAX: u32 = 12;

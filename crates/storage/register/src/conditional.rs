@@ -1,26 +1,29 @@
-//! [`Conditional`]: a write that depends on what the key holds.
+//! [`Conditional`]: a write that depends on the key's current value.
+//!
+//! The caller evaluates its condition on a value that was read under the write's promise. An open
+//! head is adopted before the caller sees it, so no decision depends on a write that may never be
+//! chosen, and no operation has to record which others it depends on.
 //!
 //! ```text
-//! start -> Ballot -> Prepare, judge
-//!            ^          |- head open or thin: adopt it under the promise, then from the start
-//!            |          `- Evaluate: the caller decides on the current, settled candidate
-//!            |                |- Write: Accept under the promise
-//!            |                |           |- A_v whole -----------------------------> Written
-//!            |                |           |- all refused: from the start, higher
-//!            |                |           |- no refusal, below A_v -----------------> Unknown
-//!            |                |           `- mix with a refusal: from the start, with traces left
-//!            |                `- Keep ----------------------------------------------> Kept
-//!            |                          with traces left: seal the register first
-//!            `--- higher ballot
-//! With traces left, Prepare first asks whether one of the own operations took effect, or heads the
-//! key and can be adopted: then it is Written. If none did and it was to take a rank among
-//! versions, its register is sealed and it ends as Overtaken.
-//! again: as with traces left; an earlier shape that heads its register is replaced in its place
-//! withdrawn: Written only if its own round chose it; if it was never chosen, sealed and Withdrawn
+//! start -> Ballot -> Prepare, evaluate the replies
+//!                      |- head open or thin: adopt it, then restart with a higher ballot
+//!                      `- Evaluate: the caller decides on the current, settled value
+//!                            |- Write: Accept under the promised ballot
+//!                            |     |- A_v holders --------------------------> Written
+//!                            |     |- none refused, fewer than A_v holders -> Unknown
+//!                            |     |- all refused: restart with a higher ballot
+//!                            |     `- some refused: restart with a higher ballot, and with traces
+//!                            `- Keep: with traces, seal the register first -> Kept
 //! ```
 //!
-//! An open head is always adopted before the caller sees it, so no decision rests on what may not have
-//! happened, and no operation has to remember which others it absorbed.
+//! A failed round leaves *traces* if any drive may have accepted it, so that a reader could still
+//! adopt it. With traces, each Prepare first checks whether an earlier attempt took effect, or is
+//! the head and can be adopted. If so, the write succeeds. If not, it is decided again, unless it
+//! needs a new rank among the key's versions: then it is sealed, and fails as
+//! [`Failure::Overtaken`].
+//!
+//! A withdrawn write succeeds only if its own round chose it. If it was never chosen, it is sealed
+//! and fails as [`Failure::Withdrawn`].
 
 mod again;
 mod behind;
@@ -44,14 +47,14 @@ use crate::{
 
 use self::phase::{ConditionalPhase, Then};
 
-/// What the condition is about.
+/// The registers that the condition depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Subject {
-    /// The latest version of the key, whichever it is.
+    /// The latest version of the key.
     Latest,
-    /// The register written, whatever the key's other versions are.
+    /// Only the register that is written.
     Register,
-    /// The register written, and the versions from the newest down to the one behind it: see
+    /// The register that is written, all newer versions, and the next older live one. See
     /// [`Conditional::versions`].
     Versions,
     /// The register written, and the versions from the newest down to this newer one, the *anchor*.
@@ -59,34 +62,34 @@ pub enum Subject {
     Behind(VersionId),
 }
 
-/// What the caller decides on the current candidate.
+/// The caller's decision on the current value.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Decision {
-    /// Write this entry. Its ballot is filled in. The operation id names the content: when a second
-    /// evaluation yields other content, it needs another id.
+    /// Write this entry, whose ballot the machine fills in. An operation ID identifies content, so
+    /// a later decision with other content needs another ID.
     Write {
-        /// What to write.
+        /// The entry to write.
         entry: Entry,
         /// Drives whose shard the writer has.
         own: HolderMask,
-        /// Metadata-only writes keep their version's place among the key's versions: then the order
-        /// of `entry` stands, otherwise the ballot becomes it.
+        /// Whether `entry` keeps its order, and so its rank among the key's versions, as a change
+        /// of metadata does. Otherwise the ballot becomes its order.
         keeps_order: bool,
     },
     /// Write nothing: the condition failed, or there is nothing to do.
     Keep,
 }
 
-/// How a conditional write ends well.
+/// The result of a successful conditional write.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Decided {
     /// The entry took effect.
     Written(Entry),
-    /// The caller's last [`Decision::Keep`] stands, and may be answered.
+    /// The caller's last [`Decision::Keep`] is final, and may be reported to the client.
     Kept,
 }
 
-/// How a conditional write ends.
+/// The outcome of a [`Conditional`] write.
 pub type DecideOutcome = Result<Decided, Failure>;
 
 /// An operation of this machine that some drive may have accepted.
@@ -110,12 +113,13 @@ pub struct Conditional {
     successors: Option<behind::Successors>,
     seal: OperationId,
     failed: FailedRounds,
-    /// Operations that may have left traces, oldest first; the last one may be on its way.
+    /// The operations that may have left traces, oldest first. The last one may be in flight.
     attempts: Vec<Attempt>,
-    /// The shape it goes on in, once it was begun again.
+    /// The current encoding, after [`Self::again`].
     shape: Option<again::Shape>,
     /// The last operation that it adopted before a decision. Another adoption would add no shard.
     resolved: Option<OperationId>,
+    /// Whether the register may have traces. If so, [`Decision::Keep`] seals it first.
     dirty: bool,
     is_withdrawn: bool,
     first: Option<Ballot>,
@@ -125,8 +129,8 @@ pub struct Conditional {
 }
 
 impl Conditional {
-    /// A conditional write to a register. `seal` is a fresh operation id for the tombstone
-    /// that a failed condition may have to leave there.
+    /// A conditional write to a register. `seal` is a new operation ID for the tombstone that the
+    /// machine writes if it has to seal a register without a value.
     #[must_use]
     pub fn new(
         drives: Drives,
@@ -159,25 +163,26 @@ impl Conditional {
         }
     }
 
-    /// As if traces of an operation that must not come up any more were left: when the caller keeps
-    /// what it is shown, the register is sealed first, so that nothing below this machine's ballot can
-    /// be adopted afterwards. Who rolls another's operation back needs this.
+    /// Makes [`Decision::Keep`] seal the register, as if this write had left traces. No entry below
+    /// this machine's ballot can be adopted afterwards. Rolling back another coordinator's
+    /// operation needs this.
     #[must_use]
     pub fn sealing(self) -> Self {
         Self { dirty: true, ..self }
     }
 
-    /// The register that it has written to last.
+    /// The register of its last Accept.
     #[must_use]
     pub const fn version(&self) -> VersionId {
         self.version
     }
 
-    /// During [`Step::Evaluate`] of [`Subject::Versions`]: the live versions, newest first, down to
-    /// the first one that is older than the register written. All of them are settled.
+    /// The versions that the condition depends on, newest first, during [`Step::Evaluate`].
     ///
-    /// Of [`Subject::Behind`]: the live versions down to the anchor, and then the one in the
-    /// register written. Empty if either is gone.
+    /// - For [`Subject::Versions`], the live versions down to the first one that is older than the
+    ///   written register. All of them are settled.
+    /// - For [`Subject::Behind`], the live versions down to the anchor, and then the one in the
+    ///   written register. Empty if either is gone.
     #[must_use]
     pub fn versions(&self) -> Vec<Candidate> {
         match (&self.phase, &self.successors) {
@@ -193,7 +198,7 @@ impl Conditional {
         }
     }
 
-    /// The caller's decision on the candidate of [`Step::Evaluate`].
+    /// Continues with the caller's decision on the value of [`Step::Evaluate`].
     pub fn on_decision(&mut self, decision: Decision) -> Step<DecideOutcome> {
         let parked = ConditionalPhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
@@ -237,7 +242,7 @@ impl Conditional {
         Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, ignored, through)
     }
 
-    /// The version through which to ask again, if replies end before what the condition is about.
+    /// The version that the next Prepare must reach, if replies end too early for the condition.
     fn deeper(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
         if matches!(self.subject, Subject::Register | Subject::Behind(_)) {
             return None;
@@ -347,7 +352,8 @@ impl Conditional {
         self.send_prepare(ballot)
     }
 
-    /// None of the operations of `ignored` took effect: what else the key holds is decided on.
+    /// Determines the current value without the operations in `ignored`, which did not take effect,
+    /// and passes it to the caller once it is settled.
     fn after_judging(
         &mut self,
         round: ViewRound,
@@ -359,9 +365,9 @@ impl Conditional {
         let is_due =
             |head: &Candidate| head.verdict == Verdict::Open || self.drives.can_add_spare(head);
         match self.judge(&round, ignored) {
-            // More answers may settle it without an adoption. A read quorum alone never does when it is
-            // smaller than the write quorum: who adopted at once would adopt, ask again and adopt
-            // again, until it gave up.
+            // More replies may show that the head is settled. If R < W, R replies alone never show
+            // that for an entry that no drive has marked, so adopting at once would only lead to
+            // the next adoption, until the attempts run out.
             Judgement::Found(head) if is_due(&head) && !idle && !grace_over => {
                 self.wait(round, ballot, Step::Grace)
             }
@@ -382,7 +388,8 @@ impl Conditional {
         head.verdict == Verdict::Settled && self.resolved == Some(head.entry.operation)
     }
 
-    /// An earlier Accept may have left traces: whether one of ours took effect comes first.
+    /// Evaluates a Prepare after earlier Accepts may have left traces. It must first determine
+    /// whether one of them took effect.
     fn after_ask_dirty(
         &mut self,
         round: ViewRound,
@@ -454,13 +461,14 @@ impl Conditional {
             && matches!(head, Judgement::Found(head) if head.entry.operation != own.operation)
     }
 
-    /// Whether one of `ballots` is one under which this machine itself asked for an attempt.
+    /// Whether this machine itself sent an Accept of the attempt under one of `ballots`.
     fn is_own(&self, index: usize, ballots: &[Ballot]) -> bool {
         ballots.iter().any(|ballot| self.attempts[index].ballots.contains(ballot))
     }
 
-    /// Whether nothing that an attempt was decided on can have changed since: no other register of the
-    /// key may hold anything of a higher ballot. (Its own register is guarded by judging.)
+    /// Whether the versions on which an attempt was decided are unchanged, because no other
+    /// register of the key has a head with a higher ballot. The attempt's own register is evaluated
+    /// separately.
     fn still_holds(&self, round: &ViewRound, index: usize) -> bool {
         let decided = self.attempts[index].ballots.iter().max().copied();
         let newest = || match &self.successors {
@@ -470,7 +478,9 @@ impl Conditional {
         self.subject == Subject::Register || decided >= Some(newest())
     }
 
-    /// An own operation was chosen but does not head the key any more.
+    /// Continues after an attempt is known to have been chosen, although it is not the current
+    /// value of the condition's subject. Before the write succeeds, its register's head needs `A_v`
+    /// holders.
     fn took(
         &mut self,
         round: ViewRound,
@@ -499,8 +509,9 @@ impl Conditional {
         }
     }
 
-    /// An own operation heads its register: done when `A_v` drives have it, adopted otherwise. It keeps
-    /// its place among the key's versions (INV-REG-5).
+    /// Continues when an attempt is the head of its register. The write succeeds at once if its own
+    /// round chose it and `A_v` drives hold it. Otherwise it is adopted, or replaced by a newer
+    /// encoding. Either way it keeps its order (INV-REG-5).
     fn confirm(
         &mut self,
         round: ViewRound,
@@ -591,8 +602,8 @@ impl Conditional {
         self.end(Tail::default(), Ok(Decided::Kept))
     }
 
-    /// Brings what the written register holds besides ours under the new ballot, a tombstone when it
-    /// holds nothing, so that no trace of ours can be adopted any more.
+    /// Seals the written register, so that no trace of this write can be adopted any more. The seal
+    /// is the register's value without this write, or a tombstone if there is none.
     fn send_seal(
         &mut self,
         round: ViewRound,

@@ -1,4 +1,8 @@
-//! Whether an operation took effect: from what drives remember and hold.
+//! Determines whether a write that some drives accepted and others refused has taken effect.
+//!
+//! The evidence is the replies to a Prepare: the entries that the drives hold, and their *memory*
+//! of the operations that they accepted. A restart erases that memory, so the other checks here
+//! reach a conclusion without it where they can.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +13,14 @@ use holdfast_types::{
 
 use crate::judge::{Answer, Basis, Candidate, Judgement, covering, judge};
 
-/// What the drives' memory says about one operation.
+/// The conclusion about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub(crate) enum OperationEffect {
-    /// It was accepted by a write quorum under each of these ballots: chosen.
+    /// The operation was chosen: a write quorum accepted it under each of these ballots.
     Took(Vec<Ballot>),
-    /// Under no ballot below the promised one was it chosen, nor can it be any more.
+    /// The operation was not chosen under any ballot below the promised one, and never can be.
     None,
-    /// Drives that are silent, restarted or rebuilding might know.
+    /// Drives that are silent, restarted or being rebuilt may have accepted the operation.
     Unknown,
 }
 
@@ -25,7 +29,7 @@ pub(crate) enum OperationEffect {
 #[derive(Clone, Default, Debug, Hash)]
 pub(crate) struct FailedRounds {
     ballots: Vec<Ballot>,
-    /// Those of them whose entry was not chosen under a lower ballot either.
+    /// Those of `ballots` whose entry was not chosen under a lower ballot either.
     unchosen: Vec<Ballot>,
     /// The latest Prepare for which [`is_unchosen`] held.
     unchosen_below: Option<Ballot>,
@@ -78,12 +82,14 @@ impl FailedRounds {
     }
 }
 
-/// Judges the answers to a Prepare whose `since` is the operation's first ballot.
+/// Evaluates the replies to a Prepare whose `since` is the time of the operation's first ballot.
 ///
-/// A drive speaks for a ballot when it remembers the operation or holds it whole at it; it speaks against
-/// when it counts, its memory is complete, and it does neither. All others might have accepted it: among
-/// them a drive that holds it without its shard. Too few shards may have been left since for the operation
-/// to count as chosen for those who judged, and others may have built on that.
+/// A drive has accepted the operation under a ballot if it remembers that, or holds the entry under
+/// that ballot with its shard. It has not if it does neither, counts, and has a complete memory.
+///
+/// Every other drive is uncertain, including one that only holds the entry without its shard. So
+/// few shards may have been left that other coordinators did not treat the operation as chosen, and
+/// later writes may depend on that.
 #[must_use]
 pub(crate) fn effect(
     quorum: Quorum,
@@ -190,7 +196,7 @@ pub(crate) fn is_unchanged_since(
     }
 }
 
-/// Whether the absence of an operation from an answer means that it was not accepted.
+/// Whether a drive has accepted `operation` only under the ballots that its reply shows.
 fn speaks(answer: &Answer, operation: OperationId) -> bool {
     let Answer::View(view) = answer else { return false };
     let mut held = view.registers.values().flat_map(|r| &r.entries);

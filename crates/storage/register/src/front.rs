@@ -7,9 +7,9 @@
 //! null | newest ... open, tombstone, settled and live | older versions: KeyView::more
 //! ```
 //!
-//! A reply says nothing about the versions behind its end (INV-VERSION-3). Its `highest` and
-//! `promise` still cover all registers of the key: together they are the drive's *bound*, below
-//! which it accepts nothing more (INV-VERSION-4).
+//! A reply says nothing about the versions after its end (INV-VERSION-3). Its `highest` and
+//! `promise` still cover all registers of the key. The higher of the two is the drive's *bound*,
+//! below which it accepts nothing more (INV-VERSION-4).
 
 use holdfast_types::{Ballot, Entry, EntryId, EntryKind, PartList, VersionId};
 
@@ -21,7 +21,7 @@ pub enum KeyExtent {
     /// The front.
     #[default]
     Front,
-    /// The front, extended so that it ends behind this version.
+    /// The front, extended so that it ends after this version.
     Through(VersionId),
     /// One register.
     Only(VersionId),
@@ -33,7 +33,8 @@ impl KeyExtent {
         if version.is_null() { Self::Front } else { Self::Through(version) }
     }
 
-    /// Whether a reply that has reached `register`, in the order of IDs, needs no further one.
+    /// Whether a reply can end with this register. Replies list registers in the order of their
+    /// IDs.
     #[must_use]
     pub fn ends_at(self, version: VersionId, register: &RegisterState) -> bool {
         let through = match self {

@@ -1,4 +1,5 @@
-//! Judging a key as a whole: its versions from the newest down, as far as the replies reach.
+//! Finds the latest version of a key in the drives' replies, by evaluating its registers from the
+//! newest down. A version is *live* if its register's value is not a tombstone.
 
 use holdfast_types::{
     Ballot, EntryKind, OperationId, Quorum, VersionId,
@@ -15,14 +16,14 @@ use crate::{
 /// Finds the latest version of a key: the live one of the highest rank. An open register above it
 /// is returned instead, because it must be resolved first.
 ///
-/// The result is also called open when too few replies show one state of the key, or reach far
-/// enough. A Prepare cures both.
+/// The result is also marked as open if too few replies have a common bound, or reach far enough.
+/// The caller then resolves the key, and its Prepare fixes both.
 #[must_use]
 pub fn judge_latest(basis: Basis, quorum: Quorum, answers: &[Answer]) -> Judgement {
     judge_latest_without(basis, quorum, answers, &[])
 }
 
-/// As [`judge_latest`], blind to the operations of `ignored`.
+/// As [`judge_latest`], but skips the operations in `ignored`.
 #[must_use]
 pub fn judge_latest_without(
     basis: Basis,
@@ -76,7 +77,8 @@ fn views(answers: &[Answer]) -> impl Iterator<Item = &KeyView> {
     answers.iter().filter_map(|a| if let Answer::View(view) = a { Some(view) } else { None })
 }
 
-/// Stands for a key on which the replies allow no conclusion: some entry of it, called open.
+/// The result if the replies allow no conclusion: an entry of the oldest version shown, marked as
+/// open so that the caller resolves the key.
 fn undecided(answers: &[Answer]) -> Judgement {
     let last = views(answers).filter_map(|view| view.registers.last());
     let heads = last.filter_map(|(version, register)| Some((*version, register.head()?)));
@@ -86,24 +88,24 @@ fn undecided(answers: &[Answer]) -> Judgement {
     Judgement::Found(Candidate::new(version, held.entry.clone()))
 }
 
-/// The versions of a key, judged from the newest down.
+/// The result of evaluating a key's versions from the newest down.
 pub(crate) struct Walk {
-    /// The live versions that were passed. The last one may be an open register instead.
+    /// The live versions, newest first. The last one may be an open register instead.
     pub heads: Vec<Candidate>,
-    /// The highest ballot of what was judged, tombstones included.
+    /// The highest ballot among the evaluated heads, including tombstones.
     newest: Ballot,
     /// The position that the replies must reach for this result.
     reach: VersionId,
     /// The position that the caller asked for.
     through: VersionId,
-    /// Whether fewer than R replies reach it.
+    /// Whether fewer than R replies extend to `reach`.
     is_short: bool,
-    /// Set when fewer than R drives that count have replied at all.
+    /// Set if too few counting drives have replied to evaluate any register.
     unheard: Option<Judgement>,
 }
 
 impl Walk {
-    /// Walks down to the latest version, or to the first live one behind `through`.
+    /// Walks down to the latest version, or to the first live one that is older than `through`.
     pub fn new(
         basis: Basis,
         quorum: Quorum,
@@ -166,7 +168,8 @@ impl Walk {
             .unwrap_or(Judgement::Absent)
     }
 
-    /// What has to be cleared up before [`Self::heads`] is the truth.
+    /// The reason why [`Self::heads`] is not final, if there is one: too few replies, replies that
+    /// end too early, or an open register.
     pub fn obstacle(&self, answers: &[Answer]) -> Option<Judgement> {
         if self.is_short {
             return Some(undecided(answers));
@@ -175,7 +178,7 @@ impl Walk {
         self.unheard.clone().or_else(|| open.cloned().map(Judgement::Found))
     }
 
-    /// The version through which to ask again, if a reply ended before what the walk needs.
+    /// The version that the next request must reach, if a reply ended too early for this walk.
     pub(crate) fn deeper(&self, answers: &[Answer]) -> Option<VersionId> {
         if views(answers).all(|view| view.covers(self.reach)) {
             return None;
@@ -187,8 +190,8 @@ impl Walk {
     }
 }
 
-/// Whether another register of the key ranks above `order`, as a version or as a tombstone: what a
-/// tombstone removed may have been read as the latest.
+/// Whether another register of the key ranks above `order`. Tombstones count too, because a client
+/// may have read the deleted version as the latest.
 pub(crate) fn outranked(
     quorum: Quorum,
     answers: &[Answer],
@@ -204,8 +207,8 @@ pub(crate) fn outranked(
     versions_held(answers).into_iter().any(|other| other != version && is_above(other))
 }
 
-/// The highest ballot of what other registers of the key may hold, tombstones included: whatever
-/// was decided under a lower ballot may not hold any more.
+/// The highest ballot among the heads of the key's other registers, including tombstones. A
+/// condition that was evaluated under a lower ballot may be false by now.
 pub(crate) fn newest_elsewhere(quorum: Quorum, answers: &[Answer], version: VersionId) -> Ballot {
     let others = versions_held(answers).into_iter().filter(|other| *other != version);
     let found = others.filter_map(|other| match judge(Basis::Prepare, quorum, answers, other) {

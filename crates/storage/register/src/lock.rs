@@ -1,4 +1,4 @@
-//! Object lock: what may replace a version that has a retention or a legal hold.
+//! Object lock: the rules for replacing a version that has a retention or a legal hold.
 //!
 //! The coordinator of a conditional write evaluates the lock with [`may_replace`], on the value
 //! that a quorum showed under its promise (INV-LOCK-1). An entry that passes carries a lock record,
@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use crate::state::RegisterState;
 
-/// The entry that a conditional write wants to put in the place of the current one.
+/// The entry with which a conditional write wants to replace the current one.
 #[derive(Clone, Copy, Debug)]
 pub struct Successor<'a> {
     /// Its metadata, including the lock that it asks for.

@@ -1,12 +1,14 @@
-//! [`QuorumRead`]: just enough drives answer, locals first.
+//! [`QuorumRead`]: reads a register from as few drives as possible.
 //!
 //! ```text
 //! start -> Read on R drives
 //!            |- settled or absent -----------------------------> Found
-//!            `- open, thin, or too few count: ask the remaining drives
+//!            `- open or thin: Read on the remaining drives
 //!                 |- settled or absent ------------------------> Found
 //!                 `- still open or thin -----------------------> Open: wait a moment, then Resolve
 //! ```
+//!
+//! A drive that fails or does not count is replaced by the next one.
 
 use holdfast_types::{Ballot, VersionId};
 
@@ -19,17 +21,17 @@ use crate::{
     state::HolderMask,
 };
 
-/// Which register of a key is meant.
+/// Selects one register of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Target {
-    /// The live one of highest order.
+    /// The latest version: the live one with the highest order.
     Latest,
-    /// This one.
+    /// This version.
     Version(VersionId),
 }
 
 impl Target {
-    /// What drives are asked for first.
+    /// The registers that the first Read or Prepare requests.
     #[must_use]
     pub const fn extent(self) -> KeyExtent {
         match self {
@@ -39,17 +41,17 @@ impl Target {
     }
 }
 
-/// How a read ends well.
+/// The result of a successful read.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Seen {
-    /// This is settled: a version, a delete marker, a tombstone or (`None`) nothing.
+    /// The settled value: an object, a delete marker or a tombstone. `None` if there is no value.
     Found(Option<Candidate>),
-    /// This may not have been chosen, or is [thin](Candidate::is_thin) although enough drives are
-    /// online: resolve it before anything is answered.
+    /// This entry may not have been chosen, or is [thin](Candidate::is_thin) although enough drives
+    /// are online. The caller must resolve it before it responds.
     Open(Candidate),
 }
 
-/// How a read ends.
+/// The outcome of a [`QuorumRead`].
 pub type ReadOutcome = Result<Seen, Failure>;
 
 /// One read.
@@ -57,7 +59,7 @@ pub type ReadOutcome = Result<Seen, Failure>;
 pub struct QuorumRead {
     drives: Drives,
     target: Target,
-    /// Drives in the order in which they are asked; those not asked yet.
+    /// The drives that have not been queried yet, in order of preference.
     order: Vec<u8>,
     round: ViewRound,
     has_versions: bool,
@@ -65,8 +67,8 @@ pub struct QuorumRead {
 }
 
 impl QuorumRead {
-    /// A read that asks the drives in `order`: locals first, then the quick ones. Drives left out of it
-    /// are not asked.
+    /// A read that queries only the drives in `order`, first to last. Callers list local drives
+    /// first, and then the fastest ones.
     #[must_use]
     pub fn new(drives: Drives, target: Target, order: &[u8]) -> Self {
         let order = order.iter().copied().filter(|drive| drives.up.has(*drive)).collect();
@@ -81,7 +83,7 @@ impl QuorumRead {
         Self { has_versions, ..self }
     }
 
-    /// The answers so far, by shard index: for inline shards and for what lies below the candidate.
+    /// The replies so far, by shard index. They show the caller which drives lack the entry.
     #[must_use]
     pub fn answers(&self) -> &[Answer] {
         &self.round.answers

@@ -1,26 +1,29 @@
-//! What a drive that is being rebuilt lacks, by what the indexes of its set's drives say (INV-MEMBER-2).
+//! The rule that decides whether a drive that is being rebuilt still lacks part of a register. It
+//! uses only the indexes of the set's drives (INV-MEMBER-2).
 
 use holdfast_types::{Ballot, OperationId};
 
-/// What a drive's index says of one entry of a register.
+/// One entry of a register, as a drive's index lists it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Indexed {
-    /// The operation that it is of.
+    /// The entry's operation.
     pub operation: OperationId,
-    /// Under which ballot the drive holds it.
+    /// The ballot under which the drive holds the entry.
     pub ballot: Ballot,
-    /// Whether the drive that shows it was told that it is settled.
+    /// Whether that drive has marked the entry as settled.
     pub settled: bool,
 }
 
-/// Whether a drive may lack something of a register: `shown` are the entries of all drives, itself included,
-/// `settled_here` is the highest ballot of which the drive itself holds a settled entry whole, and `is_whole` tells which
-/// operations it holds with all that belongs to them.
+/// Whether a drive may lack an entry of a register, or a shard of one.
 ///
-/// Whatever stands at or above its own settled entry may have been chosen, each by other drives: an acknowledged write
-/// lies below one that is open until somebody settles either. So the drive has to hold every one of them. What others
-/// hold settled does not count before this drive was told, too: a reader who asked one drive before a write came, and
-/// this one after, would find neither that write nor the one below it.
+/// - `shown` has the register's entries on all drives, including this one.
+/// - `settled_here` is the highest ballot of a settled entry that this drive holds with its shards.
+/// - `is_whole` returns whether this drive holds an operation with all its shards.
+///
+/// The drive needs every entry at or above `settled_here`, because any of them may have been
+/// chosen: an acknowledged write can be below an open one until either is settled. It is not enough
+/// that other drives have settled a higher entry. A reader could query one drive before that write
+/// arrived and this drive afterwards, and would find neither that write nor the previous one.
 #[must_use]
 pub fn is_lacking(
     shown: impl Iterator<Item = Indexed>,

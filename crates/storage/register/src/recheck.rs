@@ -1,7 +1,7 @@
 //! Installing an entry below a drive's purge floor (INV-PURGE-2).
 //!
 //! The purge floor covers the whole drive, so it also refuses old entries that were never deleted.
-//! A healer gets such an entry in by proving that no purge of its register can have been missed:
+//! To install such an entry, a healer proves that it has missed no purge of the entry's register:
 //!
 //! ```text
 //! 1 Install, Begin(id)   refused as purged; the drive notes the id

@@ -1,14 +1,15 @@
-//! [`Resolve`]: makes what is open settled, by adopting it under a new ballot.
-//! Readers, the roll-forward of what stays unsettled, the healer and rebuilding drives use it.
+//! [`Resolve`]: brings an open register to the settled state, by adopting its head under a new
+//! ballot. Readers, the resolver, the healer and rebuilds use it.
+//!
+//! The *remains* of a failed write are its entries on a few drives, above the register's value.
 //!
 //! ```text
-//! start -> Ballot -> Prepare, judge
-//!                      |- settled, and nothing to do (see Reach) ---> Resolved
-//!                      |- absent, and nothing to do ----------------> Resolved
-//!                      |- fewer than k_v shards --------------------> Short
-//!                      `- else adopt: Accept under the ballot, shards restored where missing
-//!                               |- A_v whole -----------------------> Resolved
-//!                               `- refused: higher ballot
+//! start -> Ballot -> Prepare, evaluate the replies
+//!                      |- settled or absent, and nothing to do (see Reach) --> done
+//!                      |- fewer than k_v shards -----------------------------> Failure::Short
+//!                      `- otherwise adopt: Accept, with restored shards where they are missing
+//!                               |- A_v holders ------------------------------> done
+//!                               `- refused: start again with a higher ballot
 //! ```
 
 use holdfast_types::{Ballot, OperationId, VersionId};
@@ -23,25 +24,26 @@ use crate::{
     round::{Tail, ViewRound, prepare},
 };
 
-/// How far a resolution goes.
+/// Selects the cases in which a resolution writes to the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Reach {
-    /// For readers: only what is open or [thin](Candidate::is_thin) is adopted. The result is thin
-    /// if too many drives are offline or full.
+    /// For readers: adopts only a head that is open or [thin](Candidate::is_thin). The result is
+    /// still thin if too many drives are offline or full.
     Open,
-    /// Also what is settled with fewer than `A_v` holders, and what has remains of lost writes above
-    /// it, is brought under the new ballot; remains over nothing are sealed by a tombstone of this
-    /// fresh operation id. For the roll-forward: afterwards nothing unsettled is left (INV-REG-8).
+    /// For the resolver: leaves no unsettled entry behind (INV-REG-8). It also adopts a chosen head
+    /// that has fewer than `A_v` holders, or remains above it. If the register has only remains, it
+    /// is sealed by a tombstone with this new operation ID.
     Sweep(OperationId),
-    /// As [`Reach::Sweep`], and what is whole is rewritten, too: for the healer, when a drive cannot
-    /// install an old entry at its own ballot.
+    /// As [`Reach::Sweep`], but adopts the head in every case. The healer uses this when a drive
+    /// cannot install an old entry under its original ballot. So does the writer of a part, to
+    /// bring the upload's register to drives that lack it.
     Rewrite(OperationId),
     /// As [`Reach::Rewrite`], but skips unsettled entries with too few shards, which only replaced
     /// drives could have completed. A rebuild would otherwise wait for them forever.
     Abandon(OperationId),
 }
 
-/// What the register holds, settled. `None` when it holds nothing.
+/// The register's settled value, or `None` if it has none.
 pub type ResolveOutcome = Result<Option<Candidate>, Failure>;
 
 /// One resolution.
@@ -79,7 +81,7 @@ impl Resolve {
         Step::Done(outcome)
     }
 
-    /// Ends without anything to settle or to hear.
+    /// Fails with nothing to settle and no replies to wait for.
     fn fail(&mut self, failure: Failure) -> Step<ResolveOutcome> {
         self.end(Tail::default(), Err(failure))
     }
@@ -136,7 +138,8 @@ impl Resolve {
                     None => self.adopt(round, ballot, head),
                 }
             }
-            // A drive that missed the Settle is told again, and by whom it is held: R answers do not show that.
+            // A drive that missed the Settle must get another, which names all holders. R replies
+            // do not show them all.
             Judgement::Found(_) if !idle && matches!(self.reach, Reach::Sweep(_)) => {
                 self.wait(round, ballot, Step::Wait)
             }
@@ -146,14 +149,14 @@ impl Resolve {
         }
     }
 
-    /// The version through which to ask again, if replies end before the latest one.
+    /// The version that the next Prepare must reach, if some replies end before the latest one.
     fn deeper(&self, round: &ViewRound) -> Option<VersionId> {
         let Target::Latest = self.target else { return None };
         let walk = Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);
         walk.deeper(&round.answers)
     }
 
-    /// Whether a settled head is to be written again.
+    /// Whether a settled head must be adopted anyway.
     fn is_due(&self, round: &ViewRound, head: &Candidate) -> bool {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         match self.reach {
@@ -268,7 +271,7 @@ impl Resolve {
     }
 }
 
-/// Whether a drive holds entries of the register above `head` (any at all without one).
+/// Whether any drive holds an entry above `head`, or any entry at all if there is no head.
 fn has_remains(answers: &[Answer], version: VersionId, head: Option<&Candidate>) -> bool {
     let above = head.map_or(Ballot::ZERO, |head| head.entry.ballot);
     answers.iter().any(|answer| {

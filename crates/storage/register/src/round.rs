@@ -1,4 +1,4 @@
-//! What has come back in one round, Accept or Prepare.
+//! Builds the commands of one round, and collects the drives' replies to them.
 
 use holdfast_types::{Ballot, Entry, HybridTime, Quorum, VersionId, note::note_in};
 
@@ -13,9 +13,9 @@ use crate::{
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct AcceptRound {
     pub waiting: HolderMask,
-    /// Accepted with their shard.
+    /// Drives that accepted the entry and have its shard, if it has one.
     pub whole: HolderMask,
-    /// Accepted, with or without it.
+    /// Drives that accepted the entry, with or without its shard.
     pub accepted: HolderMask,
     pub refused: HolderMask,
     pub silent: HolderMask,
@@ -23,7 +23,7 @@ pub(crate) struct AcceptRound {
     pub full: HolderMask,
     /// The highest ballot that a refusal named.
     pub winner: Ballot,
-    /// A refusal that named none.
+    /// The last refusal that named no ballot.
     pub refusal: Option<Refusal>,
 }
 
@@ -32,7 +32,7 @@ impl AcceptRound {
         Self { waiting: asked, ..Self::default() }
     }
 
-    /// Takes a reply; false when it was not waited for.
+    /// Records a reply. Returns false if none was expected from this drive.
     pub fn note(&mut self, drive: u8, reply: &Reply) -> bool {
         if !self.waiting.has(drive) {
             return false;
@@ -45,7 +45,7 @@ impl AcceptRound {
                     self.whole = self.whole.with(drive);
                 }
             }
-            // A lost upload counts as silence: the drive refused for now, not for good.
+            // A lost upload counts as silence, because the drive may accept the entry later.
             Reply::Refused(Refusal::UploadLost) | Reply::Silent | Reply::View(_) => {
                 self.silent = self.silent.with(drive);
             }
@@ -76,13 +76,14 @@ impl AcceptRound {
         if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
     }
 
-    /// How many may yet hold the entry whole.
+    /// The number of drives that hold the entry with its shard, or still may.
     pub fn possible(&self) -> u8 {
         self.whole.count() + self.waiting.count()
     }
 }
 
-/// What is left after the answer: stragglers' replies complete what may be settled.
+/// The state of a machine that has returned its outcome. Late replies to its last round still add
+/// holders to the settlement.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Tail {
     round: AcceptRound,
@@ -90,7 +91,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Nothing was chosen, as far as is known; stragglers are only heard.
+    /// No entry may be settled. Late replies are only received.
     pub fn of(round: AcceptRound) -> Self {
         Self { round, settlement: None }
     }
@@ -103,7 +104,7 @@ impl Tail {
         Self { round, settlement: Some(Settlement { version, operation, holders, owes_event }) }
     }
 
-    /// A settled candidate that `A_v` drives hold with their shards, as a Prepare showed.
+    /// `head` needs no further round: a Prepare showed it as settled, with `A_v` shards.
     pub fn known(head: &Candidate) -> Self {
         let (version, operation, holders) = (head.version, head.entry.operation, head.shards);
         let owes_event = head.owes_event();
@@ -111,7 +112,7 @@ impl Tail {
         Self { round: AcceptRound::default(), settlement }
     }
 
-    /// Takes a straggler's reply; false when it was not waited for.
+    /// Records a late reply. Returns false if none was expected from this drive.
     pub fn note(&mut self, drive: u8, reply: &Reply) -> bool {
         let noted = self.round.note(drive, reply);
         if let Some(settlement) = &mut self.settlement {
@@ -120,12 +121,12 @@ impl Tail {
         noted
     }
 
-    /// What may be settled.
+    /// The Settle that may be sent, if any.
     pub fn settlement(&self) -> Option<Settlement> {
         self.settlement
     }
 
-    /// Whether stragglers are out.
+    /// Whether replies are outstanding.
     pub fn is_waiting(&self) -> bool {
         !self.round.waiting.is_empty()
     }
@@ -150,7 +151,7 @@ impl ViewRound {
         }
     }
 
-    /// Takes a reply; false when it was not waited for.
+    /// Records a reply. Returns false if none was expected from this drive.
     pub fn note(&mut self, drive: u8, reply: Reply) -> bool {
         if !self.waiting.has(drive) {
             return false;
@@ -167,13 +168,13 @@ impl ViewRound {
         true
     }
 
-    /// Drives whose answers count.
+    /// The number of counting drives that replied with a view.
     pub fn counting(&self) -> u8 {
         let counts = |a: &&Answer| matches!(a, Answer::View(view) if view.counts);
         self.answers.iter().filter(counts).count() as u8
     }
 
-    /// Drives that answered.
+    /// The drives that replied with a view, whether or not they count.
     pub fn answered(&self) -> HolderMask {
         let mut mask = HolderMask::default();
         for (index, answer) in self.answers.iter().enumerate() {
@@ -185,12 +186,12 @@ impl ViewRound {
     }
 }
 
-/// Prepare for every drive that is up.
+/// A Prepare for every online drive.
 pub(crate) fn prepare(drives: Drives, ballot: Ballot, since: HybridTime) -> Vec<(u8, Command)> {
     drives.up.iter().map(|drive| (drive, Command::Prepare { ballot, since })).collect()
 }
 
-/// Accept of the writer's own entry for the drives whose shard it has.
+/// An Accept of the writer's own entry for each drive in `own`, whose shards the writer has.
 pub(crate) fn write(version: VersionId, entry: &Entry, own: HolderMask) -> Vec<(u8, Command)> {
     let source = if entry.data_shards() > 0 { Source::Own } else { Source::NoData };
     let accept = |drive| {
@@ -202,8 +203,8 @@ pub(crate) fn write(version: VersionId, entry: &Entry, own: HolderMask) -> Vec<(
     commands
 }
 
-/// Accept of `candidate` under `ballot` for every drive of `targets`; drives of `own` get their shard
-/// from the writer.
+/// An Accept of `candidate` under `ballot` for each drive in `targets`. A drive that lacks its
+/// shard gets it from the writer if the drive is in `own`, and otherwise gets a restored one.
 pub(crate) fn adopt(
     candidate: &Candidate,
     ballot: Ballot,

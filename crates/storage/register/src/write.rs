@@ -1,24 +1,28 @@
-//! [`Blind`]: a write without conditions, in one round.
+//! [`Blind`]: an unconditional write, which normally takes one round of Accept.
+//!
+//! A failed round leaves *traces* if any drive may have accepted it. A reader could adopt them, so
+//! the writer cannot simply write again. It *finishes* the write: it sends a Prepare to learn
+//! whether the write took effect (see `finish.rs`).
 //!
 //! ```text
-//! start -> Ballot -> Accept on all drives up
-//!                      |- A_v whole ---------------------------------> Written
-//!                      |- all refused: Ballot above the winner ------> Accept again
-//!                      |- no refusal, below A_v ---------------------> Unknown
-//!                      `- mix with a refusal: finish
+//! start -> Ballot -> Accept on all online drives
+//!                      |- A_v holders --------------------------------------> Written
+//!                      |- all refused: Ballot above the winner -------------> Accept again
+//!                      |- none refused, fewer than A_v holders -------------> Unknown
+//!                      `- some refused, with traces: finish
 //! finish: Ballot -> Prepare
-//!                      |- heads the key: adopt, or whole already ----> Written
-//!                      |- took effect, overtaken: settle the winner -> Written
-//!                      |- cannot be known ---------------------------> Unknown
-//!                      `- did not take effect -----------------------> Accept again, promised
-//!                           in a bucket with versions: seal ---------> Overtaken
-//! again: as finish, in another shape if need be
-//!                      `- an earlier shape heads its register ------> Accept in its place
-//! withdrawn: as finish, but unless its own round chose it: seal ---> Withdrawn
-//! with `last_writer_wins`, after a refusal: Read
-//!                      |- an unconditional write overwrote it -------> Written
-//!                      `- otherwise ---------------------------------> Ballot, as above
+//!                      |- the write is the head: adopt it if necessary -----> Written
+//!                      |- chosen, then replaced: adopt that if necessary ---> Written
+//!                      |- undetermined -------------------------------------> Unknown
+//!                      `- never chosen -------------------------------------> Accept again
+//!                           in a bucket with versions: seal ----------------> Overtaken
 //! ```
+//!
+//! | Variant | Difference |
+//! |---|---|
+//! | [`Blind::again`] | Starts by finishing. If an earlier encoding is the head, replaces it. |
+//! | [`Machine::withdraw`] | Succeeds only if its own round chose it. Seals it if unchosen. |
+//! | [`Blind::last_writer_wins`] | Reads after a refusal, and succeeds if it was overwritten. |
 
 use holdfast_types::{
     Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
@@ -40,17 +44,18 @@ use crate::{
     state::HolderMask,
 };
 
-/// The operation took effect, under this entry unless it was adopted since.
+/// The write took effect.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Written {
-    /// The entry that was chosen: its `order` is the version's place among the key's versions.
+    /// The entry that was written. Its `order` is its rank among the key's versions. An adoption
+    /// may have raised its ballot since.
     pub entry: Entry,
 }
 
-/// How a blind write ends.
+/// The outcome of a [`Blind`] write.
 pub type WriteOutcome = Result<Written, Failure>;
 
-/// One blind write.
+/// One unconditional write.
 #[derive(Clone, Debug, Hash)]
 pub struct Blind {
     drives: Drives,
@@ -59,10 +64,10 @@ pub struct Blind {
     version: VersionId,
     entry: Entry,
     own: HolderMask,
-    /// Operations under which the same write was tried in other shapes. What one of them did, this
-    /// write did.
+    /// The operation IDs of this write's earlier encodings. If one of them took effect, so did this
+    /// write.
     earlier: Vec<OperationId>,
-    /// Ballots under which this machine itself asked for acceptance.
+    /// The ballots under which this machine sent an Accept of its own write.
     own_ballots: Vec<Ballot>,
     failed: FailedRounds,
     /// The operation of the tombstone that seals an overtaken write.
@@ -77,11 +82,11 @@ pub struct Blind {
 
 #[derive(Clone, Debug, Hash)]
 enum BlindPhase {
-    /// Waiting for a ballot; `finish` when the next round is a Prepare.
+    /// Waiting for a ballot. With `finish`, the next round is a Prepare.
     Ballot {
         finish: bool,
     },
-    /// Accept of the own entry.
+    /// Accept of the writer's own entry.
     Writing(AcceptRound),
     /// Read, to learn whether the write was overwritten. If not, it draws a ballot above `winner`.
     Reading {
@@ -89,22 +94,23 @@ enum BlindPhase {
         winner: Ballot,
         finish: bool,
     },
-    /// Prepare, to learn whether the own entry took effect.
+    /// Prepare, to learn whether the writer's entry took effect.
     Asking {
         round: ViewRound,
         ballot: Ballot,
     },
-    /// Accept of what heads the register; then the write is done.
+    /// Accept of the register's head. The write succeeds once that is chosen.
     Adopting(Adopting),
-    /// Accept of what the register holds besides the own entry; then the write is overtaken.
+    /// Accept of the register's value without this write, which then fails as overtaken.
     Sealing(Adopting),
     Over(Tail),
 }
 
 impl Blind {
-    /// A write of `entry` (its ballot and order are filled in) to a register, whose shards the
-    /// writer has for the drives of `own`: all that are up for small bodies and entries without data,
-    /// those with a finished upload for large ones.
+    /// A write of `entry`, whose ballot and order the machine fills in.
+    ///
+    /// `own` names the drives whose shards the writer has. These are all online drives for a small
+    /// body or an entry without data, and the drives with a finished upload for a large body.
     #[must_use]
     pub fn new(drives: Drives, to: impl Into<Destination>, entry: Entry, own: HolderMask) -> Self {
         let destination = to.into();
@@ -135,18 +141,17 @@ impl Blind {
         Self { overwrite: is_null.then(OverwriteCheck::default), ..self }
     }
 
-    /// The register that it has written to last.
+    /// The register of its last Accept.
     #[must_use]
     pub const fn version(&self) -> VersionId {
         self.version
     }
 
-    /// The same write once more, after it ended as [`Failure::Unknown`]: with the drives that are up by
-    /// now, and in a shape that they can hold. It begins by asking what the earlier attempts did, so
-    /// that it takes effect once.
+    /// Retries the write on the drives that are online now, after it ended as [`Failure::Unknown`].
+    /// The retry first finishes the earlier attempts, so that the write takes effect only once.
     ///
-    /// `entry` says the same. It has an operation of its own when its shape is another one: an operation
-    /// has one shape.
+    /// `entry` has the same content, in an encoding that these drives can hold. A new encoding
+    /// needs a new operation ID.
     #[must_use]
     pub fn again(self, drives: Drives, entry: Entry, own: HolderMask) -> Self {
         let mut earlier = self.earlier;
@@ -225,7 +230,8 @@ impl Blind {
         if has_quorum { Step::Grace } else { Step::Wait }
     }
 
-    /// INV-REG-9. Nothing is settled, because the own entry may never have been chosen.
+    /// Applies INV-REG-9. Nothing is settled, because the writer's entry may never have been
+    /// chosen.
     fn succeed_if_overwritten(&mut self, round: &ViewRound) -> Option<Step<WriteOutcome>> {
         let is_overwritten =
             self.overwrite.as_mut()?.is_overwritten(self.drives.quorum, &round.answers);
@@ -243,7 +249,7 @@ impl Blind {
         Step::Done(if self.is_withdrawn { outcome.map_err(Failure::of_withdrawn) } else { outcome })
     }
 
-    /// Ends without anything to settle or to hear.
+    /// Fails with nothing to settle and no replies to wait for.
     fn fail(&mut self, failure: Failure) -> Step<WriteOutcome> {
         self.end(Tail::default(), Err(failure))
     }
@@ -253,8 +259,8 @@ impl Blind {
         self.fail(Failure::Unknown { need: self.drives.quorum.read(), have: round.counting() })
     }
 
-    /// Accept of the own entry. Its place among the key's versions is `order`: the ballot, unless it takes
-    /// the place of what may have been chosen already.
+    /// Sends an Accept of the writer's own entry. `order` equals `ballot`, unless the entry
+    /// replaces an earlier encoding that may already have been chosen.
     fn send_own(&mut self, ballot: Ballot, order: Ballot) -> Step<WriteOutcome> {
         self.entry.ballot = ballot;
         self.entry.order = order;
@@ -267,7 +273,8 @@ impl Blind {
         Step::Send { round: self.round, commands }
     }
 
-    /// Whether an earlier attempt may have left traces: then no refusal is final.
+    /// Whether an earlier round may have left traces. If so, even a refusal by all drives does not
+    /// prove that nothing was written.
     fn is_dirty(&self) -> bool {
         self.own_ballots.len() > 1
     }
@@ -308,7 +315,7 @@ impl Blind {
                 self.end(Tail::of(round), Err(Failure::Unknown { need, have }))
             }
             _ if round.winner > Ballot::ZERO => {
-                // Every drive asked refused for good: no trace is left of this attempt.
+                // Every drive refused, so this write has left no traces.
                 self.own_ballots.clear();
                 self.after_refusal(round.winner, false)
             }
@@ -374,12 +381,12 @@ impl Blind {
         }
     }
 
-    /// Whether an operation is this write, in this shape or an earlier one.
+    /// Whether an operation is this write, in its current encoding or an earlier one.
     fn is_mine(&self, operation: OperationId) -> bool {
         operation == self.entry.operation || self.earlier.contains(&operation)
     }
 
-    /// What this write did, in whatever shape.
+    /// Whether any encoding of this write took effect.
     fn effect(&mut self, round: &ViewRound, ballot: Ballot) -> OperationEffect {
         let quorum = self.drives.quorum;
         if self.is_new_version()
@@ -420,21 +427,24 @@ impl Blind {
         }
     }
 
-    /// Whether one of `ballots` is one under which this machine itself asked.
+    /// Whether this machine itself sent an Accept under one of `ballots`.
     fn is_own(&self, ballots: &[Ballot]) -> bool {
         ballots.iter().any(|ballot| self.own_ballots.contains(ballot))
     }
 
-    /// Whether clients may have read the own version, adopted by another, below one of higher order: an
-    /// adoption keeps the order of an attempt that lost. That it is the latest *now*, because what
-    /// stood above it is gone, does not make it the latest at a moment of this write.
-    /// Tombstones have no place among the versions.
+    /// Whether clients may have seen this write ranked below another version. That can happen if
+    /// another coordinator adopted it, because an adoption keeps the order of the attempt that
+    /// lost.
+    ///
+    /// The other version may have been deleted since, but this write was still not the latest at
+    /// any moment of its request. A tombstone has no rank, so it is never outranked.
     fn was_outranked(&self, round: &ViewRound, head: &Candidate) -> bool {
         self.entry.kind != EntryKind::Tombstone
             && outranked(self.drives.quorum, &round.answers, self.version, head.entry.order)
     }
 
-    /// The operation was chosen: brings whatever heads its register to `A_v` holders.
+    /// Continues after the write is known to have been chosen. Before it succeeds, the register's
+    /// current head needs `A_v` holders.
     fn took(&mut self, round: ViewRound, ballot: Ballot, by_us: bool) -> Step<WriteOutcome> {
         let quorum = self.drives.quorum;
         match judge(Basis::Prepare, quorum, &round.answers, self.version) {
@@ -460,8 +470,9 @@ impl Blind {
                 self.fail_undetermined(&round)
             }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
-            // Overtaken, for drives that lost what they had accepted do not vouch for it (INV-REG-4): too
-            // much of it was left ever since for anybody to have taken it for lost.
+            // The write was chosen and then replaced. No coordinator can have declared it lost: a
+            // drive that loses the shard stops reporting the write (INV-REG-4), and W drives still
+            // do.
             _ => {
                 let entry = self.entry.clone();
                 self.end(Tail::default(), Ok(Written { entry }))
@@ -469,10 +480,11 @@ impl Blind {
         }
     }
 
-    /// The own operation heads its register: done when `A_v` drives have it, adopted otherwise.
+    /// Continues when this write is the head of its register. It succeeds at once if its own round
+    /// chose it and `A_v` drives hold it. Otherwise it is adopted, or replaced by a newer encoding.
     ///
-    /// It keeps its place among the key's versions, whoever gave it the ballot under which it was chosen:
-    /// clients may have read it there (INV-REG-5).
+    /// The write keeps its order, even if another coordinator's adoption chose it, because clients
+    /// may have seen it at that rank (INV-REG-5).
     fn confirm(
         &mut self,
         round: ViewRound,
@@ -486,9 +498,9 @@ impl Blind {
             return self.end(Tail::known(&head), Ok(Written { entry: head.entry }));
         }
         if head.entry.operation != self.entry.operation {
-            // Chosen or not, its drives cannot give it the holders it needs. Nothing came in
-            // between that anybody can have seen, or it would head the register: the same value
-            // takes its place.
+            // The head is an earlier encoding, which cannot get enough holders. Any write that a
+            // client could have seen since would be the head instead, so the new encoding can take
+            // over the same order.
             return self.send_own(ballot, head.entry.order);
         }
         if !by_us {
@@ -516,8 +528,9 @@ impl Blind {
         Step::Send { round: self.round, commands }
     }
 
-    /// The write was not chosen, and cannot keep its rank. What else its register holds, or else a
-    /// tombstone, is accepted under the promise, so that no reader can adopt the write any more.
+    /// Seals the register of a write that was not chosen and cannot keep its rank, so that no
+    /// reader can adopt the write any more. The seal is the register's value without this write, or
+    /// a tombstone if there is none.
     fn seal(&mut self, round: ViewRound, ballot: Ballot) -> Step<WriteOutcome> {
         let mine = [&self.earlier[..], &[self.entry.operation]].concat();
         let quorum = self.drives.quorum;
@@ -614,7 +627,7 @@ impl Machine for Blind {
 
     fn start(&mut self) -> Step<WriteOutcome> {
         let (need, have) = (self.needed(), self.own.count());
-        // Begun again: what was tried may have left traces.
+        // After `again`, the earlier attempts may have left traces.
         let traces = !self.own_ballots.is_empty();
         match (have < need, traces) {
             (false, _) => self.ask_ballot(Ballot::ZERO, traces),

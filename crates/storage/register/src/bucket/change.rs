@@ -1,31 +1,39 @@
-//! [`BucketChange`]: a bucket created, deleted, given other settings, or brought to rest.
+//! [`BucketChange`]: the state machine that creates, deletes, configures or settles a bucket.
+//!
+//! To *settle* a bucket is to wait until no deletion is in progress, and to complete a creation or
+//! deletion that is [overdue](Registration::is_overdue). It is unrelated to the Settle of a
+//! register. A deletion *marks* the bucket by giving it the phase `Deleting`, in which drives
+//! refuse writes.
 //!
 //! ```text
-//! create: Claiming --the name is free--> Informing --drives know the bucket as live--> Confirming -> Created
-//!            |------ another is creating it: its creation is carried on the same way ------------> Exists
-//!            |------ live ------------------------------------------------------------------------> Exists
-//!            `------ being deleted: brought to rest first, then once more
+//! create: Claiming --the name is free--> Informing --> Confirming ------------> Created
+//!            |- another request is creating it: Informing --> Confirming -----> Exists
+//!            |- it is live ---------------------------------------------------> Exists
+//!            `- it is being deleted: settle it, then retry
 //!
-//! delete: Reading --live--> Listing --empty--> Marking --> Spreading --> Relisting --> Deciding --> Closing
-//!            `-- none: NoBucket `-- NotEmpty                 the mark      the rest below settles it
+//! delete: settle --> Listing --> Marking --> Spreading --> Relisting --> Deciding --> Closing
+//!            |          `- not empty: NotEmpty
+//!            `- no live bucket: NoBucket
 //!
-//! settle: Reading --at rest--> Settled
+//! configure: settle --> Setting --> Enforcing --drives refuse the old epoch--> Configured
+//!               |          `- another change came first: retry
+//!               `- no live bucket: NoBucket
+//!
+//! settle: Reading --nothing to wait for or to complete--> Settled
 //!          ^   |--- creating, overdue: Informing --> Confirming --.
 //!          |   |--- deleting, overdue: Spreading --> ... Closing -+
 //!          |   `--- deleting: Waiting ----------------------------+
 //!          `------------------------------------------------------'
-//!
-//! configure: Reading --live--> Setting --> Enforcing --drives refuse the epoch before--> Configured
-//!               |                ^  `-- another's settings came first
-//!               `-- none         `-------'
 //! ```
 //!
-//! What a crash after each step of a deletion leaves: *Marking*, *Spreading*: writes wait until the mark is overdue,
-//! then whoever meets it goes on from Spreading. *Relisting* marks the drives that are asked, too, so nothing that
-//! the list did not show can still be chosen (INV-BUCKET-3). *Deciding*: the outcome stands, and drives that
-//! are behind learn it from the next request. After a crash between Informing and Confirming drives know a
-//! bucket that nobody has heard of. After one between *Setting* and *Enforcing* some requests still go by the
-//! settings before; nobody was told that the new ones hold.
+//! Relisting also marks the drives that it queries, so a write that the listing does not show can
+//! never be chosen (INV-BUCKET-3). A crash after each step has these effects:
+//!
+//! - Marking, Spreading: writes wait until the deletion is overdue. The next request that finds it
+//!   then continues from Spreading.
+//! - Deciding: the outcome is final, and drives learn it from the next request.
+//! - Informing: drives know a bucket whose creation no client has seen succeed.
+//! - Setting: some requests still use the old settings. No client has seen the change succeed.
 
 use std::ops::ControlFlow;
 
@@ -33,31 +41,31 @@ use holdfast_types::{BucketId, BucketPhase, BucketStamp, OperationId};
 
 use super::{Registration, Replacement};
 
-/// Rounds of meeting another creator's or deleter's change before a request gives up.
+/// The most attempts that a request makes while concurrent changes come first.
 const ROUNDS_MAX: u32 = 8;
 
-/// What is asked next.
+/// The caller's next action, and the reply that the machine expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum BucketCommand {
     /// Read the registry, linearizably: [`BucketReply::Registered`].
     Read,
-    /// Write to the registry what [`Replacement::decide`] allows: [`BucketReply::Replaced`] when it stands, otherwise
-    /// [`BucketReply::Registered`] with what is there.
+    /// Write to the registry if [`Replacement::decide`] allows it: [`BucketReply::Replaced`] if the
+    /// replacement is in effect, otherwise [`BucketReply::Registered`].
     Replace(Replacement),
     /// Install a stamp on W drives of every set, durably: [`BucketReply::Installed`].
     Install(BucketStamp),
     /// List all sets under a stamp: [`BucketReply::Listed`].
     List(BucketStamp),
-    /// Give another's deletion some time: [`BucketReply::Waited`].
+    /// Give another request's deletion some time: [`BucketReply::Waited`].
     Wait,
 }
 
-/// What came of it.
+/// The result of a [`BucketCommand`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum BucketReply<E> {
-    /// This is in the registry; nothing was written.
+    /// The registry has this state. Nothing was written.
     Registered(Option<Registration>),
-    /// The registry holds what was to be written.
+    /// The registry has the new state.
     Replaced,
     /// The drives know the stamp.
     Installed,
@@ -66,49 +74,49 @@ pub enum BucketReply<E> {
         /// Whether it holds nothing but settled tombstones.
         is_empty: bool,
     },
-    /// A drive knows a newer stamp than the one listed under.
+    /// A drive knows a newer stamp than the listing's.
     Outdated,
     /// Some time has passed.
     Waited,
-    /// It was not done, or nobody knows.
+    /// The command failed, or its effect is unknown.
     Failed(E),
 }
 
-/// How a change ends.
+/// The outcome of a [`BucketChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum BucketOutcome<E> {
-    /// Nothing is under way that others would have to wait for: what the registry says is live, or being created
-    /// by somebody who may yet complete it.
+    /// There is nothing to wait for. The bucket is live, or its creation is not overdue yet. `None`
+    /// if it does not exist.
     Settled(Option<Registration>),
-    /// The bucket was created, with this registration.
+    /// This request created the bucket.
     Created,
-    /// Another has it.
+    /// The bucket already exists, or another request created it.
     Exists,
     /// This incarnation is gone.
     Deleted(BucketId),
-    /// Something is in it; it lives on.
+    /// The bucket is not empty, and stays.
     NotEmpty,
-    /// The bucket has the settings of the change, and no request goes by those before.
+    /// The bucket has the new settings, and no request uses the old ones any more.
     Configured(BucketStamp),
-    /// The registry has the settings of the change, and too few drives know: requests may go by those before until the
-    /// bucket is configured again.
+    /// The registry has the new settings, but too few drives know the new stamp. Requests may use
+    /// the old settings until the bucket is configured again.
     Unenforced(E),
-    /// There is none.
+    /// The bucket does not exist.
     NoBucket,
-    /// Others came first too often.
+    /// Concurrent changes came first too often.
     Contended,
-    /// An error ended it.
+    /// A command failed.
     Failed(E),
 }
 
-/// One change of a bucket. It is driven by doing what [`Self::command`] says and giving the reply to
+/// One change of a bucket. The caller carries out [`Self::command`] and passes the reply to
 /// [`Self::on_reply`], until that breaks with the outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct BucketChange<E> {
     goal: BucketGoal,
     state: BucketAwaited<E>,
     rounds: u32,
-    /// Whether the steps under way bring the bucket to rest, for whatever comes after.
+    /// Whether the current steps only settle the bucket, so that the goal is still to come.
     is_settling: bool,
 }
 
@@ -120,20 +128,21 @@ enum BucketGoal {
     Settle,
 }
 
-/// What the reply is awaited to.
+/// The step whose reply is awaited. Two registrations are the states before and after a change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 enum BucketAwaited<E> {
     Reading,
     Waiting,
     Claiming(Registration),
-    /// Drives are told first: once the registry says that a bucket lives, it serves.
+    /// Drives get the live stamp first, because the bucket serves once the registry shows it as
+    /// live.
     Informing(Registration, Registration),
     Confirming(Registration, Registration),
     Listing(Registration),
     Marking(Registration, Registration),
     Spreading(Registration),
     Relisting(Registration),
-    /// The second list failed with this, if it did: then the bucket lives on.
+    /// Has the error if Spreading or Relisting failed. The bucket then becomes live again.
     Deciding(Registration, Registration, Option<E>),
     Closing(Registration),
     Setting(Registration, Registration),
@@ -143,7 +152,7 @@ enum BucketAwaited<E> {
 type BucketFlow<E> = ControlFlow<BucketOutcome<E>, BucketChange<E>>;
 
 impl<E> BucketChange<E> {
-    /// Creates a bucket as the incarnation `id`, which is fresh.
+    /// Creates a bucket with the new incarnation ID `id`.
     #[must_use]
     pub const fn create(id: BucketId, now_micros: u64) -> Self {
         let state = BucketAwaited::Claiming(Registration::creating(id, now_micros));
@@ -161,14 +170,14 @@ impl<E> BucketChange<E> {
         }
     }
 
-    /// Gives a bucket other settings. `settings` is fresh and names what the caller writes with it.
+    /// Changes a bucket's settings. `settings` is a new ID for the settings that the caller writes.
     #[must_use]
     pub const fn configure(settings: OperationId) -> Self {
         let goal = BucketGoal::Configure(settings);
         Self { goal, state: BucketAwaited::Reading, rounds: 1, is_settling: true }
     }
 
-    /// Waits for the outcome of a deletion under way, and completes what is overdue.
+    /// Waits for the outcome of a deletion in progress, and completes an overdue change.
     #[must_use]
     pub const fn settle() -> Self {
         Self {
@@ -179,7 +188,7 @@ impl<E> BucketChange<E> {
         }
     }
 
-    /// What is to be done now.
+    /// The command to carry out now.
     #[must_use]
     pub fn command(&self) -> BucketCommand {
         let replace = |from, to| BucketCommand::Replace(Replacement { from, to });
@@ -200,7 +209,8 @@ impl<E> BucketChange<E> {
         }
     }
 
-    /// Goes on with the reply. A reply to something else changes nothing: the same is asked again.
+    /// Continues with a reply. After a reply that does not fit the command, the command is
+    /// repeated.
     pub fn on_reply(self, reply: BucketReply<E>, now_micros: u64) -> BucketFlow<E> {
         let Self { goal, state, rounds, is_settling } = self;
         let rest = Self { goal, state: BucketAwaited::Reading, rounds, is_settling };
@@ -245,7 +255,7 @@ impl<E> BucketChange<E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
-    /// The steps of a deletion from its mark on.
+    /// Handles the steps of a deletion from Spreading on.
     fn on_marked(
         self,
         state: BucketAwaited<E>,
@@ -261,7 +271,7 @@ impl<E> BucketChange<E> {
                 let outcome = next(deleting, phase, now_micros);
                 self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
             }
-            // Another has settled it: the registry is going to say how.
+            // Another request has ended the deletion. The reply to this write shows the outcome.
             (BucketAwaited::Relisting(deleting), BucketReply::Outdated) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
                 self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
@@ -287,13 +297,14 @@ impl<E> BucketChange<E> {
 
     fn on_failure(self, state: BucketAwaited<E>, error: E, now_micros: u64) -> BucketFlow<E> {
         match state {
-            // Whether it is empty is not known: it lives on, and drives learn that from the next request.
+            // The bucket may not be empty, so it stays. Drives learn that from the next request.
             BucketAwaited::Spreading(deleting) | BucketAwaited::Relisting(deleting) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
                 self.go_on(BucketAwaited::Deciding(deleting, outcome, Some(error)))
             }
             BucketAwaited::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
-            // The mark alone keeps requests of the old epoch out; to be told more only spares them the wait.
+            // The mark already keeps out requests of the old epoch. The final stamp would only have
+            // saved them a wait.
             BucketAwaited::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
                 self.on_deletion(outcome.stamp.id, true)
             }
@@ -301,7 +312,7 @@ impl<E> BucketChange<E> {
         }
     }
 
-    /// What the registry says while the bucket is brought to rest.
+    /// Handles the registry's state while the bucket is being settled.
     fn on_read(self, found: Option<Registration>, now_micros: u64) -> BucketFlow<E> {
         let Some(met) = found else { return self.on_settled(None, now_micros) };
         let is_overdue = met.is_overdue(now_micros);
@@ -336,7 +347,7 @@ impl<E> BucketChange<E> {
         }
     }
 
-    /// Another came first.
+    /// Retries after a concurrent change came first.
     fn once_more(self, now_micros: u64) -> BucketFlow<E> {
         if self.rounds >= ROUNDS_MAX {
             return ControlFlow::Break(BucketOutcome::Contended);
@@ -365,7 +376,7 @@ impl<E> BucketChange<E> {
             _ => return self.go_on(BucketAwaited::Claiming(fresh)),
         };
         match met.stamp.phase {
-            // To complete another's creation is idempotent, so there is no need to wait for it.
+            // Completing another request's creation is idempotent, so this one need not wait.
             BucketPhase::Creating => {
                 let live = next(met, BucketPhase::Live, now_micros);
                 self.go_on(BucketAwaited::Informing(met, live))
@@ -396,7 +407,7 @@ impl<E> BucketChange<E> {
     }
 }
 
-/// The next registration of a transition that the states above allow.
+/// The registration after a transition that the current state guarantees to be legal.
 fn next(from: Registration, phase: BucketPhase, now_micros: u64) -> Registration {
     from.into_phase(phase, now_micros).expect("each state keeps the registration of its phase")
 }

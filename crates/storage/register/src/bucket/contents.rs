@@ -1,36 +1,34 @@
-//! Whether a bucket is empty: it may hold nothing but settled tombstones (INV-BUCKET-3).
+//! Decides whether a bucket is empty: it may hold only settled tombstones (INV-BUCKET-3).
 //!
-//! ```text
-//! list a page --> certain: an object is there ------------------------------> not empty
-//!       ^    `--> open, or gone by the word of a few: all drives are asked -> Presence
-//!       `------- all of them Gone, and there is more
-//! ```
+//! The caller lists the bucket page by page. If [`is_there`] holds for a key, the bucket is not
+//! empty. Every other key of the page is read from all drives, and must be [`Presence::Gone`].
 
 use holdfast_types::{BucketPhase, EntryKind};
 
 use crate::judge::{Candidate, Judgement, Verdict};
 
-/// What all drives together say of a key that a list has shown.
+/// The conclusion from all drives' replies about a key that a listing has shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Presence {
-    /// An object is there.
+    /// The key has an object or a delete marker.
     There,
-    /// Nothing is, and nothing can come up.
+    /// The key has no value, and no entry that a drive holds can become one.
     Gone,
-    /// Somebody's write is under way, or was given up. To say that something is there would be as wrong as
-    /// to say that nothing is.
+    /// A write is in progress or was abandoned, and may or may not take effect.
     Undecided,
-    /// Too few drives answered.
+    /// Too few drives replied.
     Unheard {
-        /// Drives that did.
+        /// Drives that replied.
         have: u8,
         /// Drives needed.
         need: u8,
     },
 }
 
-/// Whether what a list shows under a bucket's `phase` is an object for sure. What is open was resolved where that
-/// is allowed; under a deletion's mark nothing may be written, so neither an object nor a tombstone is certain.
+/// Whether a listed entry proves that the bucket is not empty.
+///
+/// A listing resolves open registers, except in the phase `Deleting`, in which nothing may be
+/// written. An open entry proves nothing then.
 #[must_use]
 pub fn is_there(phase: BucketPhase, found: &Candidate) -> bool {
     let certain = phase != BucketPhase::Deleting || found.verdict == Verdict::Settled;
@@ -38,7 +36,7 @@ pub fn is_there(phase: BucketPhase, found: &Candidate) -> bool {
 }
 
 impl Presence {
-    /// Concludes from what all drives hold of the key.
+    /// Classifies the evaluation of all drives' replies about the key.
     #[must_use]
     pub fn of(judgement: &Judgement) -> Self {
         match judgement {

@@ -1,15 +1,14 @@
-//! [`FollowedBucket`]: the stamp under which a machine's commands go out while their bucket changes (INV-BUCKET-5).
+//! [`FollowedBucket`]: the stamp that a machine's commands carry while their bucket changes.
 //!
-//! ```text
-//! round under a stamp --a drive knows a newer one--> next round: under the newer one
-//!                                                     `- a client's write: decided anew --no--> nothing more is sent
-//! ```
+//! If a drive refuses a command and names a newer stamp, the next round uses that stamp. A client's
+//! write must first be authorized and decided again for it. If that fails, the write sends no more
+//! commands (INV-BUCKET-5).
 
 use holdfast_types::BucketStamp;
 
 use crate::{command::Failure, decide::Refusal};
 
-/// A bucket as the drives of a key know it, and `E`: why a client's write does not go on in it.
+/// The bucket of one machine. `E` is the reason why a client's write may not continue.
 #[derive(Clone, Debug)]
 pub struct FollowedBucket<E> {
     stamp: BucketStamp,
@@ -18,17 +17,17 @@ pub struct FollowedBucket<E> {
 }
 
 impl<E> FollowedBucket<E> {
-    /// The bucket for which a request was decided.
+    /// Starts with the stamp for which the request was decided.
     pub const fn new(stamp: BucketStamp) -> Self {
         Self { stamp, newest: None, refused: None }
     }
 
-    /// What commands carry.
+    /// The stamp that commands carry.
     pub const fn stamp(&self) -> BucketStamp {
         self.stamp
     }
 
-    /// Takes note of why a drive refused a command.
+    /// Records the stamp that a drive's refusal names, if any.
     pub fn hear(&mut self, refusal: &Refusal) {
         if let Refusal::BucketOutdated { current } | Refusal::BucketNotLive { current } = refusal {
             let newest = self.newest.filter(|known| known.epoch > current.epoch);
@@ -36,15 +35,15 @@ impl<E> FollowedBucket<E> {
         }
     }
 
-    /// Before each round: goes on under the newest stamp. It is answered when it is another than before: a client's write has to be
-    /// [`Self::decided`] for it.
+    /// Switches to the newest stamp before a round, and returns it if it has changed. A client's
+    /// write must then be decided again, with the result passed to [`Self::decided`].
     pub fn advance(&mut self) -> Option<BucketStamp> {
         let newer = self.newest.filter(|newest| newest.epoch > self.stamp.epoch)?;
         self.stamp = newer;
         Some(newer)
     }
 
-    /// Whether a client's write goes on, and under which stamp.
+    /// Records the stamp under which a client's write continues, or the reason why it may not.
     pub fn decided(&mut self, decision: Result<BucketStamp, E>) {
         match decision {
             Ok(stamp) => self.stamp = stamp,
@@ -52,22 +51,24 @@ impl<E> FollowedBucket<E> {
         }
     }
 
-    /// Why no command is sent any more. The machine hears of each that it met with silence.
+    /// The reason why no more commands are sent. The caller replies to each with silence instead.
     pub const fn refused(&self) -> Option<&E> {
         self.refused.as_ref()
     }
 
-    /// As [`Self::refused`], for who tells it.
+    /// As [`Self::refused`], but takes the reason in order to report it.
     pub const fn take_refused(&mut self) -> Option<E> {
         self.refused.take()
     }
 
-    /// The newest stamp that drives named. What was decided before does not hold under it.
+    /// The newest stamp that a drive has named in a refusal. Earlier decisions are not valid for
+    /// it.
     pub const fn changed(&self) -> Option<BucketStamp> {
         self.newest
     }
 
-    /// The same, when a failure that left nothing written came of it.
+    /// The stamp under which to retry the request, if the bucket has changed and `failure`
+    /// guarantees that nothing was written.
     #[must_use]
     pub const fn explains(&self, failure: Failure) -> Option<BucketStamp> {
         match failure {

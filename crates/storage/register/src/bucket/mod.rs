@@ -1,16 +1,16 @@
-//! The life of a bucket: created, marked, deleted, and what a request does that meets a change of it.
+//! The life cycle of a bucket, and the handling of requests whose bucket changes meanwhile.
 //!
-//! What the registry says decides. Drives are told by stamps, which every request carries: one that knows a
-//! newer stamp refuses the older.
+//! The bucket's record in the registry is authoritative. Drives learn of a change from the bucket
+//! stamp that every request carries, and refuse requests with an older stamp than they know.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`registration`] | [`Registration`], what the registry says, and the legal transitions of it |
-//! | [`change`] | [`BucketChange`], which creates, deletes, and completes what others left half-way |
+//! | [`registration`] | [`Registration`], a bucket's state in the registry, and its transitions |
+//! | [`change`] | [`BucketChange`], which creates, configures or deletes a bucket |
 //! | [`contents`] | whether a bucket is empty |
-//! | [`follow`] | [`FollowedBucket`], the stamp under which a request goes on whose bucket changes |
+//! | [`follow`] | [`FollowedBucket`], the stamp for each round while the bucket changes |
 //! | [`ownership`] | [`Ownership`], the map of each key, and the steps of a move between pools |
-//! | [`request`] | [`BucketRequest`], which begins again under a newer stamp; whose remains are erased |
+//! | [`request`] | [`BucketRequest`], which limits retries; when drives may erase a bucket |
 
 pub mod change;
 pub mod contents;

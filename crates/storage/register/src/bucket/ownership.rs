@@ -1,4 +1,5 @@
-//! [`Ownership`]: which map places each key of a bucket, and the one range that is being moved.
+//! [`Ownership`]: the map that places each key of a bucket, and the *window*, which is the one
+//! range of keys that is being moved from a source set to a target set.
 //!
 //! ```text
 //!  no window --open--> Copying --freeze--> Frozen --hand over--> Clearing --close--> no window
@@ -56,7 +57,7 @@ impl KeyRange {
     }
 }
 
-/// How far the move of a range has come.
+/// The current step of a range's move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowState {
     /// Clients use the source while the mover copies.
@@ -81,7 +82,7 @@ pub struct MoveWindow {
     pub state: WindowState,
     /// The only mover that may write copies and tombstones (INV-MOVE-2).
     pub mover: OperationId,
-    /// How often a freeze lasted too long.
+    /// The number of freezes that were ended because they lasted too long.
     pub thaws: u8,
 }
 
@@ -129,7 +130,7 @@ impl Ownership {
         })
     }
 
-    /// The highest map that is named, also by the window.
+    /// The highest map that a range or the window names.
     #[must_use]
     pub fn newest_map(&self) -> u32 {
         self.maps().fold(self.window.as_ref().map_or(0, |window| window.to), u32::max)
@@ -153,14 +154,14 @@ impl Ownership {
         self.ranges == other.ranges
     }
 
-    /// Whether nothing is left to do for `goal`.
+    /// Whether no window is open, and every key has the map `goal` or a newer one.
     #[must_use]
     pub fn has_reached(&self, goal: u32) -> bool {
         self.window.is_none() && self.maps().all(|map| map >= goal)
     }
 
-    /// The first keys from `cursor` on that an older map than `goal` places, and that map. A key's
-    /// map only rises, so a mover with an old goal cannot undo a newer move (INV-MOVE-6).
+    /// The first range from `cursor` on whose map is older than `goal`, and that map. A key's map
+    /// only rises, so a mover with an old goal cannot undo a newer move (INV-MOVE-6).
     #[must_use]
     pub fn next_range(&self, goal: u32, cursor: &Bytes) -> Option<(KeyRange, u32)> {
         let at = (self.index_of(cursor)..self.ranges.len()).find(|at| self.ranges[*at].1 < goal)?;
@@ -188,7 +189,7 @@ impl Ownership {
         self.window.is_none().then(|| self.clone().remapped(range, (from, to), &[]))
     }
 
-    /// Makes the window another mover's. A freeze ends, because that mover has to copy first.
+    /// Gives the window to another mover. This ends a freeze, because that mover has to copy first.
     #[must_use]
     pub fn taken_over(&self, mover: OperationId) -> Option<Self> {
         let mut next = self.unfrozen().unwrap_or_else(|| self.clone());
@@ -202,7 +203,7 @@ impl Ownership {
         self.stepped(WindowState::Copying, WindowState::Frozen)
     }
 
-    /// Lets requests go on at the source.
+    /// Ends a freeze, so that requests continue at the source.
     #[must_use]
     pub fn unfrozen(&self) -> Option<Self> {
         self.stepped(WindowState::Frozen, WindowState::Copying)
@@ -217,8 +218,8 @@ impl Ownership {
         Some(next)
     }
 
-    /// Gives the frozen keys their new map, except those in `behind`. These ranges are in key order
-    /// and do not overlap.
+    /// Gives the frozen keys their new map, except those in `behind`, whose ranges must be in key
+    /// order and must not overlap.
     #[must_use]
     pub fn handed_over<'k>(&self, behind: impl IntoIterator<Item = &'k KeyRange>) -> Option<Self> {
         let window = self.window()?;
@@ -228,7 +229,7 @@ impl Ownership {
         Some(next.remapped(&window.range, (window.from, window.to), &behind))
     }
 
-    /// Leaves the window's keys where they are.
+    /// Ends the window's move without a handover, so that its keys keep their map.
     #[must_use]
     pub fn given_up(&self) -> Option<Self> {
         self.stepped(WindowState::Copying, WindowState::Clearing)
@@ -351,7 +352,7 @@ fn read_window(input: &mut Reader<'_>) -> Result<MoveWindow, CodecError> {
     })
 }
 
-/// A key, or the position just behind one.
+/// Reads a range's bound: a key, or a key with a zero byte appended.
 fn read_bound(input: &mut Reader<'_>, prefix: &[u8]) -> Result<Bytes, CodecError> {
     let bound = Bytes::from([prefix, input.blob()?].concat());
     if bound.len() > limits::KEY_BYTES_MAX + 1 {

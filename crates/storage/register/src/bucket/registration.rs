@@ -1,4 +1,4 @@
-//! [`Registration`]: what the registry says of a bucket.
+//! [`Registration`]: a bucket's state in the registry, and its legal transitions.
 //!
 //! ```text
 //!            create            complete            mark              list again: empty
@@ -8,31 +8,30 @@
 //!                                      `----' other settings, +1
 //! ```
 //!
-//! INV-BUCKET-1: every transition raises the epoch by one and names the registration it starts from, so of
-//! two that meet the same one exactly one is carried out.
+//! Every transition raises the epoch by one, and names the registration that it starts from
+//! (INV-BUCKET-1). Of two transitions from the same registration, exactly one is carried out.
 
 use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, OperationId};
 
-/// How long a creation or deletion under way is left to who began it; then whoever meets it completes
-/// it. Longer than the clock skew bound and the calls of either, shorter than a client's patience.
+/// The time after which a creation or deletion is overdue, and any request may complete it. It is
+/// longer than the clock skew limit and the calls of either change, and shorter than clients wait.
 pub const STEP_MICROS: u64 = 15_000_000;
 
-/// The incarnation that a bucket's name stands for, where it is in its life, until when a change under way is
-/// left to who began it, and which settings it has. Two registrations of an incarnation that are equal stand for the
-/// same record, whatever else the registry keeps of a bucket.
+/// The part of a bucket's record that the protocol depends on. Two equal registrations stand for
+/// the same record, including the fields that are not here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Registration {
-    /// What requests to the bucket carry.
+    /// The stamp that requests to the bucket carry.
     pub stamp: BucketStamp,
-    /// While creating or deleting: from when on anybody completes it.
+    /// During a creation or deletion, the time after which it is overdue.
     pub deadline_micros: u64,
-    /// The change that gave the bucket its settings, nil when it never had any. Of two changes that began at the same
-    /// epoch it tells whose settings these are.
+    /// The ID of the change that wrote the bucket's settings, or nil if there was none. It
+    /// distinguishes two changes that started from the same epoch.
     pub settings: OperationId,
 }
 
 impl Registration {
-    /// A bucket about to be.
+    /// The first registration of a new bucket.
     #[must_use]
     pub const fn creating(id: BucketId, now_micros: u64) -> Self {
         let (epoch, phase) = (BucketEpoch(1), BucketPhase::Creating);
@@ -40,7 +39,7 @@ impl Registration {
         Self { stamp, deadline_micros: now_micros + STEP_MICROS, settings: OperationId::NIL }
     }
 
-    /// Whether anybody may complete what is under way.
+    /// Whether any request may complete the creation or deletion in progress.
     #[must_use]
     pub const fn is_overdue(&self, now_micros: u64) -> bool {
         now_micros > self.deadline_micros
@@ -60,7 +59,7 @@ impl Registration {
         legal.then_some(Self { stamp, deadline_micros, ..self })
     }
 
-    /// The same bucket with the settings of a change, when it is live.
+    /// The next registration after a change of settings. `None` unless the bucket is live.
     #[must_use]
     pub(crate) fn with_settings(self, settings: OperationId) -> Option<Self> {
         let epoch = BucketEpoch(self.stamp.epoch.0 + 1);
@@ -73,37 +72,38 @@ impl Registration {
 /// A conditional write of the registry's entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Replacement {
-    /// What is expected there; `None` for no bucket.
+    /// The expected registration, or `None` if no bucket is expected.
     pub from: Option<Registration>,
-    /// What is written in its place: a tombstone when its phase is `Deleted`.
+    /// The new registration. It is written as a tombstone if its phase is `Deleted`.
     pub to: Registration,
 }
 
-/// What a [`Replacement`] comes to.
+/// The decision on a [`Replacement`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Ruling {
-    /// It is to be written.
+    /// The new registration must be written.
     Write,
-    /// It stands already: written in an earlier round, or by another who completed the same change.
+    /// The change is already in effect. An earlier round wrote it, or another request completed it.
     Stands,
-    /// Something else is there: another's change came first.
+    /// The registry has another state, because a concurrent change came first.
     Overtaken,
 }
 
 impl Replacement {
-    /// Decides on what the registry holds.
+    /// Decides the replacement, given the registry's current state.
     #[must_use]
     pub fn decide(&self, current: Option<Registration>) -> Ruling {
         let is_claim = self.from.is_none();
         let is_end = self.to.stamp.phase == BucketPhase::Deleted;
-        // Two deletions in one microsecond have equal marks, and only the mark's writer may report
-        // success. The conditional write recognizes its own mark by the operation ID.
+        // Two deletions in one microsecond write equal `Deleting` registrations, and only the one
+        // that wrote it may report success. The conditional write recognizes its own entry by the
+        // operation ID.
         let is_mark = self.to.stamp.phase == BucketPhase::Deleting;
         match current {
             _ if current == self.from => Ruling::Write,
             None if is_end => Ruling::Stands,
             Some(met) if met == self.to && !is_mark => Ruling::Stands,
-            // Whoever met the claim may have carried the creation on: to write it anew would take that back.
+            // Another request may have advanced this creation. Writing it again would undo that.
             Some(met) if is_claim && met.stamp.id == self.to.stamp.id => Ruling::Stands,
             _ => Ruling::Overtaken,
         }

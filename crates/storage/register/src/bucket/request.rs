@@ -1,18 +1,14 @@
-//! Requests to buckets and the stamps they go out under; whose remains are erased.
+//! The stamp that a request to a bucket uses, and the rule for erasing a deleted bucket's data.
 //!
-//! ```text
-//!  stamp remembered? --no--> the registry: live --> send --> answered
-//!         | yes                   ^  `- else: no such bucket (INV-BUCKET-2)
-//!         `----> send ------------+
-//!                      a drive knows a newer stamp: the remembered one is forgotten
-//! ```
+//! A request uses the node's cached stamp. If there is none, or a drive knows a newer one, it reads
+//! the registry. Only the registry can establish that the bucket does not exist (INV-BUCKET-2).
 
 use holdfast_types::{BucketPhase, BucketStamp};
 
 use super::Registration;
 
-/// Times a request begins again because the bucket or the set changed under it. While
-/// settings change without pause, about every second attempt meets a change.
+/// The most retries of a request because its bucket or set has changed. While settings change
+/// continuously, about every second attempt meets a change.
 const CHANGES_MAX: u32 = 64;
 
 /// One request to a bucket.
@@ -22,15 +18,16 @@ pub struct BucketRequest {
 }
 
 impl BucketRequest {
-    /// The stamp of a bucket that serves, by what the registry says once no deletion is under way. Without one
-    /// there is no such bucket.
+    /// The stamp to use, given the bucket's registration once no deletion is in progress. `None` if
+    /// the bucket is not live, which means that it does not exist for requests.
     #[must_use]
     pub fn stamp(settled: Option<Registration>) -> Option<BucketStamp> {
         let stamp = settled?.stamp;
         (stamp.phase == BucketPhase::Live).then_some(stamp)
     }
 
-    /// Drives refused the request, for they know a newer bucket or set: whether it begins again.
+    /// Records that drives refused the request because they know a newer bucket stamp or set epoch.
+    /// Returns whether it may be retried.
     #[must_use]
     pub const fn begins_again(&mut self) -> bool {
         self.changes += 1;
@@ -38,10 +35,11 @@ impl BucketRequest {
     }
 }
 
-/// Whether an incarnation that the registry does not know was deleted, by what the drives of a set know of it.
+/// Whether the stamps that a set's drives know for an incarnation show that it was deleted.
 ///
-/// Both must come together before anything is erased (INV-BUCKET-4): a registry that was lost erases nothing, and
-/// the mark of a deletion that was reverted stands on drives only as long as the registry knows the bucket.
+/// Its data is erased only if this holds and the registry does not know the incarnation either
+/// (INV-BUCKET-4). A lost registry therefore erases nothing. Neither does a reverted deletion that
+/// drives still show as `Deleting`, because the registry still has that bucket.
 #[must_use]
 pub fn is_deleted(known: impl IntoIterator<Item = BucketStamp>) -> bool {
     let newest = known.into_iter().max_by_key(|stamp| stamp.epoch);

@@ -1,4 +1,4 @@
-//! A conditional write whose drives vanished, begun again in another shape.
+//! Retries a conditional write that lost drives, in an encoding that the remaining drives can hold.
 
 use holdfast_types::{Ballot, Entry, OperationId};
 
@@ -9,23 +9,24 @@ use crate::{
     state::HolderMask,
 };
 
-/// The shape in which a write goes on.
+/// The encoding with which a retried write continues.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Shape {
-    /// Operations that say the same in shapes which the drives cannot hold any more.
+    /// The operations with the same content in earlier encodings.
     earlier: Vec<OperationId>,
     entry: Entry,
     own: HolderMask,
 }
 
 impl Conditional {
-    /// The same write once more, after it ended as [`crate::Failure::Unknown`]: with the drives that are up by
-    /// now, and in a shape that they can hold. It begins by asking what the earlier attempts did. One that
-    /// heads the key is replaced by the new shape, in its place: nothing that anybody can have seen came in
-    /// between, so its condition holds. If nobody can have chosen one the caller decides again.
+    /// Retries the write on the drives that are online now, after it ended as
+    /// [`crate::Failure::Unknown`].
     ///
-    /// `entry` says the same as what was written last. It has an operation of its own when its shape is another
-    /// one: an operation has one shape.
+    /// The retry first determines the effect of the earlier attempts. If an earlier encoding is the
+    /// head, the new one replaces it. The condition still holds then, because no client can have
+    /// seen another write in between. If no attempt can have been chosen, the caller decides again.
+    ///
+    /// `entry` has the same content as the last attempt. A new encoding needs a new operation ID.
     #[must_use]
     pub fn again(self, drives: Drives, entry: Entry, own: HolderMask) -> Self {
         let mut machine = Self { drives, dirty: true, phase: ConditionalPhase::Ballot, ..self };
@@ -46,14 +47,13 @@ impl Conditional {
         machine
     }
 
-    /// Whether an operation says in an earlier shape what is written in another one now.
+    /// Whether an operation is an earlier encoding of this write.
     pub(super) fn is_reshaped(&self, operation: OperationId) -> bool {
         self.shape.as_ref().is_some_and(|shape| shape.earlier.contains(&operation))
     }
 
-    /// An earlier shape heads its register, chosen or open, and its drives cannot give it the
-    /// holders it needs: the new one is accepted under the promise, in its place among the key's
-    /// versions (INV-REG-5).
+    /// If `head` is an earlier encoding, sends the current one with the same order (INV-REG-5). The
+    /// earlier one, chosen or not, cannot get enough holders on the remaining drives.
     pub(super) fn take_place(
         &mut self,
         ballot: Ballot,

@@ -12,7 +12,7 @@ use crate::{
     latest::Walk,
 };
 
-/// What the first Prepare of the present ballot showed.
+/// The result of the first Prepare under the present ballot.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Successors {
     /// The live versions from the newest down to the anchor; none if the anchor is gone.

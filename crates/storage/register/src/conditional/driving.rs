@@ -1,4 +1,4 @@
-//! A conditional write as a [`Machine`], and what it makes of the replies to its Accepts.
+//! Implements [`Machine`] for a conditional write, and handles the replies to its Accepts.
 
 use holdfast_types::Ballot;
 
@@ -177,7 +177,7 @@ impl Conditional {
         step
     }
 
-    /// What was adopted is chosen.
+    /// Continues after the adopted entry was chosen.
     fn adopted(&mut self, adopting: Adopting, then: Then) -> Step<DecideOutcome> {
         let ballot = adopting.candidate().entry.ballot;
         match then {

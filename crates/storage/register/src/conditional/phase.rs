@@ -1,4 +1,4 @@
-//! What a conditional write waits for.
+//! The phases of a conditional write.
 
 use holdfast_types::Ballot;
 
@@ -21,9 +21,9 @@ pub(super) enum ConditionalPhase {
         ballot: Ballot,
         current: Option<Candidate>,
     },
-    /// Accept of the own entry.
+    /// Accept of the writer's own entry.
     Writing(AcceptRound),
-    /// Accept of what is held, or of a seal, under the promise.
+    /// Accept of an entry that drives already hold, or of a sealing tombstone.
     Adopting {
         adopting: Adopting,
         then: Then,
@@ -31,15 +31,16 @@ pub(super) enum ConditionalPhase {
     Over(Tail),
 }
 
-/// What an adoption is for.
+/// The next action once an adopted entry is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(super) enum Then {
-    /// The own operation: written.
+    /// Succeed: the entry is this write, or the value that replaced it after it was chosen.
     Written,
-    /// The seal, which is also the candidate that the caller kept: kept.
+    /// Report [`Decided::Kept`](super::Decided::Kept): the seal is the value that the caller kept.
     Kept,
-    /// Another's open head: decide again.
+    /// Decide again: the entry was another writer's open or thin head.
     Resolved,
-    /// The seal: no trace of ours can come back. Decide again, unless the write was overtaken.
+    /// The entry is a seal, so no trace of this write can be adopted. Decide again, unless the
+    /// write was overtaken or withdrawn.
     Sealed,
 }

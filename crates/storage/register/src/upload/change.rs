@@ -1,31 +1,35 @@
-//! [`UploadChange`]: a part written, an upload completed, aborted, or brought to rest.
+//! [`UploadChange`]: the state machine that writes a part, or completes, aborts or settles an
+//! upload.
+//!
+//! To *settle* an upload is to wait until no completion is in progress, and to end one that is
+//! overdue ([`SETTLE_AFTER_MICROS`]). It is unrelated to the Settle of a register.
 //!
 //! ```text
 //! part:     WritingPart --accepted--> PartWritten
-//!              ^   `-- not open --> settle -- no longer open: NoUpload
+//!              ^   `-- not open --> settle -- still not open: NoUpload
 //!              `----- open again ------'
 //!
-//! complete: Freezing --> WritingObject --written--> Marking -----------------------------> Completed
-//!              ^  |          |--- parts or conditions forbid it: Rejecting --------------> Failed
-//!              |  |          |--- the bucket changed: the freeze stands -----------------> Failed
-//!              |  |          `--- not open, or nobody knows: Sealing, and what it finds -> Completed or Failed
-//!              |  `-- completed before: the same answer, or NoUpload
-//!              `----- another's completion: settle, then once more
+//! complete: Freezing --> WritingObject --written--> Marking -----------------> Completed
+//!              ^  |          |- wrong parts or failed condition: Rejecting --> Failed
+//!              |  |          |- bucket changed; the upload stays frozen -----> Failed
+//!              |  |          `- not open, or effect unknown: Sealing --------> Completed or error
+//!              |  `-- already completed: the stored response, or NoUpload
+//!              `----- another completion is in progress: settle, then retry
 //!
-//! abort:    Aborting --> Aborted;  a completion under way: settle, then once more
+//! abort:    Aborting --> Aborted; if a completion is in progress: settle, then retry
 //!
-//! settle:   Reading --at rest--> Settled
+//! settle:   Reading --no completion in progress--> Settled
 //!            ^  |- completing: Waiting -----------------------.
 //!            |  `- overdue: Sealing --written----> Finishing -+
 //!            |                 `-- not written --> Reopening -+
 //!            `------------------------------------------------'
 //! ```
 //!
-//! What a crash after each step of a completion leaves: *Freezing*: parts are refused until it is overdue, then
-//! whoever meets the upload reopens it. *WritingObject*: drives accept the object only while their copy of the
-//! upload is frozen for this operation (INV-UPLOAD-2), so whoever meets the upload finds the object and finishes.
-//! The one who settles never writes the object anew. It seals the object's key: what a few drives may hold of it can
-//! never be adopted any more, and its parts may be freed.
+//! If a completion crashes, parts are refused until it is overdue. The next request then seals the
+//! object's key, and never writes the object itself. If the object exists, that request marks the
+//! upload as completed. Otherwise it reopens the upload, and the seal ensures that an entry on a
+//! few drives is never adopted, so the parts may be freed. Drives accept the object only while
+//! their copy of the upload is frozen for its operation (INV-UPLOAD-2).
 
 use std::ops::ControlFlow;
 
@@ -37,61 +41,63 @@ use super::{
     status::{COMPLETE_MICROS, SETTLE_AFTER_MICROS},
 };
 
-/// Times a completion starts again for another one was in its way.
+/// The most attempts that a completion makes while other completions are in its way.
 const ROUNDS_MAX: u32 = 4;
 
-/// What is asked next. `T` is what a completion answers.
+/// The caller's next action, and the reply that the machine expects. `T` is a completion's
+/// response.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadCommand<T> {
     /// Read the upload's register, linearizably: [`UploadReply::Status`].
     Read,
-    /// Write to it what [`UploadTransition::decide`] allows: [`UploadReply::Changed`] with what stands, otherwise
-    /// [`UploadReply::Status`] with what is there.
+    /// Write to the upload's register if [`UploadTransition::decide`] allows it:
+    /// [`UploadReply::Changed`] if the transition is in effect, otherwise [`UploadReply::Status`].
     Change(UploadTransition<T>),
-    /// Bring the settled value of the object's key under a fresh ballot: [`UploadReply::Sealed`], by
-    /// [`super::written_by`].
+    /// Seal the object's key, and check with [`super::written_by`] whether this completion wrote
+    /// the object: [`UploadReply::Sealed`].
     Seal(OperationId),
-    /// Write the part, which drives accept only while the upload is open: [`UploadReply::PartWritten`].
+    /// Write the part, which drives accept only while the upload is open:
+    /// [`UploadReply::PartWritten`].
     WritePart,
-    /// Judge the frozen parts and write the object: [`UploadReply::ObjectWritten`].
+    /// Determine the frozen upload's parts, and write the object: [`UploadReply::ObjectWritten`].
     WriteObject {
-        /// INV-UPLOAD-3: no ballot is drawn for it later than this, so whoever settles the overdue upload seals
-        /// the object's key against all of them.
+        /// No ballot is picked for the object after this time (INV-UPLOAD-3). The seal of an
+        /// overdue completion is therefore above all of the object's ballots.
         until_micros: u64,
     },
-    /// Give another's completion some time: [`UploadReply::Waited`].
+    /// Give another request's completion some time: [`UploadReply::Waited`].
     Wait,
 }
 
-/// What came of it.
+/// The result of an [`UploadCommand`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadReply<T, E> {
-    /// This is in the upload's register; nothing was written.
+    /// The upload's register has this value. Nothing was written.
     Status(Option<UploadStatus<T>>),
-    /// The register holds what was to be written.
+    /// The transition is in effect, and the upload's register has this value.
     Changed(Option<UploadStatus<T>>),
-    /// Nothing older can come up at the object's key. The answer, when the operation wrote the object.
+    /// The object's key is sealed. Has the completion's response if it wrote the object.
     Sealed(Option<T>),
     /// The part is acknowledged.
     PartWritten,
     /// The object is acknowledged.
     ObjectWritten(T),
-    /// Drives refused, for their copy of the upload is in another phase; nothing was written.
+    /// Drives refused, because their copy of the upload is in another phase. Nothing was written.
     NotOpen,
-    /// The object was not written and never will be by this operation: its parts or conditions forbid it.
+    /// This operation will never write the object, because its parts or conditions forbid it.
     Rejected(E),
-    /// Drives know a newer bucket; nothing was written, and the caller begins again.
+    /// Drives know a newer bucket stamp. Nothing was written, and the caller retries.
     Outdated(E),
     /// Some time has passed.
     Waited,
-    /// It was not done, or nobody knows.
+    /// The command failed, or its effect is unknown.
     Failed(E),
 }
 
-/// How a change ends.
+/// The outcome of an [`UploadChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadOutcome<T, E> {
-    /// No completion is under way; `None` when there is no upload.
+    /// No completion is in progress. `None` if the upload does not exist.
     Settled(Option<UploadPhase>),
     /// The part is acknowledged.
     PartWritten,
@@ -101,13 +107,13 @@ pub enum UploadOutcome<T, E> {
     Aborted,
     /// There is no such upload any more.
     NoUpload,
-    /// Others came first.
+    /// Concurrent requests came first.
     Contended,
-    /// An error ended it.
+    /// A command failed.
     Failed(E),
 }
 
-/// One change of an upload. It is driven by doing what [`Self::command`] says and giving the reply to
+/// One change of an upload. The caller carries out [`Self::command`] and passes the reply to
 /// [`Self::on_reply`], until that breaks with the outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct UploadChange<T, E> {
@@ -124,7 +130,7 @@ enum UploadGoal {
     Abort,
 }
 
-/// What the reply is awaited to.
+/// The step whose reply is awaited.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 enum UploadAwaited<T, E> {
     Reading,
@@ -134,7 +140,8 @@ enum UploadAwaited<T, E> {
     WritingObject {
         until_micros: u64,
     },
-    /// The object is there, whatever comes of this: whoever meets the upload finds it and does the rest.
+    /// Marks the upload as completed. The object exists even if this fails, and the next request
+    /// that settles the upload will find it.
     Marking(T),
     Rejecting(E),
     Aborting,
@@ -143,14 +150,14 @@ enum UploadAwaited<T, E> {
     Reopening(OperationId, After<E>),
 }
 
-/// What comes after a completion was settled.
+/// The reason for settling a completion, which decides the step after it.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 enum After<E> {
-    /// It was another's: the upload is read again.
+    /// It is an overdue completion that a read found. The upload is read again afterwards.
     Read,
-    /// It is the own one, whose drives refused the object.
+    /// It is this request's completion, and drives refused its object.
     Refused,
-    /// It is the own one, whose outcome was unknown.
+    /// It is this request's completion, and the write of its object had an unknown effect.
     Unknown(E),
 }
 
@@ -161,7 +168,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         Self { goal, state, rounds: 1 }
     }
 
-    /// Waits for the outcome of a completion under way, and settles it when it is overdue.
+    /// Waits for the outcome of a completion in progress, and ends it if it is overdue.
     #[must_use]
     pub const fn settle() -> Self {
         Self::new(UploadGoal::Settle, UploadAwaited::Reading)
@@ -173,7 +180,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         Self::new(UploadGoal::Part, UploadAwaited::WritingPart)
     }
 
-    /// Makes an object of the parts that `request` identifies, as `operation`.
+    /// Completes the upload as `operation`. `request` identifies the client's list of parts.
     #[must_use]
     pub const fn complete(operation: OperationId, request: Bytes) -> Self {
         Self::new(UploadGoal::Complete { operation, request }, UploadAwaited::Freezing)
@@ -185,7 +192,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         Self::new(UploadGoal::Abort, UploadAwaited::Aborting)
     }
 
-    /// What is to be done now.
+    /// The command to carry out now.
     #[must_use]
     pub fn command(&self) -> UploadCommand<T> {
         let (own, request) = match &self.goal {
@@ -217,7 +224,8 @@ impl<T: Clone, E> UploadChange<T, E> {
         })
     }
 
-    /// Goes on with the reply. A reply to something else changes nothing: the same is asked again.
+    /// Continues with a reply. After a reply that does not fit the command, the command is
+    /// repeated.
     pub fn on_reply(self, reply: UploadReply<T, E>, now_micros: u64) -> UploadFlow<T, E> {
         use UploadReply::{Changed, Status};
         let Self { goal, state, rounds } = self;
@@ -268,7 +276,7 @@ impl<T: Clone, E> UploadChange<T, E> {
     fn on_failure(self, state: UploadAwaited<T, E>, error: E) -> UploadFlow<T, E> {
         match state {
             UploadAwaited::WritingObject { .. } => self.settle_own(After::Unknown(error)),
-            // The object is there, whatever came of its mark.
+            // The object exists, whether or not the upload was marked as completed.
             UploadAwaited::Marking(answer)
             | UploadAwaited::Finishing(_, answer, After::Refused | After::Unknown(_)) => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
@@ -281,7 +289,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         }
     }
 
-    /// What the upload's register says while it is brought to rest.
+    /// Handles the upload's status while the upload is being settled.
     fn on_read(self, found: Option<UploadStatus<T>>, now_micros: u64) -> UploadFlow<T, E> {
         let phase = found.as_ref().map(UploadStatus::phase);
         if let Some(UploadStatus::Completing { operation, deadline_micros, .. }) = found {
@@ -332,8 +340,8 @@ impl<T: Clone, E> UploadChange<T, E> {
     fn on_object(self, writing: UploadAwaited<T, E>, reply: UploadReply<T, E>) -> UploadFlow<T, E> {
         match reply {
             UploadReply::ObjectWritten(answer) => self.go_on(UploadAwaited::Marking(answer)),
-            // Somebody took it for overdue, or the drives that have it frozen are not heard any more: nothing was
-            // written. That there is no such upload would be a guess (INV-UPLOAD-5).
+            // Another request treated the completion as overdue, or the drives that froze the
+            // upload are unreachable. This does not prove that the upload is gone (INV-UPLOAD-5).
             UploadReply::NotOpen => self.settle_own(After::Refused),
             UploadReply::Rejected(error) => self.go_on(UploadAwaited::Rejecting(error)),
             UploadReply::Outdated(error) => ControlFlow::Break(UploadOutcome::Failed(error)),
@@ -350,7 +358,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         }
     }
 
-    /// A completion left half-way has come to its end, with this answer when the object was written.
+    /// Continues after an interrupted completion was ended. `answer` is set if it wrote the object.
     fn on_settled(self, answer: Option<T>, after: After<E>) -> UploadFlow<T, E> {
         match (after, answer) {
             (After::Read, _) => self.go_on(UploadAwaited::Reading),

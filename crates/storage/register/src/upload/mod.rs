@@ -1,14 +1,15 @@
-//! The life of a multipart upload: its parts, the completion that freezes them, and what is freed afterwards.
+//! The life cycle of a multipart upload: writing parts, completing or aborting, and freeing parts.
 //!
-//! An upload and each of its parts are registers of their own in the object's set. A part is accepted by a drive
-//! only while its own copy of the upload's register is open (INV-UPLOAD-1): what R drives that have frozen or
-//! forgotten the upload do not show can never be acknowledged any more.
+//! An upload and each of its parts are registers in the object's set. A drive accepts a part only
+//! while its own copy of the upload is open (INV-UPLOAD-1). A completion *freezes* the upload,
+//! which ends that. Once R drives have frozen or removed the upload, a part that none of them shows
+//! can never be acknowledged.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`status`] | [`UploadStatus`], what the upload's register says, and the legal transitions of it |
-//! | [`change`] | [`UploadChange`], which writes parts, completes, aborts, and settles what others left half-way |
-//! | [`parts`] | which parts make the object |
+//! | [`status`] | [`UploadStatus`], the value of the upload's register, and its transitions |
+//! | [`change`] | [`UploadChange`], which writes a part, or completes or aborts an upload |
+//! | [`parts`] | the choice of the parts that form the object |
 //! | [`sweep`] | [`UploadSweep`], which frees the parts of a finished upload |
 
 pub mod change;

@@ -1,7 +1,7 @@
-//! Which parts make the object: the client names them by number, and of each number the part counts that the drives
-//! show which have frozen the upload.
+//! Selects the parts that form a completed object. The client names them by number, and each number
+//! stands for the part on the drives that have frozen the upload.
 //!
-//! S3 API, `CompleteMultipartUpload`: `InvalidPart`, `InvalidPartOrder`.
+//! The errors `InvalidPart` and `InvalidPartOrder` of S3's `CompleteMultipartUpload` arise here.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,18 @@ use crate::{
     state::HolderMask,
 };
 
-/// What all drives say of an upload that a completion has frozen.
+/// The conclusion from all drives' replies about an upload that a completion has frozen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Frozen {
-    /// These have frozen it: their word on its parts is final. One that missed the freeze may yet take a part that
-    /// others took before it, and so make it chosen after it was judged.
+    /// These drives have frozen the upload, so their parts are final. A drive that missed the
+    /// freeze could still accept a part that others accepted earlier, and so make it chosen after
+    /// the parts were determined.
     By(HolderMask),
-    /// Somebody took the completion for overdue, or the upload is over.
+    /// Another request treated the completion as overdue, or the upload has ended.
     Not,
-    /// Drives vanished: they have it, and do not say so (INV-UPLOAD-5).
+    /// Too few drives replied, which does not prove that the upload is gone (INV-UPLOAD-5).
     Unheard {
-        /// Drives that answered.
+        /// Drives that replied.
         have: u8,
         /// Drives needed.
         need: u8,
@@ -31,7 +32,7 @@ pub enum Frozen {
 }
 
 impl Frozen {
-    /// Concludes for the completion by `operation` from what all drives hold of the upload's register.
+    /// Classifies the evaluation of the upload's register, for the completion `operation`.
     #[must_use]
     pub fn of(judgement: &Judgement, operation: OperationId) -> Self {
         let found = match judgement {
@@ -50,19 +51,19 @@ impl Frozen {
     }
 }
 
-/// What is wrong with the parts that a client names.
+/// An error in the client's list of parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Misnamed {
-    /// So many make no object.
+    /// The list is empty or too long, and has this length.
     Count(usize),
-    /// There is no such part, or it is another one.
+    /// The part with this number does not exist, or does not match the client's description.
     Part(u16),
-    /// Numbers fall.
+    /// The numbers are not in ascending order.
     Order,
 }
 
-/// What the client names, checked as far as that goes without the parts. A number named twice in a
-/// row counts as named the second time, as with S3.
+/// Checks the length and the numbers of the client's list, and removes duplicates. As in S3, the
+/// last of several consecutive items with one number counts.
 ///
 /// # Errors
 /// [`Misnamed`].
@@ -85,7 +86,8 @@ pub fn distinct<N>(named: &[N], number_of: impl Fn(&N) -> u16) -> Result<Vec<&N>
     Ok(distinct)
 }
 
-/// The parts that make the object, in order: of those frozen the ones named, when each `is_meant`.
+/// Looks up the client's parts in `frozen`, and returns them in order. `is_meant` checks that a
+/// stored part matches the client's description of it.
 ///
 /// # Errors
 /// [`Misnamed`].
@@ -103,7 +105,8 @@ pub fn choose<'a, N, P>(
     distinct(named, &number_of)?.into_iter().map(part).collect()
 }
 
-/// The object, when a completion's operation wrote it: what its key holds once it is sealed says so for good.
+/// Returns `current` if it is the object that the completion `operation` wrote. The result is final
+/// only if `current` is the value of a sealed key.
 #[must_use]
 pub fn written_by(current: Option<Candidate>, operation: OperationId) -> Option<Candidate> {
     current.filter(|found| found.entry.operation == operation && found.entry.kind == EntryKind::Put)

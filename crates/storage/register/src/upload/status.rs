@@ -1,16 +1,16 @@
-//! [`UploadStatus`]: what the register of an upload says of its life.
+//! [`UploadStatus`]: the value of an upload's register, and its legal transitions.
 //!
 //! ```text
-//!               Freeze: parts are refused            Finish: the object is written
-//!  (absent) -> Open ----------------> Completing(operation) ------> Completed --> (tombstone)
-//!               | ^                       |                          Forget: the answer was kept for a while
-//!        Abort  | +-----------------------+
-//!               v   Reopen: mismatch, failed condition, or overdue and not written
-//!          (tombstone)
+//!                    Freeze                          Finish             Forget
+//! (absent) -> Open ----------> Completing(operation) ------> Completed --------> (tombstone)
+//!              | ^                       |
+//!       Abort  | +-----------------------+
+//!              v   Reopen: wrong parts, failed condition, or overdue and not written
+//!         (tombstone)
 //! ```
 //!
-//! The stored form begins with the phase, so that drives can hold a prefix against it without reading the rest: a
-//! part is accepted only under `Open`, the object only under `Completing` with its operation.
+//! The stored form begins with the phase, so that a drive can check a guard by comparing a prefix.
+//! A part is accepted only under `Open`, and the object only under `Completing` with its operation.
 //!
 //! ```text
 //! 1 | ...                      Open
@@ -32,19 +32,20 @@ const COMPLETED: u8 = 3;
 /// A completion writes its object within this time or not at all; see [`SETTLE_AFTER_MICROS`].
 pub(crate) const COMPLETE_MICROS: u64 = 20_000_000;
 
-/// From when on whoever meets a completion under way settles it. Beyond [`COMPLETE_MICROS`] by more
-/// than the clocks may differ, so the one who began it draws no ballot for the object any more.
+/// The time after which a completion is overdue, and any request may end it. It exceeds
+/// `COMPLETE_MICROS` by more than the clock skew limit, so the completion's own coordinator has
+/// stopped picking ballots for the object by then.
 pub const SETTLE_AFTER_MICROS: u64 = 35_000_000;
 
 const _: () = assert!(SETTLE_AFTER_MICROS > COMPLETE_MICROS + limits::CLOCK_SKEW_MICROS_MAX);
 
-/// How long the answer of a completion is kept for repeated calls: longer than clients repeat.
+/// How long a completion's response is kept for retries. This is longer than clients keep retrying.
 pub(crate) const ANSWER_MICROS: u64 = 24 * 3_600_000_000;
 
-/// Where an upload is in its life, as far as drives tell it.
+/// The part of an upload's status that drives can check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum UploadPhase {
-    /// Takes parts.
+    /// The upload accepts parts.
     Open,
     /// Its parts are frozen; this operation writes the object.
     Completing(OperationId),
@@ -53,7 +54,7 @@ pub enum UploadPhase {
 }
 
 impl UploadPhase {
-    /// The beginning of the stored form.
+    /// The first bytes of the stored form.
     #[must_use]
     pub fn prefix(self) -> Bytes {
         match self {
@@ -68,7 +69,7 @@ impl UploadPhase {
     /// The inverse of [`Self::prefix`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are no such form.
+    /// [`CodecError`] when the bytes do not begin with a valid phase.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         match input.u8()? {
             OPEN => Ok(Self::Open),
@@ -79,33 +80,33 @@ impl UploadPhase {
     }
 }
 
-/// The same with what goes with it. `T` is what a completion answers.
+/// An upload's phase with the data that belongs to it. `T` is a completion's response.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadStatus<T> {
-    /// Takes parts.
+    /// The upload accepts parts.
     Open,
     /// Its parts are frozen.
     Completing {
-        /// Writes the object.
+        /// The operation that writes the object.
         operation: OperationId,
-        /// Identifies the parts that the client named, so that a repeated call is known.
+        /// Identifies the client's list of parts, so that a retry is recognized.
         request: Bytes,
-        /// From when on anybody settles it.
+        /// The time after which the completion is overdue.
         deadline_micros: u64,
     },
     /// The object was written.
     Completed {
-        /// As above.
+        /// Identifies the client's list of parts, so that a retry is recognized.
         request: Bytes,
-        /// What was answered.
+        /// The response, which a retry gets again.
         answer: T,
-        /// Until when the answer is kept.
+        /// The time after which the response may be deleted.
         deadline_micros: u64,
     },
 }
 
 impl<T> UploadStatus<T> {
-    /// As drives tell it.
+    /// The phase without its data.
     #[must_use]
     pub const fn phase(&self) -> UploadPhase {
         match self {
@@ -119,48 +120,49 @@ impl<T> UploadStatus<T> {
 /// A conditional write of an upload's register.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadTransition<T> {
-    /// Parts are refused from now on, but for this completion.
+    /// Starts a completion. From then on, drives accept parts only on its behalf.
     Freeze {
-        /// Writes the object.
+        /// The operation that writes the object.
         operation: OperationId,
-        /// Identifies the parts named.
+        /// Identifies the client's list of parts.
         request: Bytes,
     },
-    /// The object was written.
+    /// Records that the object was written.
     Finish {
-        /// By this operation.
+        /// The completion that wrote it.
         operation: OperationId,
-        /// What is answered.
+        /// The completion's response.
         answer: T,
-        /// The parts named, by who completes the upload itself. Another may have taken the completion for lost
-        /// while the object was being written, and reopened the upload: the object is there, so the upload is over all
-        /// the same.
+        /// The completion's `request`, if its own coordinator makes this transition. Another
+        /// request may have treated the completion as overdue and reopened the upload while the
+        /// object was being written. The object exists, so this transition completes the upload
+        /// even then.
         own: Option<Bytes>,
     },
-    /// This completion wrote nothing, and never will.
+    /// Reopens the upload after a completion that wrote nothing, and never will.
     Reopen {
-        /// It would have written the object.
+        /// The completion that failed.
         operation: OperationId,
     },
-    /// The client wants no object.
+    /// Deletes an open upload.
     Abort,
-    /// The answer was kept long enough.
+    /// Deletes a completed upload whose response was kept long enough.
     Forget,
 }
 
-/// What a transition comes to.
+/// The decision on an [`UploadTransition`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadRuling<T> {
-    /// This is to be written; a tombstone when it is `None`.
+    /// This status must be written, or a tombstone for `None`.
     Write(Option<UploadStatus<T>>),
-    /// It stands already.
+    /// The transition is already in effect.
     Stands,
-    /// The upload is in no state for it.
+    /// The upload's status does not allow the transition.
     Refused,
 }
 
 impl<T: Clone> UploadTransition<T> {
-    /// Decides on what the register holds.
+    /// Decides the transition, given the upload's current status.
     #[must_use]
     pub fn decide(&self, current: Option<&UploadStatus<T>>, now_micros: u64) -> UploadRuling<T> {
         let Some(current) = current else { return UploadRuling::Refused };

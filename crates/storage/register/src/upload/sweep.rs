@@ -1,15 +1,15 @@
-//! [`UploadSweep`]: the parts of a finished upload given back.
+//! [`UploadSweep`]: frees the parts of an upload that was completed or aborted.
 //!
 //! ```text
-//! Reading --open, completing--> false
+//! Reading --open or completing--> Kept
 //!    | completed or gone
-//! Listing --> Asking the object's key --> Checking the parts it names --> Freeing --> is nothing left?
-//!                   `-- open: what the write under way would replace may still be the object: later
+//! Listing --> Asking for the object --> Checking the parts it uses --> Freeing --> Clean or Kept
+//!                   `-- its register is open: Undecided, because the old value may still use parts
 //! ```
 //!
-//! INV-UPLOAD-4: the register of a part that an object is made of goes only when every drive holds both
-//! the object's entry and its shard of the part. Until then the part's register is what keeps the bytes
-//! on drives that have not heard of the object, and what the healer restores missing shards by.
+//! The register of a part that the object uses is removed only when every drive holds both the
+//! object's entry and its shard of the part (INV-UPLOAD-4). Until then, that register keeps the
+//! bytes on drives that lack the object, and lets the healer restore missing shards.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -21,33 +21,33 @@ use crate::{
     state::HolderMask,
 };
 
-/// What is asked next.
+/// The caller's next action, and the reply that the machine expects.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum SweepCommand {
     /// Read the upload's register: [`SweepReply::Phase`].
     Read,
-    /// List all parts of which anything is left, resolved or not: [`SweepReply::Parts`].
+    /// List all parts that still have an entry, whether settled or not: [`SweepReply::Parts`].
     List,
-    /// Ask all drives what they hold of the object's key: [`SweepReply::Object`].
+    /// Read the object's key from all drives: [`SweepReply::Object`].
     AskObject,
-    /// Ask all drives for these parts. [`SweepReply::Numbers`] of those for which [`is_everywhere`] holds.
+    /// Read these parts from all drives: [`SweepReply::Numbers`].
     AskParts(Vec<(u16, OperationId)>),
-    /// Give these parts' registers back: [`SweepReply::Freed`].
+    /// Delete the registers of these parts: [`SweepReply::Freed`].
     Free(Vec<u16>),
 }
 
-/// What came of it.
+/// The result of a [`SweepCommand`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum SweepReply {
-    /// Where the upload is in its life; `None` when it is gone.
+    /// The upload's phase, or `None` if it is gone.
     Phase(Option<UploadPhase>),
     /// The parts that are left.
     Parts(Vec<RemainingPart>),
-    /// Numbers of parts.
+    /// The numbers of the parts for which [`is_everywhere`] holds.
     Numbers(Vec<u16>),
-    /// What all drives say.
+    /// The evaluation of all drives' replies about the object's key.
     Object(Judgement),
-    /// What could go is gone. What failed is found by the next sweep.
+    /// The deletes were attempted. The next sweep finds the parts whose delete failed.
     Freed,
 }
 
@@ -69,28 +69,29 @@ impl RemainingPart {
     }
 }
 
-/// How a sweep ends.
+/// The outcome of an [`UploadSweep`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Swept {
-    /// Nothing is left of the upload's parts.
+    /// No part's register is needed any more, and a delete was attempted for each.
     Clean,
-    /// Some are still needed.
+    /// Some parts' registers are still needed.
     Kept,
-    /// What the object's key holds is not decided.
+    /// The object's register is open.
     Undecided,
-    /// Too few drives answered for the object's key.
+    /// Too few drives replied for the object's key.
     Unheard {
-        /// Drives that did.
+        /// Drives that replied.
         have: u8,
         /// Drives needed.
         need: u8,
     },
 }
 
-/// One sweep of one upload. It is driven as a [`super::UploadChange`] is; an error of the driver's ends it.
+/// One sweep of one upload. It is driven like a [`super::UploadChange`], except that the caller
+/// simply stops if a command fails.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct UploadSweep {
-    /// Drives of the set.
+    /// The number of drives in the set.
     drives: u8,
     state: SweepAwaited,
 }
@@ -105,13 +106,13 @@ enum SweepAwaited {
 }
 
 impl UploadSweep {
-    /// A sweep in a set of so many drives.
+    /// A sweep in a set with this number of drives.
     #[must_use]
     pub const fn new(drives: u8) -> Self {
         Self { drives, state: SweepAwaited::Reading }
     }
 
-    /// What is to be done now.
+    /// The command to carry out now.
     #[must_use]
     pub fn command(&self) -> SweepCommand {
         match &self.state {
@@ -123,7 +124,8 @@ impl UploadSweep {
         }
     }
 
-    /// Goes on with the reply. A reply to something else changes nothing.
+    /// Continues with a reply. After a reply that does not fit the command, the command is
+    /// repeated.
     pub fn on_reply(self, reply: SweepReply) -> ControlFlow<Swept, Self> {
         let drives = self.drives;
         let state = match (self.state, reply) {
@@ -163,7 +165,7 @@ fn on_object(
 ) -> Result<SweepAwaited, Swept> {
     let (parts, everywhere) = match judgement {
         Judgement::Absent => (PartList::EMPTY, true),
-        // What an open write would replace may still be the object.
+        // The open write may never be chosen, and the previous value may use the parts.
         Judgement::Found(found) if found.verdict == Verdict::Open => return Err(Swept::Undecided),
         Judgement::Found(found) => (found.entry.parts, found.holders == HolderMask::full(drives)),
         Judgement::Unknown { have, need } => return Err(Swept::Unheard { have, need }),
