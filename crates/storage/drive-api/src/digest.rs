@@ -64,7 +64,7 @@ impl DigestInput {
         self.0.extend_from_slice(keys);
     }
 
-    /// What is hashed.
+    /// The bytes to hash.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0

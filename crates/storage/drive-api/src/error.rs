@@ -1,12 +1,12 @@
-//! [`DriveError`]: why a drive did not do what it was asked.
+//! [`DriveError`]: the reason why a request to a drive failed.
 
 use holdfast_register::Refusal;
 use holdfast_types::{DriveId, ErrorClass, error::limit_message};
 
-/// Why a drive did not do what it was asked.
+/// The reason why a request to a drive failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DriveError {
-    /// By the rules of the protocol.
+    /// The drive refused the request under the protocol's rules.
     #[error("drive {drive} refused: {refusal}")]
     Refused {
         /// The drive.
@@ -14,20 +14,20 @@ pub enum DriveError {
         /// The reason, with the winning ballot where there is one.
         refusal: Refusal,
     },
-    /// For any other reason, classed by what the caller can do.
+    /// Any other failure.
     #[error("drive {drive}: {message}")]
     Failed {
         /// The drive.
         drive: DriveId,
-        /// What the caller can do.
+        /// The class, which tells the caller how to react.
         class: ErrorClass,
-        /// What happened, to what, and what next.
+        /// The problem, the thing that it affects, and the next step.
         message: String,
     },
 }
 
 impl DriveError {
-    /// What the caller can do.
+    /// The error's class, which tells the caller how to react.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {
         match self {

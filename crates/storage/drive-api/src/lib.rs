@@ -1,20 +1,21 @@
-//! What a drive is asked and what it answers, and [`Node`], the way to the drives of a node.
+//! The requests and replies of a drive, and the [`Node`] trait through which drives are reached.
 //!
-//! Owns the contract between whoever speaks to drives (the engine) and whoever brings him there (the drives of this process, the
-//! fabric, doubles in tests). Stores nothing, sends nothing, decides nothing.
+//! This crate is the contract between the engine and the implementations of [`Node`]: the drives of
+//! this process, the fabric, and test doubles. It stores nothing, sends nothing and decides
+//! nothing.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
 //! | [`request`] | [`DriveRequest`] and its commands |
 //! | [`reply`] | [`DriveReply`] |
 //! | [`digest`] | [`DigestInput`], by which pages of a scan are compared |
 //! | [`error`] | [`DriveError`] |
-//! | [`stream`] | shards as streams of blocks: what is uploaded, what is read |
-//! | [`member`] | how drives join a set, and compare what they hold |
-//! | [`rot`] | [`RotRange`], keys of which a corrupt block hid what the drive knew |
-//! | [`scrub`] | how a drive's scrub stands |
-//! | [`node`] | [`Node`], one message to all drives of a node |
-//! | [`traced`] | a node whose calls are spans of a trace |
+//! | [`stream`] | the parameters of shard uploads and reads |
+//! | [`member`] | requests for joining a set, and for comparing the drives' indexes |
+//! | [`rot`] | [`RotRange`], keys whose records a drive has lost to corruption |
+//! | [`scrub`] | the status of a drive's scrub |
+//! | [`node`] | [`Node`], which sends one message to all drives of a node |
+//! | [`traced`] | a wrapper that adds tracing spans to a node |
 
 pub mod digest;
 pub mod error;

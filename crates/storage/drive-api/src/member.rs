@@ -1,14 +1,16 @@
-//! How drives come and go: what a set's members ask of each other (docs/internals/protocol.md).
+//! The requests by which a drive joins a set, is rebuilt, and has its corrupt ranges refilled.
 //!
 //! ```text
-//!            formatted for a slot          Begin: floors are in           Rebuilt: nothing is missing
-//! (blank) ------------------------> Joining -----------------> Rebuilding ------------------> Counting
-//!                                 serves nothing   takes writes, counts as unknown     counts
+//!           formatted for a slot            Begin                  Rebuilt
+//! (blank) ----------------------> Joining ---------> Rebuilding -----------> Counting
 //! ```
 //!
-//! INV-MEMBER-1: a drive that lost its memory, or never had one, is a new drive: before it accepts
-//! anything, min(W, n - 1) others have adopted the set epoch under which it is a member, refuse
-//! requests of older ones from then on, and have told it the highest ballot they promised or accepted.
+//! A drive that has lost its state joins as a new drive (INV-MEMBER-1). It accepts nothing until
+//! min(W, n - 1) other drives have adopted the set epoch in which it is a member, and so refuse
+//! older requests. They also report the highest ballot that they have promised or accepted, which
+//! becomes the new drive's floor.
+//!
+//! A drive's *index*, in this module, is the list of all its registers and their entries.
 
 use std::cmp::Reverse;
 
@@ -21,19 +23,19 @@ use holdfast_types::{
 
 use crate::{Scope, ShardSource, rot::RotRange};
 
-/// Lines of an index page at most.
+/// The most registers in one page of an index.
 pub const INDEX_LINES_MAX: u32 = 1024;
 
-/// Where a drive stands in its set. The numbers are those of the log and the manifest.
+/// A drive's stage in joining its set. The numbers are stored in the log and the manifest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[repr(u8)]
 pub enum Standing {
-    /// It has what it should have: its answers count.
+    /// The drive is complete, and its replies count towards read quorums.
     #[default]
     Counting = 0,
-    /// Formatted for a slot; the floors are not in yet. Serves nothing.
+    /// The drive is formatted for a slot, but has no floors yet. It serves nothing.
     Joining = 1,
-    /// Accepts above its floor; what it does not show says nothing.
+    /// The drive accepts writes above its floor. An entry that it lacks may still have been chosen.
     Rebuilding = 2,
 }
 
@@ -50,30 +52,30 @@ impl TryFrom<u8> for Standing {
     }
 }
 
-/// A membership that a drive is to adopt.
+/// A membership that a drive must adopt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Issue {
     /// The set.
     pub set: SetIndex,
-    /// Its epoch under this membership.
+    /// The set epoch of this membership.
     pub epoch: SetEpoch,
     /// The membership document (docs/internals/format/layout.md); opaque to the drive.
     pub membership: Bytes,
 }
 
-/// What a drive tells as it adopts a set epoch.
+/// The state that a drive reports when it adopts a set epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Issued {
     /// The highest ballot it promised or accepted, for any key.
     pub floor: Ballot,
     /// Its purge floor.
     pub purge_floor: Ballot,
-    /// Its bucket table.
+    /// The stamps of all buckets that it knows.
     pub buckets: Vec<BucketStamp>,
 }
 
 impl Issued {
-    /// Takes in what another drive told: the highest ballots, the newest stamps.
+    /// Merges another drive's report, keeping the highest ballots and the newest stamps.
     pub fn absorb(&mut self, other: Self) {
         self.floor = self.floor.max(other.floor);
         self.purge_floor = self.purge_floor.max(other.purge_floor);
@@ -83,25 +85,25 @@ impl Issued {
     }
 }
 
-/// What a joining drive begins with.
+/// The initial state of a joining drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Begin {
-    /// The membership it is part of.
+    /// The membership that includes the drive.
     pub issue: Issue,
-    /// What the others told.
+    /// The merged reports of the other drives.
     pub collected: Issued,
 }
 
-/// Lists what a drive holds, all keyspaces and buckets, in the order of registers.
+/// Lists a drive's registers in order, across all keyspaces and buckets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListIndex {
-    /// Set and epoch; the registry's stamp, for no bucket is meant.
+    /// The set and its epoch, with [`BucketStamp::UNFENCED`] because the request spans buckets.
     pub scope: Scope,
-    /// First register, encoded, inclusive; empty: from the beginning.
+    /// The first register to list, encoded. Empty to start at the beginning.
     pub start: Bytes,
     /// Registers at or beyond this are not listed; all are when `None`.
     pub end: Option<Bytes>,
-    /// Most lines to return.
+    /// The most registers to return.
     pub limit: u32,
 }
 
@@ -112,49 +114,50 @@ pub struct IndexLine {
     pub key: RegisterKey,
     /// The version.
     pub version: VersionId,
-    /// Its entries, by falling ballot.
+    /// Its entries, by descending ballot.
     pub entries: Vec<IndexEntry>,
 }
 
 /// One entry of a register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IndexEntry {
-    /// Whose.
+    /// The entry's operation.
     pub operation: OperationId,
-    /// Under which ballot.
+    /// The ballot under which the drive holds it.
     pub ballot: Ballot,
-    /// Data shards that restore its data, its own or that of the part that needs most; 0 when it has none.
+    /// The shards needed to restore its data: its own `k_v`, or the highest among its parts. 0 if
+    /// it has no data.
     pub data_shards: u8,
-    /// Whether it is settled here.
+    /// Whether the drive has marked it as settled.
     pub settled: bool,
-    /// Whether the drive's shard of its own data is here.
+    /// Whether the drive has its shard of the entry's own data.
     pub shard: ShardStatus,
-    /// Parts it is made of whose shard is not here.
+    /// The number of its parts whose shard the drive lacks.
     pub parts_missing: u32,
     /// The length of its body; 0 from older releases.
     pub body_bytes: u64,
 }
 
 impl IndexEntry {
-    /// Whether all is here that the drive should hold of it.
+    /// Whether the drive has all its shards of the entry and of the entry's parts.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.shard != ShardStatus::Missing && self.parts_missing == 0
     }
 }
 
-/// A stretch of names, or of registers, about which a drive says nothing: rot hid what it knew of them.
-/// Whoever goes by what a drive does not show has to leave it out there.
+/// A range of names or registers that a page does not fully report, usually because of corruption.
+/// The absence of an entry from the page proves nothing within this range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// The first in it.
+    /// The first name or register in the range.
     pub first: Bytes,
-    /// The first behind it; `None`: it does not end.
+    /// The first one after the range, or `None` if the range has no end.
     pub end: Option<Bytes>,
 }
 
 impl Gap {
-    /// Whether it holds a name, or register.
+    /// Whether the range contains a name or an encoded register.
     #[must_use]
     pub fn holds(&self, name: &[u8]) -> bool {
         name >= &self.first[..] && self.end.as_ref().is_none_or(|end| name < &end[..])
@@ -164,9 +167,9 @@ impl Gap {
 /// A page of an index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct IndexPage {
-    /// Registers in rising order.
+    /// The registers in ascending order.
     pub lines: Vec<IndexLine>,
-    /// Registers on its way that it does not show for rot.
+    /// The corrupt ranges within the page that are not refilled yet.
     pub gaps: Vec<Gap>,
     /// Where the next page starts; `None` when the index is exhausted.
     pub next: Option<Bytes>,
@@ -174,8 +177,8 @@ pub struct IndexPage {
     pub purge_floor: Option<Ballot>,
 }
 
-/// Brings a drive its shard of a part whose own register is gone: the object's entry, which the drive
-/// holds, names it.
+/// Gives a drive its shard of a part whose own register is gone. The drive must hold the entry of
+/// an object that refers to the part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RepairPart {
     /// Bucket and set.
@@ -186,47 +189,46 @@ pub struct RepairPart {
     pub version: VersionId,
     /// The part.
     pub operation: OperationId,
-    /// The part's shape.
+    /// The part's encoding.
     pub geometry: Geometry,
     /// Which shard.
     pub shard: ShardIndex,
-    /// Where its bytes are: inline or an upload.
+    /// The source of the shard, which is inline or an upload.
     pub source: ShardSource,
 }
 
-/// The proof that ranges of rot are filled.
+/// Reports that a comparison with the other drives found nothing missing in some corrupt ranges.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Filled {
-    /// The epoch under which all were asked.
+    /// The set epoch under which the drives were compared.
     pub epoch: SetEpoch,
-    /// The ranges, open since when the proof began or longer.
+    /// The ranges, which were already open when the comparison began.
     pub ranges: Vec<RotRange>,
 }
 
-/// What members of a set are asked beside the protocol of registers.
+/// A request about a set's membership, or for the repair of one of its drives.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MemberRequest {
-    /// Adopt a set epoch, durably, and tell the highest ballots in the same step.
-    /// -> [`MemberReply::Issued`]
+    /// Durably adopt a set epoch, and report the highest ballots in the same step. ->
+    /// [`MemberReply::Issued`]
     Issue(Issue),
-    /// -> [`MemberReply::Membership`]; answered by joining drives, too.
+    /// -> [`MemberReply::Membership`], also from a joining drive.
     Membership,
-    /// A joining drive has its floor: it accepts above it from now on. Repeating is harmless.
-    /// -> `Done`
+    /// Give a joining drive its floors, so that it accepts writes from now on. Safe to repeat. ->
+    /// `Done`
     Begin(Begin),
-    /// A rebuilding drive of this membership has all it should have: it counts from now on.
-    /// -> `Done`
+    /// Declare the drive's rebuild under this epoch complete, so that it counts from now on. ->
+    /// `Done`
     Rebuilt(SetEpoch),
     /// -> [`MemberReply::Ranges`]
     Ranges,
-    /// Open the ranges of registers that rot hides and that were recorded under an older epoch than this one,
-    /// which min(W, n - 1) others have adopted (INV-FILL-1). Repeating is harmless. `Overloaded` while an
-    /// memtable is being written.
-    /// -> `Done`
+    /// Open the hidden ranges of registers that were recorded under an older epoch than this one.
+    /// Before that, min(W, n - 1) other drives must have adopted this epoch (INV-FILL-1). Safe to
+    /// repeat. Fails as `Overloaded` while the drive is writing a memtable, or is still copying the
+    /// ranges' intact records. -> `Done`
     Fill(Issue),
-    /// Open ranges, as they stood when the proof began, have all they should have: their keys count from
-    /// now on. Others that are named are passed by.
-    /// -> `Done`
+    /// Declare open ranges of registers filled, so that their keys count from now on. A range that
+    /// has changed since the comparison began is ignored. -> `Done`
     Filled(Filled),
     /// -> [`MemberReply::Index`]
     ListIndex(ListIndex),
@@ -234,23 +236,23 @@ pub enum MemberRequest {
     RepairPart(Box<RepairPart>),
 }
 
-/// What they answer.
+/// The reply to a [`MemberRequest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MemberReply {
-    /// The epoch is adopted, durably.
+    /// The drive has durably adopted the epoch.
     Issued(Issued),
-    /// The membership last adopted.
+    /// The membership that the drive adopted last.
     Membership {
-        /// The set epoch adopted: may be newer than the document, when a request brought it.
+        /// The adopted set epoch. It is newer than the document's if a request brought a newer one.
         epoch: SetEpoch,
-        /// The document; empty when none was ever issued to it.
+        /// The membership document. Empty if the drive has never received one.
         document: Bytes,
-        /// Where the drive stands.
+        /// The drive's stage in joining its set.
         standing: Standing,
-        /// Ranges of registers that rot hid and that are not filled.
+        /// The number of corrupt ranges of registers that are not filled yet.
         unfilled: u32,
     },
-    /// All ranges of rot on record, in key order.
+    /// All corrupt ranges that the drive has recorded, in key order.
     Ranges(Vec<RotRange>),
     /// A page of the index.
     Index(IndexPage),

@@ -1,4 +1,5 @@
-//! What a drive answers. No reply leaves a drive before every record it rests on is durable.
+//! The replies of a drive. A reply is sent only when every record that it depends on is durable,
+//! except for Settle and Purge (INV-DRIVE-GATE).
 
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyView, ShardStatus};
@@ -9,10 +10,10 @@ use holdfast_types::{
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
 
-/// A shard that rides in the log, sent along with a view.
+/// A shard that is stored in the log, and is sent along with a view.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InlineShard {
-    /// Whose bytes.
+    /// The operation that identifies the body.
     pub operation: OperationId,
     /// Which shard.
     pub shard: ShardIndex,
@@ -25,46 +26,46 @@ pub struct InlineShard {
 pub struct ScannedKey {
     /// Its name.
     pub name: Bytes,
-    /// What is held, part lists left out, no memory.
+    /// The key's registers, without their lists of parts and without the memory of operations.
     pub view: KeyView,
 }
 
 /// A page of a scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScanPage {
-    /// Keys in rising order; none in a gap.
+    /// The keys in ascending order. None of them is in a gap.
     pub keys: Vec<ScannedKey>,
-    /// Names on its way about which the drive says nothing, for rot hid what it knew.
+    /// The ranges of names within the page that the drive cannot report because of corruption.
     pub gaps: Vec<Gap>,
-    /// Whether keys follow the last one (false: the range is exhausted).
+    /// Whether the scanned range may have more keys after this page.
     pub more: bool,
-    /// Whether the drive counts (docs/internals/protocol.md).
+    /// Whether the drive counts towards read quorums.
     pub counts: bool,
-    /// Ranges of names, rising, in which settled tombstones were left out. For a name in one, the
-    /// page does not tell a tombstone from no entry at all (INV-LIST-3).
+    /// The ranges of names, in ascending order, in which settled tombstones were left out. For a
+    /// name in one of them, the page does not distinguish a tombstone from no entry (INV-LIST-3).
     pub skipped: Vec<Gap>,
     /// Set when the page ends early: it covers the names below this one, even if it has no keys.
     pub next: Option<Bytes>,
     /// The page also covers the versions below this one of the key `next`.
     pub next_version: VersionId,
-    /// Stands for `keys`, which is empty then: the XXH3-128 of their [`crate::DigestInput`].
+    /// The XXH3-128 of the keys' [`crate::DigestInput`]. If it is set, `keys` is empty.
     pub digest: Option<[u8; 16]>,
 }
 
-/// One piece of work.
+/// One item of a drive's outstanding work.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PendingItem {
-    /// Continue behind this item with it.
+    /// The cursor with which a listing continues after this item.
     pub cursor: Bytes,
     /// The key.
     pub key: RegisterKey,
     /// The register.
     pub version: VersionId,
-    /// The operation it is about.
+    /// The operation of the entry that needs the work.
     pub operation: OperationId,
     /// Its ballot.
     pub ballot: Ballot,
-    /// Shards that are missing, by shard index ([`PendingKind::Repairs`]).
+    /// For [`crate::PendingKind::Repairs`], the missing shards, by shard index.
     pub missing: HolderMask,
 }
 
@@ -89,7 +90,7 @@ impl PendingItem {
     }
 }
 
-/// What an operator sees of a drive.
+/// The status of a drive, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DriveFacts {
     /// Its identity.
@@ -98,7 +99,7 @@ pub struct DriveFacts {
     pub path: String,
     /// Its state.
     pub state: DriveState,
-    /// One line of cause and one of cure when it does not serve; empty otherwise.
+    /// If the drive does not serve, one line with the cause and one with the fix. Otherwise empty.
     pub reason: String,
     /// The kind of that cause.
     pub cause: DriveCause,
@@ -112,12 +113,12 @@ pub struct DriveFacts {
     pub registers: u64,
     /// Repair records held.
     pub repairs: u64,
-    /// How often it was opened.
+    /// The number of times that it was opened.
     pub open_count: u64,
-    /// fdatasyncs since it was opened, for the one-sync-a-write budget.
+    /// The fdatasync calls since it was opened, to check the budget of one sync for each write.
     pub syncs: u64,
-    /// How often its index was set aside since it was opened: it failed, or said something else than the
-    /// runs. Nothing is lost by it.
+    /// The number of times since it was opened that its index was discarded, because the index
+    /// failed or differed from the runs. No data is lost by that.
     pub index_faults: u64,
     /// Its device and file system, boxed to keep replies small.
     pub device: Box<DeviceFacts>,
@@ -126,7 +127,7 @@ pub struct DriveFacts {
 /// The device and file system below a drive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeviceFacts {
-    /// What the device did since the drive was opened.
+    /// The I/O statistics since the drive was opened.
     pub io: DriveIo,
     /// The same for drives on one file system, and different otherwise; 0 when unknown.
     pub file_system: u64,
@@ -147,36 +148,37 @@ pub struct DeviceFacts {
     pub stalled_micros: Option<u64>,
 }
 
-/// What a drive answers.
+/// A drive's reply to a request that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DriveReply {
-    /// The entry is durable here, its shard in this state.
+    /// The entry is durable on the drive, and its shard has this status.
     Accepted(ShardStatus),
-    /// What is held.
+    /// The drive's state of one key.
     View {
-        /// Registers, ballots, memory.
+        /// The registers, the drive's bound, and its memory of operations.
         view: KeyView,
-        /// Inline shards, when asked for.
+        /// The inline shards, if they were requested.
         inline: Vec<InlineShard>,
     },
     /// A page of a scan.
     Page(Box<ScanPage>),
-    /// A page of work.
+    /// A page of pending items.
     Pending(Vec<PendingItem>),
-    /// Facts.
+    /// The drive's status.
     Facts(DriveFacts),
     /// The usage of each bucket asked for. `None` while the drive is counting or being rebuilt.
     Usage(Option<Vec<BucketUsage>>),
-    /// How the scrub stands.
+    /// The status of the scrub.
     Scrub(Box<ScrubStatus>),
-    /// How drives come and go.
+    /// The reply to a [`crate::MemberRequest`].
     Member(MemberReply),
-    /// Done.
+    /// The request succeeded, and has no result.
     Done,
 }
 
-/// What one drive answers to one request.
+/// The result of one request to one drive.
 pub type DriveResult = Result<DriveReply, DriveError>;
 
-// A fifth of what a delete cost were copies in memory, many of them moves of these, when they were twice as large.
+// Requests and results are moved often. At twice these sizes, memory copies take a fifth of the
+// cost of a delete, and many of those copies are such moves.
 const _: () = assert!(size_of::<DriveRequest>() <= 176 && size_of::<DriveResult>() <= 160);

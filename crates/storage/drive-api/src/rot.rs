@@ -1,4 +1,10 @@
-//! [`RotRange`]: keys of which a corrupt block of a run hid what the drive knew.
+//! [`RotRange`]: a range of keys whose records a drive has lost to a corrupt block of a sorted run.
+//!
+//! The keys are those of the runs, which store three kinds of records in this order: registers,
+//! shard locations and pending items. A range starts *hidden*, is *opened* for repair, and is
+//! *filled* when the repair is complete. Registers are refilled from the set's other drives
+//! (INV-FILL-1). The other kinds are *recounted*: rebuilt from the drive's own registers
+//! (INV-FILL-2).
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -6,37 +12,40 @@ use holdfast_types::{
     codec::{CodecError, Reader, Writer},
 };
 
-/// First byte of the keys under which places are kept.
+/// First byte of the keys of shard locations. The keys of registers begin with a lower byte.
 pub const PLACE_SPACE: u8 = 0x81;
-/// First byte of the keys of registers whose settled entry is not held by all drives.
+/// First byte of the keys of repair records, for settled entries that some drives lack.
 pub const REPAIR_SPACE: u8 = 0x82;
-/// First byte of the keys of registers with an unsettled head; the time of its acceptance follows.
+/// First byte of the pending items for unsettled heads. The time of acceptance follows.
 pub const UNSETTLED_SPACE: u8 = 0x83;
-/// First byte of the keys of registers with a settled tombstone; the time of its acceptance follows.
+/// First byte of the pending items for settled tombstones. The time of acceptance follows.
 pub const TOMBSTONE_SPACE: u8 = 0x84;
 
-/// Ranges kept at most: 8 MiB of run blocks. Beyond it new rot is not recorded: requests about its keys
-/// fail as well, but runs with it are not merged, and replay over it ends.
+/// The most ranges that a drive records, which is 2 MiB of run blocks. Beyond this, requests for
+/// corrupt keys still fail, but the affected runs are not merged, and a replay that needs those
+/// keys stops.
 pub const RANGES_MAX: usize = 256;
 
-/// The first key behind all pending items.
+/// The first key after all pending items.
 const PENDING_END: [u8; 1] = [TOMBSTONE_SPACE + 1];
 
-/// How a range stands.
+/// The stage of a range's repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RotStanding {
-    /// Nothing is said of its keys.
+    /// The drive gives no answers about the range's keys.
     #[default]
     Hidden,
-    /// Of registers: it accepts above the drive's floor, and counts as unknown. Of places and pending items: it is
-    /// counted anew, and silent. Items from below the position are void.
+    /// The repair is in progress, and records from before this log position are void. For
+    /// registers, the drive accepts writes above its floor, but does not count towards read
+    /// quorums. The other kinds of records are being recounted, and the drive gives no answers
+    /// about them.
     Open(Lsn),
-    /// It has what it should have. Items from below the position are void.
+    /// The repair is complete. Records from before this log position are void.
     Filled(Lsn),
 }
 
 impl RotStanding {
-    /// Below which log position items are void; `None` while it is hidden.
+    /// The log position before which records are void. `None` while the range is hidden.
     #[must_use]
     pub const fn since(self) -> Option<Lsn> {
         match self {
@@ -46,25 +55,26 @@ impl RotStanding {
     }
 }
 
-/// One range. `run::RottenRange` is what a reader met; this is what the drive keeps of it.
+/// A corrupt range as the drive records it. `RottenRange` in the drive crate is the form in which a
+/// reader of a run reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RotRange {
     /// First key.
     pub start: Bytes,
-    /// First key behind it; empty: none is.
+    /// The first key after the range. Empty if the range has no end.
     pub end: Bytes,
-    /// What the block knew came at log positions up to here.
+    /// The lost records were written at log positions up to this one.
     pub upto: Lsn,
-    /// The highest ballot that it held.
+    /// An upper bound on the ballots in the lost records.
     pub highest: Ballot,
-    /// The set epoch under which it was recorded: what is forgotten was accepted under none that is newer.
+    /// The set epoch when the range was recorded. No lost entry was accepted under a newer one.
     pub epoch: SetEpoch,
-    /// How it stands.
+    /// The stage of its repair.
     pub standing: RotStanding,
 }
 
 impl RotRange {
-    /// All pending items, as known up to a log position.
+    /// A hidden range of all pending items that were written up to a log position.
     #[must_use]
     pub fn of_all_pending(upto: Lsn) -> Self {
         let (start, end) = (Bytes::from_static(&[REPAIR_SPACE]), Bytes::from_static(&PENDING_END));
@@ -72,54 +82,54 @@ impl RotRange {
         Self { start, end, upto, highest, epoch, standing }
     }
 
-    /// Whether a key lies before its end.
+    /// Whether the range ends after `key`.
     #[must_use]
     pub fn is_behind(&self, key: &[u8]) -> bool {
         self.end.is_empty() || key < &self.end[..]
     }
 
-    /// The first key behind it.
+    /// The first key after the range, or `None` if it has no end.
     #[must_use]
     pub fn behind(&self) -> Option<Bytes> {
         (!self.end.is_empty()).then(|| self.end.clone())
     }
 
-    /// Whether the key lies in it.
+    /// Whether the range contains `key`.
     #[must_use]
     pub fn holds(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && self.is_behind(key)
     }
 
-    /// Whether nothing is said of its keys.
+    /// Whether the range's repair has not begun.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
         self.standing == RotStanding::Hidden
     }
 
-    /// Whether its keys are not answered: nothing is known of them, or not all is counted yet.
+    /// Whether the drive gives no answers about the range, because it is hidden or being recounted.
     #[must_use]
     pub fn is_silent(&self) -> bool {
         self.is_hidden() || self.is_counted_anew()
     }
 
-    /// Whether what it held is being counted anew, from the registers.
+    /// Whether the range's records are being rebuilt from the drive's registers.
     pub fn is_counted_anew(&self) -> bool {
         matches!(self.standing, RotStanding::Open(_)) && !self.is_of_registers()
     }
 
-    /// Whether its keys count as unknown, or are not answered at all.
+    /// Whether the range is hidden or open.
     #[must_use]
     pub const fn is_unfilled(&self) -> bool {
         !matches!(self.standing, RotStanding::Filled(_))
     }
 
-    /// Whether it is one of registers.
+    /// Whether the range begins among the keys of registers.
     #[must_use]
     pub fn is_of_registers(&self) -> bool {
         self.start.first().is_none_or(|kind| *kind < PLACE_SPACE)
     }
 
-    /// Whether it has keys from `start` (inclusive) to `end` (exclusive).
+    /// Whether it overlaps the keys from `start` (inclusive) to `end` (exclusive).
     pub fn meets(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         self.is_behind(start) && end.is_none_or(|end| &self.start[..] < end)
     }
@@ -130,13 +140,13 @@ impl RotRange {
         self.meets(&other.start, (!other.end.is_empty()).then_some(&other.end[..]))
     }
 
-    /// Whether all of it lies in `other`.
+    /// Whether `other` contains the whole range.
     pub fn is_within(&self, other: &Self) -> bool {
         let ends = other.end.is_empty() || (!self.end.is_empty() && self.end <= other.end);
         other.start <= self.start && ends
     }
 
-    /// What is left of it outside `other`, which it meets.
+    /// The parts of the range outside `other`, which must overlap it.
     pub fn without(&self, other: &Self) -> Vec<Self> {
         let mut left = Vec::new();
         if self.start < other.start {
@@ -148,7 +158,7 @@ impl RotRange {
         left
     }
 
-    /// Cut where one kind of records ends and the next begins: registers, places, pending items.
+    /// Splits the range into one piece for each kind of record.
     pub fn by_kind(self) -> Vec<Self> {
         let (mut pieces, mut rest) = (Vec::new(), self);
         for border in [PLACE_SPACE, REPAIR_SPACE] {
@@ -162,7 +172,7 @@ impl RotRange {
         pieces
     }
 
-    /// Appends what was met: the range, hidden.
+    /// Appends only the fields that describe the corrupt block, without the epoch and the stage.
     pub fn encode_met(&self, out: &mut Writer) {
         out.blob(&self.start);
         out.blob(&self.end);
@@ -186,7 +196,7 @@ impl RotRange {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] when the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut range = Self::decode_met(input)?;
         range.epoch = SetEpoch(input.varint()?);
@@ -200,10 +210,10 @@ impl RotRange {
         Ok(range)
     }
 
-    /// The inverse of [`Self::encode_met`]; the epoch is for the caller to say.
+    /// The inverse of [`Self::encode_met`]. The range is hidden, and the caller sets its epoch.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] when the bytes are malformed.
     pub fn decode_met(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self {
             start: input.blob_bytes()?,

@@ -1,43 +1,45 @@
-//! How a drive's scrub stands: every live byte read again from the medium.
+//! The status of a drive's scrub. Each *pass* rereads every live byte from the medium: first the
+//! shards, and then the sorted runs.
 
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
-/// Shards and their bytes.
+/// A number of shards and their total size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ShardCount {
     /// Shards.
     pub shards: u64,
-    /// Bytes, checksums of blocks included.
+    /// Bytes, including the checksums of the blocks.
     pub bytes: u64,
 }
 
 impl ShardCount {
-    /// One shard of so many bytes.
+    /// One shard of this size.
     #[must_use]
     pub const fn one(bytes: u64) -> Self {
         Self { shards: 1, bytes }
     }
 
-    /// Counts more.
+    /// Adds another count.
     pub const fn add(&mut self, more: Self) {
         self.shards += more.shards;
         self.bytes += more.bytes;
     }
 
-    /// Counts less, never below nothing: where rot hid records the table itself may count wrong, and a
-    /// ledger that went below would owe more than there is.
+    /// Subtracts another count, stopping at zero. The drive's own totals can be wrong after it has
+    /// lost records to corruption, and a count that wrapped around would claim shards that do not
+    /// exist.
     pub const fn take(&mut self, less: Self) {
         self.shards = self.shards.saturating_sub(less.shards);
         self.bytes = self.bytes.saturating_sub(less.bytes);
     }
 
-    /// Whether it is nothing.
+    /// Whether both numbers are zero.
     #[must_use]
     pub const fn is_zero(&self) -> bool {
         self.shards == 0 && self.bytes == 0
     }
 
-    /// Appends it.
+    /// Appends the stored form.
     pub fn encode(self, out: &mut Writer) {
         out.varint(self.shards);
         out.varint(self.bytes);
@@ -46,26 +48,26 @@ impl ShardCount {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not what it appends.
+    /// [`CodecError`] when the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self { shards: input.varint()?, bytes: input.varint()? })
     }
 }
 
-/// What a drive does of its scrub.
+/// The current activity of a drive's scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ScrubPhase {
-    /// Nothing: no pass is under way.
+    /// No pass is in progress.
     #[default]
     Idle = 0,
-    /// Reads shards, in the order of their operations.
+    /// The pass reads shards, in the order of their operation IDs.
     Shards = 1,
-    /// Reads the blocks of the runs.
+    /// The pass reads the blocks of the sorted runs.
     Runs = 2,
 }
 
 impl ScrubPhase {
-    /// Its number.
+    /// The phase with this stored number.
     ///
     /// # Errors
     /// [`CodecError`] when there is no such phase.
@@ -79,35 +81,35 @@ impl ScrubPhase {
     }
 }
 
-/// A pass that came to its end.
+/// The counters of one pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubPass {
     /// Its number, from 1.
     pub pass: u64,
-    /// When it began, by the drive's clock in microseconds.
+    /// The start time, in microseconds on the drive's clock.
     pub started_at: u64,
-    /// When it ended.
+    /// The end time, or 0 while the pass is in progress.
     pub finished_at: u64,
-    /// Shards read whole, rotten ones included.
+    /// The shards that were read to their end, including corrupt ones.
     pub read: ShardCount,
-    /// Live shards that it owed at its end.
+    /// The live shards that were still unread when the pass ended.
     pub missed: ShardCount,
-    /// Shards found rotten while it was under way, by it or by readers.
+    /// The corrupt shards that the scrub or a reader found during the pass.
     pub found: u64,
     /// Bytes of runs read.
     pub run_bytes: u64,
-    /// Bytes of runs that are not what was written, or could not be read.
+    /// Bytes of runs that were corrupt or unreadable.
     pub run_missed: u64,
 }
 
 impl ScrubPass {
-    /// Whether it read all that was live (INV-SCRUB-1).
+    /// Whether the pass read every live byte (INV-SCRUB-1).
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.missed.is_zero() && self.run_missed == 0
     }
 
-    /// Appends it.
+    /// Appends the stored form.
     pub fn encode(&self, out: &mut Writer) {
         for number in [self.pass, self.started_at, self.finished_at] {
             out.varint(number);
@@ -122,7 +124,7 @@ impl ScrubPass {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not what it appends.
+    /// [`CodecError`] when the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self {
             pass: input.varint()?,
@@ -137,23 +139,23 @@ impl ScrubPass {
     }
 }
 
-/// How a drive's scrub stands.
+/// The status of a drive's scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubStatus {
-    /// What it does.
+    /// The current activity.
     pub phase: ScrubPhase,
-    /// Whether it is held.
+    /// Whether the scrub is paused.
     pub paused: bool,
-    /// Bytes a second.
+    /// The rate limit, in bytes per second.
     pub rate: u64,
-    /// The pass under way, or the last; `finished_at` is 0.
+    /// The pass in progress, or else the last one. Its `finished_at` is always 0.
     pub pass: ScrubPass,
     /// Live shards that the pass has not read yet.
     pub owed: ShardCount,
     /// Bytes of runs that the pass has not read yet.
     pub runs_left: u64,
-    /// The last pass that came to its end.
+    /// The last pass that ended.
     pub last: Option<ScrubPass>,
-    /// The last pass that was complete.
+    /// The last pass that was [complete](ScrubPass::is_complete).
     pub complete: Option<ScrubPass>,
 }

@@ -1,4 +1,4 @@
-//! Shards that travel as streams of blocks: what an upload and a read name.
+//! The parameters for uploading and reading a shard as a stream of blocks.
 
 use std::ops::Range;
 
@@ -13,14 +13,14 @@ pub struct UploadTarget {
     pub drive: DriveId,
     /// Bucket and set.
     pub scope: Scope,
-    /// The key whose body it is (the object's, or the part's).
+    /// The key of the object or part that the body belongs to.
     pub key: RegisterKey,
-    /// The operation that names the bytes.
+    /// The operation that identifies the body.
     pub operation: OperationId,
     /// Which shard.
     pub shard: ShardIndex,
-    /// The shape. Its `size` is what the client announced, or 0 when it did not; the drive learns
-    /// the true length from the stream's end, and the entry names it.
+    /// The encoding. Its `size` is the length that the client announced, or 0 if there was none.
+    /// The drive learns the true length when the stream ends, and the entry records it.
     pub geometry: Geometry,
 }
 
@@ -31,17 +31,18 @@ pub struct ShardRead {
     pub drive: DriveId,
     /// Bucket and set.
     pub scope: Scope,
-    /// Whose bytes.
+    /// The operation that identifies the body.
     pub operation: OperationId,
     /// Which shard.
     pub shard: ShardIndex,
-    /// The shape, from the entry or part reference.
+    /// The encoding, from the entry or its reference to a part.
     pub geometry: Geometry,
     /// First block.
     pub first_block: u64,
     /// Blocks to read.
     pub block_count: u64,
-    /// Whether the drive is to verify them as it reads them, for a reader in its own process: never carried to other nodes.
+    /// Whether the drive verifies the blocks as it reads them. This is only for a reader in the
+    /// drive's own process, and is never sent to another node.
     pub verify: bool,
     /// The bytes that are needed of a single block. The node may still send the whole block: older
     /// nodes always do, and all nodes do if it is corrupt.

@@ -1,4 +1,4 @@
-//! [`Traced`]: a node whose calls and streams are spans of the request that makes them.
+//! [`Traced`]: a wrapper that adds a tracing span to each call and stream of a [`Node`].
 
 use std::{
     ops::Range,
@@ -20,29 +20,29 @@ use crate::{
     node::{Answers, BlockStream, Node, ShardUpload},
 };
 
-/// Where the wrapped node is.
+/// The location of the wrapped node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// In this process.
     Local,
-    /// Behind the fabric.
+    /// In another process, reached over the fabric.
     Remote,
 }
 
-/// A carrier with spans around it.
+/// A [`Node`] whose calls and streams are spans of the calling request.
 pub struct Traced {
     node: Arc<dyn Node>,
     side: Side,
 }
 
 impl Traced {
-    /// Wraps a carrier.
+    /// Wraps a node.
     #[must_use]
     pub fn new(node: Arc<dyn Node>, side: Side) -> Arc<Self> {
         Arc::new(Self { node, side })
     }
 
-    /// The span of one method. Static names are what callsites have: one for each side.
+    /// The span of one call. A span's name is fixed at its call site, so each side has its own.
     fn span(&self, method: &'static str, requests: usize) -> Span {
         let node = self.node.name();
         match self.side {
@@ -66,7 +66,7 @@ impl Node for Traced {
 
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         let span = self.span("call", batch.len());
-        // Not sent yet: whoever carries it asks for the span when it is.
+        // The call is sent when the stream is first polled, so the polls must run in the span.
         within(self.node.ask(deadline, batch), span)
     }
 
@@ -116,7 +116,7 @@ impl ShardUpload for TracedUpload {
     }
 }
 
-/// What comes within a span.
+/// A stream that is polled inside a span.
 struct Within<T> {
     stream: BoxStream<'static, T>,
     span: Span,
