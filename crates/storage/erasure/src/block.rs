@@ -1,14 +1,13 @@
-//! A block: payload and a checksum that is salted with where the block belongs.
+//! The format of a block: a payload, and a checksum that is salted with the block's identity.
 //!
 //! ```text
 //! | payload, 1 or more bytes | XXH3-128, big-endian, 16 bytes |
 //! ```
 //!
-//! The checksum's 64-bit seed is the XXH3-64 of the salt's canonical form
-//! `operation 16 | drive 16 | shard u8 | block u64`, numbers big-endian. So a former owner's bytes, a
-//! block read from the wrong place, or one that reached the wrong drive never verify
-//! (docs/internals/drive.md,
-//! "Checksums"), although the same bytes may be stored many times.
+//! The checksum's 64-bit seed is the XXH3-64 of `operation 16 | drive 16 | shard u8 | block u64`,
+//! with big-endian numbers. A block therefore fails verification if it is left over from a previous
+//! shard, was read from the wrong location, or was sent to the wrong drive (INV-BLOCK-1). This
+//! holds even if the same payload is stored many times.
 
 use bytes::{Bytes, BytesMut};
 use holdfast_types::{DriveId, OperationId, ShardIndex, geometry::CHECKSUM_BYTES};
@@ -16,16 +15,16 @@ use twox_hash::{XxHash3_64, XxHash3_128};
 
 use crate::error::BlockError;
 
-/// [`CHECKSUM_BYTES`] as a length of slices.
+/// [`CHECKSUM_BYTES`] as a `usize`.
 pub(crate) const CHECKSUM_LEN: usize = CHECKSUM_BYTES as usize;
 
 /// The alignment of memory that a drive can write with `O_DIRECT`.
 pub const BUFFER_ALIGN: usize = 4096;
 
-/// Bytes of the salt's canonical form.
+/// The length of the bytes that are hashed into a checksum's seed.
 const SALT_LEN: usize = 16 + 16 + 1 + 8;
 
-/// Salts a block's checksum; former owners' bytes and misdirected reads never verify.
+/// The identity of a shard. Together with a block's number, it salts the block's checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Salt {
     /// The operation that wrote the body.
@@ -66,8 +65,8 @@ pub fn aligned_buffer(capacity: usize) -> BytesMut {
     buffer.split_off(buffer.as_ptr().addr().wrapping_neg() % BUFFER_ALIGN)
 }
 
-/// Turns an owned payload into a block. Copies nothing when the payload has room for the checksum,
-/// as those of [`crate::restore_payload`] do.
+/// Turns a payload into a block by appending its checksum. Copies nothing if the vector has
+/// capacity for the checksum, as those from [`crate::restore_payload`] do.
 #[must_use]
 pub fn seal_owned(salt: &Salt, block: u64, mut payload: Vec<u8>) -> Bytes {
     assert!(!payload.is_empty(), "a block has at least one byte of payload");
@@ -76,10 +75,10 @@ pub fn seal_owned(salt: &Salt, block: u64, mut payload: Vec<u8>) -> Bytes {
     payload.into()
 }
 
-/// The payload of a block, verified (INV-BLOCK-1).
+/// Verifies a block and returns its payload (INV-BLOCK-1).
 ///
 /// # Errors
-/// [`BlockError`] when the bytes are rotten, too short, or another block's.
+/// [`BlockError`] when the bytes are corrupt, are too short, or belong to another block.
 pub fn open_block<'a>(salt: &Salt, block: u64, bytes: &'a [u8]) -> Result<&'a [u8], BlockError> {
     let Salt { operation, drive, shard } = *salt;
     let len = bytes.len();
@@ -103,8 +102,9 @@ mod tests {
         seal_owned(&SALT, 4, payload.to_vec()).to_vec()
     }
 
-    /// Goal: rot of any byte is seen. Method: flip each bit pattern of a small set at each byte of
-    /// blocks of all lengths around XXH3's internal thresholds (3, 8, 16, 128, 240, 1024).
+    /// Goal: corruption of any byte is detected. Method: flip each bit pattern of a small set at
+    /// each byte of blocks of all lengths around XXH3's internal thresholds (3, 8, 16, 128, 240,
+    /// 1024).
     #[test]
     fn a_flipped_byte_anywhere_is_detected() {
         for len in [1, 2, 3, 4, 8, 9, 16, 17, 128, 129, 240, 241, 1024, 1025] {

@@ -1,6 +1,7 @@
-//! The code itself: systematic Reed-Solomon over GF(2^8). Its matrices come from `reed-solomon-erasure`; rows are
-//! applied to borrowed payloads by [`multiply_rows`], whose loops follow the processor at hand, where that crate's
-//! are fixed when it is built.
+//! The erasure code: systematic Reed-Solomon over GF(2^8).
+//!
+//! The matrices come from the `reed-solomon-erasure` crate, but [`multiply_rows`] applies them. It
+//! selects the CPU's vector instructions at run time, whereas that crate fixes them at build time.
 
 use std::sync::OnceLock;
 
@@ -8,18 +9,19 @@ use reed_solomon_erasure::galois_8::{self, ReedSolomon};
 
 use crate::product::{SHARDS_MAX, multiply_rows};
 
-/// Bytes of each payload that are worked on before going on to the next: the inputs and outputs of
-/// 16 shards at this length stay within a core's second-level cache.
+/// The bytes of each payload that are processed at a time. At this length, the inputs and outputs
+/// of 16 shards fit in a core's L2 cache.
 pub(crate) const SLICE_BYTES: usize = 16 << 10;
 
 /// One row of a matrix with at most [`SHARDS_MAX`] columns.
 type Row = [u8; SHARDS_MAX];
 
-/// The code of k data shards among n.
+/// The code for k data shards out of n.
 pub(crate) struct Codec {
     k: usize,
     n: usize,
-    /// Row i gives shard i from the data shards; the first k rows are the identity.
+    /// Row i has the factors that compute shard i from the data shards. The first k rows are the
+    /// identity matrix.
     rows: [Row; SHARDS_MAX],
 }
 
@@ -64,8 +66,8 @@ impl Codec {
         }
     }
 
-    /// Computes the `wanted` shards from exactly k payloads and the shards they are of, in one pass
-    /// over the payloads.
+    /// Computes the `wanted` shards in one pass over `present`, which has exactly k payloads with
+    /// their shard indexes.
     pub(crate) fn restore(
         &self,
         present: &[(usize, &[u8])],
@@ -85,7 +87,7 @@ impl Codec {
         multiply_rows(&rows[..wanted.len()], &payloads[..self.k], out);
     }
 
-    /// For each shard, the factors that give it from the present ones, by shard index.
+    /// For each shard, the factors that compute it from the present shards, indexed by shard.
     ///
     /// Each present parity shard gives one equation, in which only the missing data shards are
     /// unknown. Eliminating those costs far less than inverting a matrix of k rows.
@@ -99,7 +101,8 @@ impl Codec {
                 .find(|shard| unused & 1 << shard != 0 && rows[*shard][missing] != 0)
                 .expect("any k rows of a Reed-Solomon matrix are independent");
             unused &= !(1 << parity);
-            // A shard plus the sum that gives it is zero, so any multiple can be added to a row.
+            // A shard plus the sum that computes it is zero, so adding any multiple of that to a
+            // row does not change the row's result.
             let mut zero = rows[parity];
             zero[parity] = 1;
             for row in rows[..self.n].iter_mut().filter(|row| row[missing] != 0) {
@@ -111,8 +114,8 @@ impl Codec {
     }
 }
 
-/// Reads the parity rows out of an encoder by encoding the unit vectors, all at once: byte c of data
-/// shard d is 1 where c = d, so byte c of a parity shard is its row's column c.
+/// Extracts the parity rows from an encoder by encoding the identity matrix. Byte c of data shard d
+/// is 1 only if c = d, so byte c of a parity shard is column c of that shard's row.
 fn read_matrix(encoder: &ReedSolomon, k: usize, rows: &mut [Row]) {
     let (units, parity) = rows.split_at_mut(k);
     encoder.encode_sep(units, parity).expect("k rows in, n - k rows out, all of one length");

@@ -1,13 +1,13 @@
-//! Cutting a stream of chunks, whose total length nobody knows yet, into stripes.
+//! Splits a stream of chunks, whose total length is not known in advance, into stripes.
 
 use bytes::{Bytes, BytesMut};
 use holdfast_types::Geometry;
 
-/// Chunks below this size are copied together: a piece costs 32 bytes and may keep a whole receive
-/// buffer alive, so many tiny ones would cost more memory than the copy costs time.
+/// Chunks below this size are copied into one piece. Each piece costs 32 bytes and may keep a whole
+/// receive buffer alive, so the memory for many tiny pieces would outweigh the cost of the copy.
 const SMALL_CHUNK_BYTES: usize = 4 << 10;
 
-/// The body bytes of one stripe, in pieces as they came.
+/// The body bytes of one stripe, in the pieces in which they arrived.
 #[derive(Debug, Clone, Default)]
 pub struct StripeBody {
     pieces: Vec<Bytes>,
@@ -15,13 +15,13 @@ pub struct StripeBody {
 }
 
 impl StripeBody {
-    /// Bytes of the stripe.
+    /// The length in bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether it has no bytes.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
@@ -39,27 +39,27 @@ impl StripeBody {
     }
 }
 
-/// Takes chunks in, gives full stripes out, and at the end the short rest. Copies only tiny chunks.
+/// Collects chunks into full stripes and a shorter last one. It copies only tiny chunks.
 ///
 /// ```text
 /// loop { push(chunk); while let Some(stripe) = next_stripe() { encode, send } }
 /// if let Some(stripe) = finish() { encode, send }
 /// ```
 ///
-/// Holds what was pushed and not yet taken: take full stripes before the next push, and that is less
-/// than one stripe and one chunk.
+/// If the caller takes all full stripes before each push, the cutter holds less than one stripe
+/// plus one chunk.
 #[derive(Debug)]
 pub struct StripeCutter {
     stripe_bytes: usize,
     full: std::collections::VecDeque<StripeBody>,
     open: StripeBody,
-    /// Tiny chunks behind the open stripe's pieces, not yet a piece.
+    /// Tiny chunks that follow the pieces of `open`, and will become one more piece.
     tiny: BytesMut,
     total: u64,
 }
 
 impl StripeCutter {
-    /// A cutter for the code and block size of `geometry`, whose `size` does not count.
+    /// A cutter for the stripe length of `geometry`, whose `size` is ignored.
     #[must_use]
     pub fn new(geometry: &Geometry) -> Self {
         let stripe_bytes = geometry.stripe_bytes() as usize;
@@ -73,7 +73,7 @@ impl StripeCutter {
         }
     }
 
-    /// Bytes pushed so far: the body's size, at the end.
+    /// The number of bytes pushed so far.
     #[must_use]
     pub const fn total(&self) -> u64 {
         self.total
@@ -104,7 +104,7 @@ impl StripeCutter {
         self.full.pop_front()
     }
 
-    /// The rest of the body behind its full stripes; `None` when nothing is left.
+    /// The rest of the body after its full stripes, or `None` if nothing is left.
     ///
     /// # Panics
     /// When full stripes have not been taken.

@@ -1,4 +1,4 @@
-//! Encodes one stripe of a streamed body into the buffers in which its blocks travel.
+//! Encodes one stripe of a streamed body directly into the buffers that are sent to the drives.
 //!
 //! The work goes slice by slice across all shards: a slice is copied, its parity is computed and
 //! both are hashed while they are in the CPU cache. Buffers only grow by appending, so no byte of

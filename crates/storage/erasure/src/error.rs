@@ -1,8 +1,8 @@
-//! What can be wrong with bytes from a drive.
+//! The errors of verifying blocks and restoring stripes.
 
 use holdfast_types::{DriveId, ErrorClass, OperationId, ShardIndex};
 
-/// A block that is not what its place says. The reader treats the block as lost and heals it.
+/// A block failed verification. The reader treats it as lost, and has its shard healed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
     /// Fewer bytes than a checksum and one byte of payload.
@@ -11,26 +11,26 @@ pub enum BlockError {
          {len} bytes"
     )]
     TooShort {
-        /// Whose bytes.
+        /// The operation that wrote the body.
         operation: OperationId,
-        /// Where they were read.
+        /// The drive that the block was read from.
         drive: DriveId,
         /// Which shard.
         shard: ShardIndex,
         /// Which block of it.
         block: u64,
-        /// How many bytes there were.
+        /// The number of bytes that were read.
         len: usize,
     },
-    /// The bytes are rotten, or belong to another operation, drive, shard or block.
+    /// The bytes are corrupt, or belong to another operation, drive, shard or block.
     #[error(
         "invalid block {block} of operation {operation}, shard {shard} on drive {drive}: \
          checksum differs"
     )]
     Checksum {
-        /// Whose bytes.
+        /// The operation that wrote the body.
         operation: OperationId,
-        /// Where they were read.
+        /// The drive that the block was read from.
         drive: DriveId,
         /// Which shard.
         shard: ShardIndex,
@@ -40,28 +40,27 @@ pub enum BlockError {
 }
 
 impl BlockError {
-    /// What a caller can do: read the other shards and heal this one.
+    /// The error's class. The caller should read the other shards, and have this one healed.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {
         ErrorClass::Damaged
     }
 }
 
-/// Payloads from which a stripe cannot be restored.
+/// The reason why a stripe cannot be restored from some payloads.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
-    /// More blocks are lost than the code bears. Ask other drives, then give up.
+    /// More blocks are missing than the code tolerates. The caller should try other drives.
     #[error("cannot restore stripe {stripe}: need {need} of its payloads, have {have}")]
     TooFewShards {
         /// The stripe.
         stripe: u64,
-        /// Payloads that suffice.
+        /// Payloads needed.
         need: u8,
-        /// Payloads there are.
+        /// Payloads present.
         have: u8,
     },
-    /// The payloads are not those of one stripe of this geometry: a verified block has another
-    /// length than its entry says.
+    /// A verified payload has a different length than the entry's geometry requires.
     #[error(
         "cannot restore stripe {stripe}: shard {shard} has {have} bytes of payload, expected {need}"
     )]
@@ -70,9 +69,9 @@ pub enum ErasureError {
         stripe: u64,
         /// The shard.
         shard: ShardIndex,
-        /// Bytes of payload that the geometry gives.
+        /// The length that the geometry requires, in bytes.
         need: u32,
-        /// Bytes there are.
+        /// The actual length, in bytes.
         have: usize,
     },
     /// The stripe or the shard does not exist in this geometry, or the number of payloads differs
@@ -85,7 +84,7 @@ pub enum ErasureError {
 }
 
 impl ErasureError {
-    /// What a caller can do.
+    /// The error's class, which tells the caller how to react.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {
         match self {

@@ -1,11 +1,13 @@
-//! Rows of a matrix over GF(2^8) times payloads: what encoding and restoring spend their time on.
+//! Multiplies rows of a matrix over GF(2^8) with payloads. Encoding and restoring spend most of
+//! their time here.
 //!
-//! The inner loops are chosen by what the processor has, when they are first needed: vectors of 32 bytes (AVX2), of
-//! 16 (SSSE3, NEON), or a byte at a time. All give the same bytes.
+//! The inner loop is selected at run time. It works on vectors of 32 bytes (AVX2), on vectors of 16
+//! bytes (SSSE3, NEON), or on single bytes. All loops produce the same result.
 //!
-//! A product by a constant is the sum of two look-ups, one by the low and one by the high half of a byte, in tables
-//! of 16 bytes, which a vector's shuffle does for all its bytes at once. Several rows are worked out side by side, so
-//! that each payload is read once for all of them and each result is written once.
+//! The product of a byte and a constant is the sum of two lookups in 16-byte tables, one for each
+//! nibble of the byte. A shuffle instruction does such a lookup for a whole vector at once. Several
+//! rows are computed together, so that each payload is read once for all of them, and each result
+//! is written once.
 
 #[cfg(target_arch = "aarch64")]
 mod aarch64;
@@ -14,10 +16,10 @@ mod x86;
 
 use holdfast_types::quorum::DRIVES_MAX;
 
-/// Shards of a stripe at most.
+/// The most shards that a stripe can have.
 pub(crate) const SHARDS_MAX: usize = DRIVES_MAX as usize;
 
-/// Products of one factor with every low half of a byte, and with every high half.
+/// The products of one factor with every low nibble and every high nibble.
 #[derive(Clone, Copy)]
 #[repr(C, align(32))]
 pub(crate) struct Halves {
@@ -63,15 +65,15 @@ const fn products() -> [Halves; 256] {
     all
 }
 
-/// Rows that are worked out side by side: what fits the registers of a processor.
+/// The number of rows that are computed together, which is limited by the CPU's registers.
 const ROWS_AT_ONCE: usize = 4;
 
-/// A loop for `M` rows: the factors of each payload, the payloads, the results. It does whole vectors from the
-/// beginning and returns how many bytes it did.
+/// A vector loop for `M` rows. Its arguments are the factors for each payload, the payloads and the
+/// results. It processes whole vectors from the start, and returns the number of bytes processed.
 type Loop<const M: usize> = fn(&[[&Halves; M]], &[&[u8]], &mut [&mut [u8]; M]) -> usize;
 
-/// Writes, for each row, the sum of its factors times `payloads` into its result. The first factors of a row are the
-/// payloads'; all payloads and results have one length.
+/// Sets `results[r]` to the sum of `rows[r][p] * payloads[p]` over all payloads p. All payloads and
+/// results must have the same length.
 pub(crate) fn multiply_rows(
     rows: &[[u8; SHARDS_MAX]],
     payloads: &[&[u8]],
@@ -91,7 +93,7 @@ pub(crate) fn multiply_rows(
     }
 }
 
-/// `M` rows at once: whole vectors by the processor's loop, what is left a byte at a time.
+/// Computes `M` rows: whole vectors with the fastest loop, and the rest byte by byte.
 fn multiply_some<const M: usize>(
     rows: &[[u8; SHARDS_MAX]],
     payloads: &[&[u8]],
@@ -110,7 +112,7 @@ fn multiply_some<const M: usize>(
     by_bytes(factors, payloads, &mut results, done);
 }
 
-/// The `M` items there are.
+/// Collects the first `M` items into an array.
 fn collect<T, const M: usize>(mut items: impl Iterator<Item = T>) -> [T; M] {
     std::array::from_fn(|_| items.next().expect("as many rows as were counted"))
 }
@@ -139,13 +141,13 @@ fn fastest<const M: usize>() -> Loop<M> {
     none
 }
 
-/// A processor without vectors: nothing is done ahead of [`by_bytes`].
+/// The loop for a CPU without vector instructions, which leaves all the work to [`by_bytes`].
 #[cfg_attr(target_arch = "aarch64", allow(dead_code))]
 fn none<const M: usize>(_: &[[&Halves; M]], _: &[&[u8]], _: &mut [&mut [u8]; M]) -> usize {
     0
 }
 
-/// A byte at a time, from `start` on.
+/// Computes the results from `start` on, one byte at a time.
 fn by_bytes<const M: usize>(
     factors: &[[&Halves; M]],
     payloads: &[&[u8]],

@@ -1,8 +1,8 @@
-//! Stripes: body bytes to sealed blocks, and verified payloads back to body bytes.
+//! Encodes the bytes of a stripe into blocks, and decodes verified payloads back into those bytes.
 //!
-//! Of a stripe of `len` bytes, data shard `i` holds bytes `i * p .. (i + 1) * p` where
-//! `p = ceil(len / k)`; what lies past the end is zero. Encoding copies each body byte once, into its
-//! block, and computes parity in place; decoding copies nothing as long as the data shards are there.
+//! In a stripe of `len` bytes, data shard `i` holds the bytes `i * p .. (i + 1) * p`, where `p =
+//! ceil(len / k)`, padded with zeros. Encoding copies each byte of the body once, into its block,
+//! and computes the parity in place. Decoding copies nothing if the data shards are present.
 
 use bytes::Bytes;
 use holdfast_types::{Geometry, ShardIndex};
@@ -14,10 +14,10 @@ use crate::{
     product::SHARDS_MAX,
 };
 
-/// Blocks (payload and checksum) of one stripe for all n shards, in shard order.
+/// Encodes one stripe into its n blocks, with their checksums, in shard order.
 ///
-/// Of `geometry` only the code and the block size count, so that a body of unknown length can be
-/// encoded as it comes: the stripe is as long as `body`.
+/// The stripe is as long as `body`. The `size` of `geometry` is ignored, so that a body of unknown
+/// length can be encoded as it arrives.
 ///
 /// # Panics
 /// When `body` is empty or longer than a stripe, or there are not n salts.
@@ -28,8 +28,8 @@ pub fn encode_stripe(geometry: &Geometry, stripe: u64, body: &[u8], salts: &[Sal
     shards.into_iter().map(Bytes::from).collect()
 }
 
-/// All stripes of a whole small body: one buffer a shard, its blocks one after the other. Shards of
-/// an empty body are empty.
+/// Encodes a whole small body into one buffer for each shard, which holds that shard's blocks in
+/// order. The shards of an empty body are empty.
 ///
 /// # Panics
 /// When `body` is not as long as the geometry says, or there are not n salts.
@@ -45,11 +45,11 @@ pub fn encode_body(geometry: &Geometry, body: &[u8], salts: &[Salt]) -> Vec<Byte
     shards.into_iter().map(Bytes::from).collect()
 }
 
-/// Body bytes of one stripe from verified payloads, as pieces in order. Index = shard; at least k are
-/// there. Pieces are slices of the data shards' payloads, lost ones restored.
+/// Decodes one stripe from at least k verified `payloads`, which are indexed by shard. Returns the
+/// body's bytes in order, as slices of the present or restored payloads of the data shards.
 ///
 /// # Errors
-/// [`ErasureError`] when too few payloads are there or one has not the geometry's length.
+/// [`ErasureError`] when there are too few payloads, or they do not match the geometry.
 pub fn decode_stripe(
     geometry: &Geometry,
     stripe: u64,
@@ -57,7 +57,7 @@ pub fn decode_stripe(
 ) -> Result<Vec<Bytes>, ErasureError> {
     let len = check(geometry, stripe, payloads)?;
     let mut rest = geometry.stripe_len(stripe) as usize;
-    // Data shards wholly past the end of the body are padding: not needed, so not restored.
+    // Data shards entirely past the end of the body are padding, and need not be restored.
     let needed = &payloads[..rest.div_ceil(len)];
     let missing: Vec<usize> = (0..needed.len()).filter(|shard| needed[*shard].is_none()).collect();
     let mut restored = vec![0; missing.len() * len];
@@ -77,11 +77,11 @@ pub fn decode_stripe(
     Ok(pieces)
 }
 
-/// The payload of one missing shard of one stripe, with room for its checksum behind it. A payload
-/// that is there is copied.
+/// Restores one shard's payload of one stripe, or copies it if it is present. The vector has
+/// capacity for the checksum.
 ///
 /// # Errors
-/// [`ErasureError`] when too few payloads are there or one has not the geometry's length.
+/// [`ErasureError`] when there are too few payloads, or they do not match the geometry.
 pub fn restore_payload(
     geometry: &Geometry,
     stripe: u64,
@@ -100,7 +100,7 @@ fn block_len(geometry: &Geometry, body_len: usize) -> usize {
     body_len.div_ceil(geometry.data_shards.into()) + CHECKSUM_LEN
 }
 
-/// One empty buffer a shard, with room for `capacity` bytes.
+/// One empty buffer for each shard.
 fn buffers(geometry: &Geometry, capacity: usize) -> Vec<Vec<u8>> {
     (0..geometry.total_shards).map(|_| Vec::with_capacity(capacity)).collect()
 }
@@ -130,7 +130,7 @@ fn append_stripe(
     }
 }
 
-/// Appends the parity of what the data shards hold from `start` on.
+/// Appends the parity of the data shards' bytes from `start` on.
 fn append_parity(codec: &Codec, data: &[Vec<u8>], parity: &mut [Vec<u8>], start: usize) {
     let end = data[0].len();
     let mut input: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
@@ -146,7 +146,7 @@ fn append_parity(codec: &Codec, data: &[Vec<u8>], parity: &mut [Vec<u8>], start:
     codec.encode(&input[..data.len()], &mut output[..count]);
 }
 
-/// Checks that `payloads` can restore the stripe, and gives the length of each.
+/// Checks that `payloads` can restore the stripe, and returns their common length.
 fn check(
     geometry: &Geometry,
     stripe: u64,
@@ -172,7 +172,7 @@ fn check(
     Ok(need as usize)
 }
 
-/// The payload of shard `wanted`, from the first k payloads that are there: `check` has seen them.
+/// Restores or copies the payload of shard `wanted`. The payloads must have passed [`check`].
 fn restore(geometry: &Geometry, payloads: &[Option<Bytes>], wanted: usize, len: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(len + CHECKSUM_LEN);
     if let Some(payload) = &payloads[wanted] {
@@ -184,7 +184,7 @@ fn restore(geometry: &Geometry, payloads: &[Option<Bytes>], wanted: usize, len: 
     out
 }
 
-/// Computes the `wanted` shards from the first k payloads that are there.
+/// Computes the `wanted` shards from the first k payloads that are present.
 fn restore_into(
     geometry: &Geometry,
     payloads: &[Option<Bytes>],
@@ -218,14 +218,14 @@ impl<'a> Slices<'a> {
         Self { head: &[], tail: pieces.iter(), left }
     }
 
-    /// Takes the next `len` bytes, or what is left, as a cursor of their own.
+    /// Splits off the next `len` bytes, or all remaining ones if they are fewer.
     pub(crate) fn split_to(&mut self, len: usize) -> Self {
         let front = Self { left: len.min(self.left), ..self.clone() };
         self.take(len, |_| {});
         front
     }
 
-    /// Passes the next `len` bytes, or what is left, to `out`.
+    /// Passes the next `len` bytes to `out`, or all remaining ones if they are fewer.
     pub(crate) fn take(&mut self, len: usize, mut out: impl FnMut(&[u8])) {
         let mut want = len.min(self.left);
         self.left -= want;

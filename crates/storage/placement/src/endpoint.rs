@@ -1,4 +1,4 @@
-//! One drive of one node, as an operator names it.
+//! Parses and normalizes the address of one drive, which is a URL or a local path.
 
 use std::{
     fmt,
@@ -13,16 +13,16 @@ use crate::error::PlacementError;
 /// The port of a node whose URL names none: the default of `--address`.
 pub(crate) const DEFAULT_PORT: u16 = 9000;
 
-/// Bytes of a path at most: Linux's PATH_MAX, less the room for our own files' names.
+/// The length limit of a path: Linux's `PATH_MAX`, minus space for the names of a drive's files.
 pub(crate) const PATH_BYTES_MAX: usize = 3_072;
 
-/// A drive: the node's URL, or none on a single node, and the folder there.
+/// The address of a drive: its node and its directory there.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
-    /// `http://host:port`, or `https://` when the nodes speak TLS: host in lower case, port always
-    /// there. `None`: this node, the only one.
+    /// `http://host:port`, or `https://host:port` with TLS. The host is in lower case, and the port
+    /// is always present. `None` stands for this node, in a single-node cluster.
     pub node: Option<String>,
-    /// The folder, without a trailing slash. Absolute when there is a node URL.
+    /// The directory, without a trailing slash. It is absolute if there is a node URL.
     pub path: String,
 }
 
@@ -34,11 +34,11 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
-    /// Reads `http://host[:port]/path`, `https://host[:port]/path` or a path. Ranges have been expanded
-    /// before.
+    /// Parses `http://host[:port]/path`, `https://host[:port]/path` or a path. Ranges must already
+    /// have been expanded.
     ///
     /// # Errors
-    /// [`PlacementError`] naming the part that is refused.
+    /// [`PlacementError`], which names the invalid part.
     pub fn parse(argument: &str) -> Result<Self, PlacementError> {
         let Some((scheme, rest)) = argument.split_once("://") else {
             return Ok(Self { node: None, path: parse_path(argument, argument)? });
@@ -60,10 +60,10 @@ impl Endpoint {
     }
 }
 
-/// How a node is spoken to.
+/// The scheme of a node's URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Scheme {
-    /// In the clear.
+    /// Without TLS.
     #[default]
     Http,
     /// Over TLS.
@@ -91,7 +91,7 @@ impl Scheme {
     }
 }
 
-/// `host[:port]` to the node URL in its one form; `None` when it is not that.
+/// Turns `host[:port]` into a node's canonical URL. `None` if it is malformed.
 pub(crate) fn parse_authority(scheme: Scheme, authority: &str) -> Option<String> {
     let (host, port) = match authority.rsplit_once(':') {
         // A colon inside brackets belongs to an IPv6 address.
@@ -102,13 +102,13 @@ pub(crate) fn parse_authority(scheme: Scheme, authority: &str) -> Option<String>
     is_host(&host).then(|| format!("{}://{host}:{port}", scheme.name()))
 }
 
-/// 1 to 65535, in its shortest form.
+/// Parses a port from 1 to 65535, without a sign or leading zeros.
 fn parse_port(text: &str) -> Option<u16> {
     let port: u16 = text.parse().ok()?;
     (port > 0 && text == port.to_string()).then_some(port)
 }
 
-/// RFC 1123 names, IPv4 addresses, IPv6 addresses in brackets.
+/// Whether `host` is an RFC 1123 name, an IPv4 address, or an IPv6 address in brackets.
 fn is_host(host: &str) -> bool {
     if let Some(inside) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         return inside.parse::<Ipv6Addr>().is_ok();
@@ -120,14 +120,15 @@ fn is_host(host: &str) -> bool {
     host.len() <= 253 && host.split('.').all(is_label)
 }
 
-/// One label of a host name. Underscores are no letters of RFC 1123, but container networks use them.
+/// Whether `label` is valid in a host name. RFC 1123 does not allow underscores, but container
+/// networks use them.
 fn is_label(label: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let edges = !label.starts_with('-') && !label.ends_with('-');
     !label.is_empty() && label.len() <= 63 && edges && label.bytes().all(letter)
 }
 
-/// A folder's path in its one form: no trailing, doubled or dot components.
+/// Returns a directory's path without a trailing slash. Rejects empty, `.` and `..` components.
 fn parse_path(argument: &str, path: &str) -> Result<String, PlacementError> {
     let refuse = |cause| Err(PlacementError::Path { argument: argument.to_owned(), cause });
     let is_url = argument.len() != path.len();

@@ -1,9 +1,10 @@
-//! Refusals, each with a line of cause ([`std::fmt::Display`]) and a line of cure
-//! ([`PlacementError::cure`]): operators meet them at the first start of a cluster.
+//! The errors of volume arguments and layout documents. Operators see them when they first start a
+//! cluster, so each has one line for the cause ([`std::fmt::Display`]) and one for the fix
+//! ([`PlacementError::cure`]).
 
 use holdfast_types::ErrorClass;
 
-/// Why arguments or a layout document are refused.
+/// The reason why volume arguments, a layout document or a change of it are rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     // ---- the operator changes an argument ----------------------------------------------------
@@ -32,7 +33,7 @@ pub enum PlacementError {
         /// The range.
         range: String,
     },
-    /// Zero padding that leaves open how wide the numbers are.
+    /// The bounds are zero-padded to different widths.
     #[error("invalid volume {argument}: range {range} pads its bounds to different widths")]
     RangePadding {
         /// The argument.
@@ -40,7 +41,7 @@ pub enum PlacementError {
         /// The range.
         range: String,
     },
-    /// More drives than a cluster has.
+    /// More drives than a cluster may have.
     #[error("invalid volume {argument}: expands to more than {max} drives")]
     TooMany {
         /// The argument.
@@ -53,32 +54,32 @@ pub enum PlacementError {
     Scheme {
         /// The argument.
         argument: String,
-        /// What stands before `://`.
+        /// The text before `://`.
         scheme: String,
     },
-    /// A host or port that is none.
+    /// A malformed host or port.
     #[error("invalid volume {argument}: {host} is not a host with an optional port")]
     Host {
         /// The argument.
         argument: String,
-        /// What stands where the host should be.
+        /// The text in the position of the host and port.
         host: String,
     },
-    /// A path that names no folder.
+    /// A path that is not valid for a drive's directory.
     #[error("invalid volume {argument}: {cause}")]
     Path {
         /// The argument.
         argument: String,
-        /// What is wrong with the path.
+        /// The problem with the path.
         cause: &'static str,
     },
-    /// Several volumes that nothing clear separates.
+    /// An argument that looks like several volumes, but cannot be split unambiguously.
     #[error(
         "invalid volumes: {argument} looks like a list, but would be used as a single directory \
          name"
     )]
     Separator {
-        /// What was given.
+        /// The argument.
         argument: String,
     },
     /// A wildcard that no shell replaced.
@@ -89,37 +90,37 @@ pub enum PlacementError {
         /// The argument.
         argument: String,
     },
-    /// What a shell would have put in.
+    /// A `~` or a variable that no shell expanded.
     #[error("invalid volume {argument}: ~ and $ are only expanded by a shell")]
     Unexpanded {
         /// The argument.
         argument: String,
     },
-    /// A device.
+    /// A device path instead of a directory.
     #[error("invalid volume {argument}: this is a device path, but a drive must be a directory")]
     Device {
         /// The argument.
         argument: String,
     },
-    /// A host, and no scheme before it.
+    /// A host without a scheme before it.
     #[error("invalid volume {argument}: it begins with a host name but has no http:// prefix")]
     NoScheme {
         /// The argument.
         argument: String,
     },
-    /// A comment behind the volumes.
+    /// A comment after the volumes.
     #[error(
         "invalid volumes: {argument} looks like the start of a comment, but would be used as a \
          volume"
     )]
     Comment {
-        /// Where it begins.
+        /// The comment's first word.
         argument: String,
     },
-    /// A path that a space has cut in two.
+    /// A relative path among absolute ones, probably the rest of a path that contains a space.
     #[error("invalid volumes: {argument} is not an absolute path, but the others are")]
     Space {
-        /// The odd one.
+        /// The relative path.
         argument: String,
     },
     /// Arguments with and without ranges.
@@ -152,12 +153,12 @@ pub enum PlacementError {
         /// The drive.
         endpoint: String,
     },
-    /// One folder of one host for two nodes.
+    /// Two nodes on one host have the same directory.
     #[error("invalid volumes: directory {path} on host {host} is assigned to two nodes")]
     SharedFolder {
         /// The host.
         host: String,
-        /// The folder.
+        /// The directory.
         path: String,
     },
     /// Hosts of one pool with different numbers of drives.
@@ -204,7 +205,7 @@ pub enum PlacementError {
     /// Not a layout document.
     #[error("invalid layout document: {cause}")]
     DocumentSyntax {
-        /// What the parser met.
+        /// The parser's error.
         cause: String,
     },
     /// A format of another release.
@@ -213,17 +214,17 @@ pub enum PlacementError {
         /// The version found.
         found: u64,
     },
-    /// Changed after it was written.
+    /// The document was changed or corrupted after it was written.
     #[error("invalid layout document: checksum differs")]
     DocumentChecksum,
-    /// Well formed, but not a layout.
+    /// The document is well-formed, but inconsistent.
     #[error("invalid layout document: {cause}")]
     DocumentInvalid {
-        /// What is wrong, and with what.
+        /// The inconsistency.
         cause: String,
     },
 
-    /// A drive of a set is to be replaced while another one does not count yet.
+    /// A counting drive cannot be replaced while another drive of its set is being rebuilt.
     #[error("cannot replace the drive: drive {drive} ({path}) of its set is still being rebuilt")]
     MemberRebuilding {
         /// The drive that does not count yet.
@@ -234,7 +235,7 @@ pub enum PlacementError {
 }
 
 impl PlacementError {
-    /// What to do about it, one line.
+    /// The fix, in one line.
     #[must_use]
     pub const fn cure(&self) -> &'static str {
         match self {
@@ -294,7 +295,7 @@ impl PlacementError {
         }
     }
 
-    /// What a caller can do.
+    /// The error's class, which tells the caller how to react.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {
         match self {

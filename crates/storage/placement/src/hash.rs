@@ -1,20 +1,22 @@
-//! The arithmetic that places a key: integers only, for its results are part of the on-disk format
-//! (INV-PLACE-1) and logarithms of floating point differ between machines.
+//! The hashing that maps a key to its pool, set and shard order.
+//!
+//! The results are part of the on-disk format (INV-PLACE-1). They are computed with integers only,
+//! because floating-point logarithms differ between machines. A *draw* is a pseudo-random 64-bit
+//! number that depends on the key, a purpose and an index. The *placing name* is the object's key,
+//! also for its uploads and parts. Numbers within the hashed bytes are big-endian.
 //!
 //! ```text
 //! base  = XXH3-128(bucket id 16 | placing name), seed = XXH3-64("holdfast placement" | cluster id)
-//! draw  = XXH3-64(base 16 | purpose u8 | index u16)             one 64-bit draw a purpose and index
-//! pool  = the one of least -log2((draw + 1) / 2^64) / weight    weighted rendezvous
-//! set   = draw * sets / 2^64                                    within the pool
-//! order = Fisher-Yates over the set's slots, SplitMix64 from draw
+//! draw  = XXH3-64(base 16 | purpose u8 | index u16)
+//! pool  = the one with the lowest -log2((draw + 1) / 2^64) / weight    weighted rendezvous
+//! set   = draw * sets / 2^64                                           within the pool
+//! order = Fisher-Yates shuffle of the set's slots, with SplitMix64 seeded by draw
 //! ```
-//!
-//! Numbers within the hashed bytes are big-endian.
 
 use holdfast_types::{BucketId, ClusterId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-/// What a draw is for: draws of different purposes are independent.
+/// The purpose of a draw. Draws with different purposes are independent.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 enum DrawPurpose {
@@ -44,14 +46,14 @@ impl KeyHash {
         xxh3_64(&bytes)
     }
 
-    /// The pool of a key: each pool's chance is its weight's share, and a pool's score depends on
-    /// nothing but the key, its own index and its own weight (INV-PLACE-2). Pools of weight 0 get no
-    /// keys; `None` when there are no others.
+    /// The pool of a key. Each pool's probability is its share of the weights, and its score
+    /// depends only on the key, its own index and its own weight (INV-PLACE-2). Pools of weight 0
+    /// get no keys, so the result is `None` if all weights are 0.
     pub(crate) fn pool(&self, weights: impl Iterator<Item = u64>) -> Option<usize> {
         let mut best: Option<(usize, u64, u64)> = None;
         for (index, weight) in (0_u16..).zip(weights).filter(|(_, weight)| *weight > 0) {
             let cost = negative_log2(self.draw(DrawPurpose::Pool, index));
-            // cost / weight < best cost / best weight, without dividing; ties stay with the first.
+            // Compares cost / weight by cross-multiplication. The earlier pool wins a tie.
             let better = best.is_none_or(|(_, best_cost, best_weight)| {
                 u128::from(cost) * u128::from(best_weight)
                     < u128::from(best_cost) * u128::from(weight)
@@ -98,13 +100,13 @@ fn split_mix(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// `-log2((draw + 1) / 2^64)` in units of 2^-32, rounded up to a unit: 0 to 64, never more.
+/// `-log2((draw + 1) / 2^64)`, which is from 0 to 64, in units of 2^-32 and rounded up.
 fn negative_log2(draw: u64) -> u64 {
     const FRACTION_BITS: u32 = 32;
     let value = u128::from(draw) + 1;
     let whole = value.ilog2();
-    // The value scaled to [1, 2) with 63 bits behind the point; squaring it doubles its logarithm,
-    // and each time it reaches 2 the next bit of the logarithm is one.
+    // Scale the value to [1, 2), with 63 fractional bits. Squaring it doubles its logarithm, so the
+    // next bit of the logarithm is 1 exactly if the square reaches 2.
     let mut scaled = (value << (127 - whole)) >> 64;
     let mut log = u64::from(whole);
     for _ in 0..FRACTION_BITS {

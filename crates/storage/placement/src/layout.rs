@@ -1,5 +1,5 @@
-//! The layout document: which pools, sets, drives and nodes a cluster has. Its bytes are described in
-//! `docs/internals/format/layout.md`.
+//! The layout document, which lists a cluster's pools, sets, drives and nodes, and its encoding.
+//! `docs/internals/format/layout.md` describes the format.
 
 use holdfast_types::{
     ClusterId, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, codec::CodecError, seam::Random,
@@ -23,7 +23,7 @@ mod membership;
 use check::check_layout;
 pub use maps::{MapId, MapReason, PoolMap};
 
-/// What the document says it is.
+/// The value of the document's `format` field.
 const FORMAT: &str = "holdfast-layout";
 
 /// The version written while the layout uses nothing that the first release lacks.
@@ -35,7 +35,7 @@ const VERSION_POOLS: u64 = 3;
 /// The version with lost sets.
 const VERSION_LOSSES: u64 = 4;
 
-/// Bytes of a document at most: 16,384 drives at under 4 KiB each, path included.
+/// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 /// A cluster's layout under one generation.
@@ -44,13 +44,13 @@ pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 pub struct Layout {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Raised by every change of pools, maps or the registry's set. From 1.
+    /// Starts at 1, and is raised by every change of pools, maps or the registry's set.
     pub generation: u32,
-    /// Nodes; a node keeps its place for ever.
+    /// The nodes. A node's index never changes.
     pub nodes: Vec<NodeSpec>,
-    /// Pools; a pool keeps its place for ever, also when it is retired.
+    /// The pools. A pool's index never changes, even after it is retired.
     pub pools: Vec<Pool>,
-    /// The maps after the first one, which the pools' own weights make up.
+    /// The maps from number 2 on. The first map consists of the pools' own weights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maps: Vec<PoolMap>,
     /// The set that stores the bucket registry and the cluster's documents.
@@ -77,8 +77,8 @@ pub struct SetLoss {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSpec {
-    /// `http://host:port` or `https://host:port`. Host and port make it that node; the scheme says how
-    /// the cluster spoke when the document was written.
+    /// `http://host:port` or `https://host:port`. The host and port identify the node. The scheme
+    /// only records whether the cluster used TLS when the document was written.
     pub url: String,
     /// Raised by every change of its address.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -99,7 +99,7 @@ impl NodeSpec {
 pub struct Pool {
     /// Its weight in the first map; 0 for a pool that was added later.
     pub weight: u64,
-    /// Its sets, never more or fewer than the pool was made with.
+    /// Its sets, whose number never changes.
     pub sets: Vec<SetLayout>,
     /// Whether it is in service.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -153,29 +153,29 @@ impl Pool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetLayout {
-    /// Counted over all pools.
+    /// The set's number, counted from 0 across all pools.
     pub index: SetIndex,
     /// Raised by every change of its drives.
     pub epoch: SetEpoch,
-    /// 1 to 16; a drive that replaces another takes its slot.
+    /// From 1 to 16 slots. A drive that replaces another takes its slot.
     pub drives: Vec<DriveSlot>,
 }
 
-/// A drive's place in a set.
+/// A slot of a set, with the drive that holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DriveSlot {
     /// The drive.
     pub drive: DriveId,
-    /// The node it is on.
+    /// The slot's home node. It stays the same if the drive is moved to another node.
     pub node: NodeIndex,
-    /// Its folder there, absolute.
+    /// The absolute path of the slot's directory on that node.
     pub path: String,
-    /// Whether it took the slot over and does not hold yet what it should.
+    /// Whether the drive has taken over the slot, and its rebuild has not finished.
     pub rebuilding: bool,
 }
 
-/// The document around a layout.
+/// The outer object of the document.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LayoutEnvelope<L> {
@@ -185,7 +185,7 @@ struct LayoutEnvelope<L> {
     layout: L,
 }
 
-/// What every version of the document has, read first.
+/// The fields that every version of the document has, which are read first.
 #[derive(Deserialize)]
 struct LayoutHeader {
     format: String,
@@ -208,13 +208,14 @@ impl Layout {
         }
     }
 
-    /// The first layout of a cluster that is formatted now: generation 1, set epochs 0, fresh drive
-    /// ids, each pool's weight its number of drives until [`crate::weighted_by_bytes`] is applied.
-    /// `local_url` is the node's own URL, for a single
-    /// node whose arguments name no host.
+    /// The first layout of a new cluster, with generation 1, set epochs of 0 and new drive IDs.
+    ///
+    /// Each pool's weight is its number of drives, until [`crate::weighted_by_bytes`] is applied.
+    /// `local_url` is the URL of a single node whose arguments name no host.
     ///
     /// # Errors
-    /// [`PlacementError`] when a pool cannot be cut into sets or a path is not absolute.
+    /// [`PlacementError`] when a pool cannot be divided into sets, a path is not absolute, or only
+    /// some of the arguments have ranges.
     pub fn plan(
         cluster: ClusterId,
         pools: &[PoolSpec],
@@ -231,7 +232,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The sets of a pool that is appended next. Its new nodes join the list.
+    /// Plans the sets of the pool that is appended next, and adds its new nodes to `nodes`.
     fn plan_next_sets(
         &mut self,
         spec: &PoolSpec,
@@ -252,7 +253,7 @@ impl Layout {
         Ok(sets)
     }
 
-    /// The index of the node with `url`, which joins the list when it is new.
+    /// The index of the node with `url`, which is added to `nodes` if it is new.
     fn intern(&mut self, url: &str) -> NodeIndex {
         self.node(url).unwrap_or_else(|| {
             self.nodes.push(NodeSpec::new(url.to_owned()));
@@ -281,7 +282,7 @@ impl Layout {
         if self.needs_pool_level() { VERSION_POOLS } else { VERSION_FIRST }
     }
 
-    /// The document: JSON with format, version and checksum.
+    /// Encodes the document as JSON, with its format, version and checksum.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let document = LayoutEnvelope {
@@ -296,11 +297,11 @@ impl Layout {
         bytes
     }
 
-    /// Reads a document and checks all of it: what this returns can be worked with.
+    /// Decodes a document and validates it completely, so that other code can rely on the result.
     ///
     /// # Errors
-    /// [`PlacementError`] when the bytes are not a document, of an unknown version, were changed, or
-    /// contradict themselves.
+    /// [`PlacementError`] when the document is malformed or inconsistent, has an unknown version,
+    /// or fails its checksum.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PlacementError> {
         let syntax = |cause: String| PlacementError::DocumentSyntax { cause };
         if bytes.len() > DOCUMENT_BYTES_MAX {
@@ -326,7 +327,7 @@ impl Layout {
         Ok(document.layout)
     }
 
-    /// XXH3-128 of the layout's compact JSON: spacing does not count, every value does.
+    /// The XXH3-128 of the layout's compact JSON, which covers every value but no whitespace.
     fn checksum(&self) -> String {
         let compact =
             serde_json::to_vec(self).expect("numbers, strings and lists always serialize");
@@ -378,7 +379,7 @@ impl Layout {
         Some(if self.is_lost(set) { PoolState::Retired } else { state })
     }
 
-    /// The set of the registries.
+    /// The set that stores the registry. This is set 0 only until the registry moves.
     #[must_use]
     pub fn first_set(&self) -> &SetLayout {
         self.set(self.registry).expect("a checked layout has the registry's set")
@@ -390,8 +391,8 @@ impl Layout {
         self.sets().nth(index.get())
     }
 
-    /// The index of the node with this URL's host and port: a cluster that is started with TLS, or
-    /// without, stays the same cluster.
+    /// The index of the node with this URL's host and port. The scheme is ignored, so that turning
+    /// TLS on or off does not change the cluster.
     #[must_use]
     pub fn node(&self, url: &str) -> Option<NodeIndex> {
         let wanted = authority_of(url);
@@ -399,8 +400,8 @@ impl Layout {
         Some(NodeIndex(place as u16))
     }
 
-    /// Where a key's shards live: shard `i` on `set.drives[order[i]]`. Depends on bucket and placing
-    /// name only, so an object, its uploads and their parts share it.
+    /// The slot of each of a key's shards: shard `i` is on `set.drives[order[i]]`. An upload and
+    /// its parts are placed by their object's key, so all of them have the same order.
     ///
     /// # Errors
     /// [`CodecError`] when the name of an upload or part is malformed.

@@ -1,16 +1,16 @@
-//! Expansion notation: `{a...b}` stands for the numbers from a to b.
+//! Expands the ranges in volume arguments: `{a...b}` stands for the numbers from a to b.
 //!
-//! Bounds are decimal, or hexadecimal when one has a digit a to f; zero padding is kept. Of several
-//! ranges the leftmost varies fastest: hosts stand left of paths, so consecutive drives lie on
-//! different hosts.
+//! The bounds are decimal, or hexadecimal if either has a digit from a to f. Zero padding is kept.
+//! Of several ranges, the leftmost varies fastest. The host comes before the path in a URL, so
+//! consecutive drives are on different hosts.
 
 use crate::error::PlacementError;
 
-/// Drives of a cluster at most. Bounds what an argument may expand to; every drive's id and path are
-/// in the layout document, which every node holds in memory.
+/// The most drives in a cluster, and so the most results of one argument. Every node keeps the ID
+/// and path of every drive in memory, as part of the layout.
 pub(crate) const ENDPOINTS_MAX: usize = 16_384;
 
-/// Numbers of one range, as they are written.
+/// The numbers of one range, and their format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NumberRange {
     first: u64,
@@ -19,7 +19,7 @@ struct NumberRange {
     style: Style,
 }
 
-/// How numbers are written.
+/// The base and letter case of a range's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Style {
     Decimal,
@@ -37,7 +37,7 @@ impl Style {
 }
 
 impl NumberRange {
-    /// Reads the inside of a pair of braces, `text`, of `argument`.
+    /// Parses `text`, which is the content of one pair of braces in `argument`.
     fn parse(argument: &str, text: &str) -> Result<Self, PlacementError> {
         let range = || format!("{{{text}}}");
         let Some((low, high)) = text.split_once("...") else {
@@ -71,7 +71,7 @@ impl NumberRange {
     }
 }
 
-/// How both bounds are written; `None` when they are not numbers in one style.
+/// The common style of both bounds. `None` if they are not numbers, or mix letter cases.
 fn style_of(low: &str, high: &str) -> Option<Style> {
     let digits = || low.bytes().chain(high.bytes());
     let numbers = !low.is_empty() && !high.is_empty() && digits().all(|b| b.is_ascii_hexdigit());
@@ -88,17 +88,17 @@ fn style_of(low: &str, high: &str) -> Option<Style> {
     }
 }
 
-/// Whether an argument uses the notation at all (or tries to).
+/// Whether an argument has any brace, even if its ranges are malformed.
 #[must_use]
 pub(crate) fn has_range(argument: &str) -> bool {
     argument.contains(['{', '}'])
 }
 
-/// What an argument stands for, the leftmost range varying fastest. An argument without ranges stands
-/// for itself.
+/// Expands an argument, with the leftmost range varying fastest. An argument without ranges expands
+/// to itself.
 ///
 /// # Errors
-/// [`PlacementError`] when the braces, a range, or the number of results is refused.
+/// [`PlacementError`] when the braces or a range are malformed, or there are too many results.
 pub fn expand(argument: &str) -> Result<Vec<String>, PlacementError> {
     let (texts, ranges) = split(argument)?;
     let too_many = || PlacementError::TooMany { argument: argument.to_owned(), max: ENDPOINTS_MAX };

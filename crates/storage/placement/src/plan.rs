@@ -30,13 +30,13 @@ const WEIGHT_MAX: u64 = 1 << 52;
 /// The space of a pool in object bytes, which excludes parity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PoolSpace {
-    /// What it can hold; 0 when its drives do not respond.
+    /// The capacity, or 0 if its drives do not respond.
     pub usable_bytes: u64,
-    /// What it holds.
+    /// The bytes in use.
     pub used_bytes: u64,
     /// How full its fullest set is.
     pub fullest_percent: u64,
-    /// The sum over its sets.
+    /// The sum of its sets' footprints.
     pub footprint: Footprint,
 }
 
@@ -116,9 +116,9 @@ pub enum PlanError {
     Weaker {
         /// `drives` or `nodes`.
         what: &'static str,
-        /// What the new pool survives.
+        /// The failures that the new pool survives.
         new: usize,
-        /// What the weakest other pool survives.
+        /// The failures that the weakest other pool survives.
         now: usize,
     },
 }
@@ -127,7 +127,7 @@ impl PoolChange {
     /// Plans the change. `spaces` has an entry for each pool of `layout`.
     ///
     /// # Errors
-    /// [`PlanError`] when the change makes no sense. [`PoolPlan::check`] says whether it is safe.
+    /// [`PlanError`] when the change is not possible. [`PoolPlan::check`] says whether it is safe.
     pub fn plan(&self, layout: &Layout, spaces: &[PoolSpace]) -> Result<PoolPlan, PlanError> {
         assert_eq!(spaces.len(), layout.pools.len(), "each pool has its space");
         let mut map = layout.goal_map();
@@ -176,7 +176,7 @@ impl PoolPlan {
     /// Checks that the data fits, and that a new pool does not weaken the cluster.
     ///
     /// # Errors
-    /// [`PlanError`] for the first reason not to go on.
+    /// [`PlanError`] for the first check that fails.
     pub fn check(
         &self,
         layout: &Layout,
@@ -247,7 +247,7 @@ fn distribute(layout: &Layout, spaces: &[PoolSpace], map: &PoolMap) -> (Vec<u64>
     (final_bytes, moving)
 }
 
-/// What can fail, and how many such failures a pool survives.
+/// Each kind of failure, with a function that returns how many of them a pool survives.
 const FAILURES_SURVIVED: [(&str, fn(&Pool) -> usize); 2] =
     [("drives", Pool::drive_failures), ("nodes", Pool::node_failures)];
 

@@ -1,12 +1,14 @@
-//! Pools to erasure sets.
+//! Divides the drives of a pool into erasure sets.
 
 use holdfast_types::quorum::DRIVES_MAX;
 
 use crate::{endpoint::Endpoint, error::PlacementError, volumes::PoolSpec};
 
-/// The size of a pool's sets: the largest of 2 to 16 that divides the pool's drives and spreads evenly
-/// over its hosts (INV-PLACE-3): each set has equally many drives on every host, or each host of a
-/// group of hosts holds one. A pool of one drive is one set of one.
+/// The size of a pool's sets: the largest from 2 to 16 that divides the number of drives and
+/// spreads evenly over the hosts (INV-PLACE-3).
+///
+/// Either each set has equally many drives on every host, or it has one drive on each host of a
+/// group. A pool of one drive is one set of size 1.
 ///
 /// # Errors
 /// [`PlacementError::SetSize`] when there is no such size, as for 17 hosts.
@@ -25,11 +27,11 @@ pub fn set_size(hosts: usize, drives_per_host: usize) -> Result<u8, PlacementErr
     (2..=DRIVES_MAX).rev().find(fits).ok_or(refused)
 }
 
-/// The sets of a pool, each with its drives. Drives are dealt out host by host, so that consecutive
-/// ones lie on different hosts whatever the order of the arguments was.
+/// The sets of a pool, each with its drives. Drives are taken from the hosts in turn, so that
+/// consecutive ones are on different hosts in any order of the arguments.
 ///
 /// # Errors
-/// [`PlacementError`] when hosts differ in drives or no set size fits.
+/// [`PlacementError`] when the hosts have different numbers of drives, or no set size fits.
 pub fn plan_sets(pool: &PoolSpec) -> Result<Vec<Vec<Endpoint>>, PlacementError> {
     let nodes = pool.by_node();
     let Some((first, first_drives)) = nodes.first() else {
@@ -120,7 +122,7 @@ mod tests {
         assert!(matches!(uneven, Err(PlacementError::Uneven { have: 1, need: 2, .. })));
     }
 
-    /// Goal: a single node. Method: one path is 1x1, four folders are 1x4.
+    /// Goal: a single node. Method: one path is 1x1, four directories are 1x4.
     #[test]
     fn single_nodes() {
         assert_eq!(plan_sets(&pool(&["/d".to_owned()])).expect("1x1")[0].len(), 1);

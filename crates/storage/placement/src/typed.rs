@@ -1,24 +1,27 @@
-//! Lists of volumes as people type them: in a file of settings, for a shell, for a container.
+//! Splits a list of volumes as users type it in a settings file, a shell or a container definition.
 //!
-//! What can be meant in one way only is understood: commas and semicolons between volumes, quotes that a container's
-//! settings keep, a space in or before braces, an ellipsis for three dots. What else looks like a slip is refused by its
-//! name, for as the name of a folder it would give a store that nobody asked for. A folder that is there is taken at its
-//! word, whatever it is called, and so is a pattern that stands for one: a store may have been made there.
+//! Unambiguous variations are accepted: commas and semicolons between volumes, quotes that a
+//! container runtime has kept, spaces in or before braces, and an ellipsis character for three
+//! dots. Anything else that looks like a typo gets a specific error, because using it as a
+//! directory name would create a store that the user did not want.
+//!
+//! The name of an existing directory is always taken literally, and so is a pattern that expands to
+//! one, because that directory may already hold a store.
 
 use crate::{error::PlacementError, notation::expand};
 
-/// Marks that may stand between volumes, besides spaces.
+/// The characters that may separate volumes, besides whitespace.
 const MARKS: [char; 2] = [',', ';'];
 
-/// What begins a quotation, and what ends it: typed, and as word processors write them.
+/// Pairs of opening and closing quotes, both plain and typographic.
 const QUOTES: [(char, char); 4] =
     [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
 
-/// The volumes of a setting's text, which spaces separate. `is_folder` tells whether a name stands for a folder that is
-/// there.
+/// Splits the value of a setting into volumes. `is_folder` returns whether a name is an existing
+/// directory.
 ///
 /// # Errors
-/// [`PlacementError`] that names the slip.
+/// [`PlacementError`] that describes the likely typo.
 pub fn split_setting(
     text: &str,
     is_folder: &dyn Fn(&str) -> bool,
@@ -45,10 +48,10 @@ pub fn split_setting(
     }
 }
 
-/// The volumes of one argument: usually itself. `is_folder` as for [`split_setting`].
+/// Splits one argument into volumes, usually just one. `is_folder` is as for [`split_setting`].
 ///
 /// # Errors
-/// [`PlacementError`] that names the slip.
+/// [`PlacementError`] that describes the likely typo.
 pub fn split_argument(
     argument: &str,
     is_folder: &dyn Fn(&str) -> bool,
@@ -66,7 +69,7 @@ pub fn split_argument(
     Ok(volumes)
 }
 
-/// Whether a text, as it stands, is the name of a folder that is there, or a pattern for one.
+/// Whether the unchanged text names an existing directory, or is a pattern that expands to one.
 fn names_folder(text: &str, is_folder: &dyn Fn(&str) -> bool) -> bool {
     let path = |name: &str| match name.split_once("://") {
         Some((_, rest)) => rest.find('/').is_some_and(|at| is_folder(&rest[at..])),
@@ -75,17 +78,17 @@ fn names_folder(text: &str, is_folder: &dyn Fn(&str) -> bool) -> bool {
     expand(text).is_ok_and(|names| names.iter().any(|name| path(name)))
 }
 
-/// Whether a character is read otherwise than as a piece of a name.
+/// Whether a character is a separator or a quote.
 fn is_odd(c: char) -> bool {
     MARKS.contains(&c) || QUOTES.iter().any(|(open, close)| [*open, *close].contains(&c))
 }
 
-/// Whether a text can only be meant as a volume of its own.
+/// Whether a text is clearly the start of a volume: an absolute path, a `./` path or a URL.
 fn begins_volume(text: &str) -> bool {
     text.starts_with('/') || text.starts_with("./") || text.contains("://")
 }
 
-/// Refuses what is a folder's name by its letters alone.
+/// Rejects a volume that is a legal directory name, but is probably a mistake.
 fn check(volume: &str, is_folder: &dyn Fn(&str) -> bool) -> Result<(), PlacementError> {
     let argument = || volume.to_owned();
     if volume.contains("://") || is_folder(volume) {
@@ -113,14 +116,14 @@ fn check(volume: &str, is_folder: &dyn Fn(&str) -> bool) -> Result<(), Placement
     }
     let outside = words(volume, |c| MARKS.contains(&c));
     let lists = outside.iter().skip(1).any(|part| begins_volume(part)) || volume.contains(":/");
-    // Names without a folder before them: `d1,d2,d3`.
+    // The second case is a list of bare names, such as `d1,d2,d3`.
     if lists || (outside.len() > 1 && !begins_volume(volume)) {
         return Err(PlacementError::Separator { argument: argument() });
     }
     Ok(())
 }
 
-/// A text without the quotes that enclose all of it.
+/// Removes a pair of quotes that encloses the whole text.
 fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let within = |(open, close): &(char, char)| text.strip_prefix(*open)?.strip_suffix(*close);
@@ -128,8 +131,8 @@ fn unquoted(text: &str) -> &str {
     found.filter(|(inner, close)| !inner.contains(*close)).map_or(text, |(inner, _)| inner.trim())
 }
 
-/// The words of a text between what `separates` them. Within quotes and braces nothing does; within braces, and
-/// before them, spaces mean nothing.
+/// Splits a text at the characters for which `separates` holds, except inside quotes and braces.
+/// Whitespace inside braces is dropped, and so is separating whitespace before an opening brace.
 fn words(text: &str, separates: impl Fn(char) -> bool) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let (mut word, mut depth, mut quote, mut spaced) = (String::new(), 0_u32, None, false);
@@ -224,8 +227,8 @@ mod tests {
         assert_eq!(split_argument("/d1 /d2", &|_| false).map(|all| all.len()), Ok(2));
     }
 
-    /// Goal: a slip is refused by its name and never becomes a folder. Method: a text for each, and the same where such
-    /// a folder is there.
+    /// Goal: a typo gets its own error and never becomes a directory. Method: a text for each, and
+    /// the same text where such a directory exists.
     #[test]
     fn slips_are_named() {
         let slips = [
@@ -257,8 +260,8 @@ mod tests {
         }
     }
 
-    /// Goal: a store that was made under a name that reads like a slip is found again, and no empty one beside it. Method: patterns of
-    /// which one folder is there, in an argument and in a setting.
+    /// Goal: a store whose name looks like a typo is found again, and no empty one is created
+    /// beside it. Method: patterns of which one directory exists, in an argument and in a setting.
     #[test]
     fn folders_that_are_there_are_taken_at_their_word() {
         let there =

@@ -1,8 +1,9 @@
-//! Volume arguments to pools.
+//! Groups a node's volume arguments into pools.
 //!
-//! An argument with ranges is one pool. Arguments without ranges together form one pool, a node being
-//! host and port: that is how a test cluster puts several nodes on one machine. Paths without hosts
-//! are drives of a single node. Only a cluster that has grown may have arguments of both kinds.
+//! Each argument with ranges is one pool, and all arguments without ranges together form one pool.
+//! Only a cluster that has grown may have arguments of both kinds. A node is identified by its host
+//! and port, so a test cluster can have several nodes on one machine. Paths without a host are the
+//! drives of a single-node cluster.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +13,7 @@ use crate::{
     notation::{ENDPOINTS_MAX, expand, has_range},
 };
 
-/// The drives of one pool, as named.
+/// The drives of one pool, as the arguments name them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSpec {
     /// In the order of the arguments and their expansion.
@@ -62,10 +63,10 @@ impl PoolSpec {
     }
 }
 
-/// Reads the volume arguments of a node into pools: at least one, each with at least one drive.
+/// Parses the volume arguments of a node. Returns at least one pool, each with at least one drive.
 ///
 /// # Errors
-/// [`PlacementError`]: a line of cause, and a line of cure by [`PlacementError::cure`].
+/// [`PlacementError`], whose [`PlacementError::cure`] describes the fix.
 pub fn parse_volumes(args: &[String]) -> Result<Vec<PoolSpec>, PlacementError> {
     if args.is_empty() {
         return Err(PlacementError::NoVolumes);
@@ -99,13 +100,14 @@ pub(crate) fn check_notation(pools: &[PoolSpec]) -> Result<(), PlacementError> {
     }
 }
 
-/// One argument with ranges.
+/// Parses one argument with ranges.
 fn parse_pattern(pattern: &str) -> Result<PoolSpec, PlacementError> {
     let endpoints: Result<_, _> = expand(pattern)?.iter().map(|a| Endpoint::parse(a)).collect();
     Ok(PoolSpec { endpoints: endpoints?, pattern: Some(pattern.to_owned()) })
 }
 
-/// What no argument shows alone: duplicates, hosts for some drives only, too many drives.
+/// Checks for errors that involve several arguments: too many drives, hosts for only some drives,
+/// mixed schemes, and duplicates.
 fn check_together(pools: &[PoolSpec]) -> Result<(), PlacementError> {
     let all = || pools.iter().flat_map(|pool| &pool.endpoints);
     if all().count() > ENDPOINTS_MAX {

@@ -7,8 +7,8 @@ use crate::layout::{DriveSlot, Layout, Pool, SetLayout};
 /// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
 pub(crate) const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
 
-/// A layout with each pool weighted by the object bytes that it can hold, so that all pools
-/// fill up at the same time. `None` when `usable_bytes` does not know one of the drives.
+/// A layout with each pool weighted by the object bytes that it can hold, so that all pools fill up
+/// at the same time. `None` if `usable_bytes` does not know the size of a drive.
 ///
 /// Keys are spread evenly over the sets of a pool, and shards evenly over the drives of a set.
 /// So a pool is full when its smallest drive is.

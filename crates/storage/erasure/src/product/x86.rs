@@ -11,7 +11,7 @@ use std::arch::x86_64::{
 
 use super::Halves;
 
-/// Bytes that the loop over long vectors does at a time: two vectors, so that a table once loaded serves both.
+/// The bytes in one iteration of the AVX2 loop. Two vectors share each load of a factor's tables.
 const PAIR: usize = 64;
 
 /// With AVX2; see [`super::Loop`].
@@ -36,23 +36,23 @@ pub(super) fn by_16_bytes<const M: usize>(
     unsafe { short(factors, payloads, results) }
 }
 
-/// The bytes that all payloads and results have: what a loop may touch.
+/// The shortest length among the payloads and results, which no loop may read or write beyond.
 fn common_len<const M: usize>(payloads: &[&[u8]], results: &[&mut [u8]; M]) -> usize {
     let payloads = payloads.iter().map(|payload| payload.len());
     payloads.chain(results.iter().map(|result| result.len())).min().unwrap_or(0)
 }
 
-/// Two tables, each in both halves of a vector.
+/// Loads a factor's two tables, each into both 128-bit lanes of a vector.
 #[target_feature(enable = "avx2")]
 fn tables(halves: &Halves) -> (__m256i, __m256i) {
-    // SAFETY: both are 16 bytes at an address that 16 divides, for `Halves` is aligned to 32.
+    // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `Halves` is aligned to 32.
     let (low, high) = unsafe {
         (_mm_load_si128(halves.low.as_ptr().cast()), _mm_load_si128(halves.high.as_ptr().cast()))
     };
     (_mm256_broadcastsi128_si256(low), _mm256_broadcastsi128_si256(high))
 }
 
-/// The low and the high half of each byte.
+/// The low and the high nibble of each byte.
 #[target_feature(enable = "avx2")]
 fn split(bytes: __m256i, mask: __m256i) -> (__m256i, __m256i) {
     (_mm256_and_si256(bytes, mask), _mm256_and_si256(_mm256_srli_epi64::<4>(bytes), mask))
@@ -114,7 +114,8 @@ fn short<const M: usize>(
             let high = _mm_and_si128(_mm_srli_epi64::<4>(bytes), mask);
             let low = _mm_and_si128(bytes, mask);
             for (sum, factor) in sums.iter_mut().zip(factors) {
-                // SAFETY: both are 16 bytes at an address that 16 divides, for `Halves` is aligned to 32.
+                // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `Halves` is
+                // aligned to 32.
                 let (lows, highs) = unsafe {
                     (
                         _mm_load_si128(factor.low.as_ptr().cast()),

@@ -20,7 +20,8 @@ impl Layout {
     /// first node.
     ///
     /// # Errors
-    /// [`PlacementError`] when the pool cannot be divided into sets, or has a drive of another.
+    /// [`PlacementError`] when the pool cannot be divided into sets, or has a directory that
+    /// another pool uses.
     pub fn with_pool(&self, spec: &PoolSpec, random: &dyn Random) -> Result<Self, PlacementError> {
         for endpoint in &spec.endpoints {
             if let Some(pool) = self.pool_at(endpoint) {
@@ -130,8 +131,9 @@ impl Layout {
         self.losses.last().is_some_and(|loss| !loss.is_redirected)
     }
 
-    /// The same generation with a node at another address. Like a set's membership, an address has
-    /// its own epoch, because nodes that have all moved cannot reach a quorum without it.
+    /// The same generation with a node at another address. An address has its own epoch, like a
+    /// set's membership. If all nodes have moved, they need the new addresses to reach the quorum
+    /// that a new generation would require.
     ///
     /// # Errors
     /// [`PlacementError`] when the URL is malformed or belongs to another node.
@@ -142,7 +144,8 @@ impl Layout {
         next.checked()
     }
 
-    /// Takes in a newer membership of a set. True when it was one, and fits the layout.
+    /// Replaces a set's membership if `newer` has a higher epoch and fits the layout. Returns
+    /// whether it did.
     pub fn absorb(&mut self, newer: &SetLayout) -> bool {
         let nodes = self.nodes.len();
         let mine = self.pools.iter_mut().flat_map(|pool| &mut pool.sets);
@@ -156,8 +159,8 @@ impl Layout {
         true
     }
 
-    /// What two documents of one cluster know together: the newer generation, of each set the
-    /// newer membership, and of each node the newer address.
+    /// Merges two layouts of one cluster. The result has the newer generation, each set's newer
+    /// membership, and each node's newer address.
     #[must_use]
     pub fn merged(self, other: &Self) -> Self {
         if self.generation < other.generation {
@@ -177,8 +180,9 @@ impl Layout {
         self.sets().find_map(|set| Some((set, set.slot_of(drive)?)))
     }
 
-    /// The set and slot that have a place. Their drive may be elsewhere: a drive that moves keeps its slot, and the slot
-    /// its place. Retired pools have no places.
+    /// The set and slot whose home is this directory. The slot's drive may be elsewhere, because
+    /// moving a drive changes neither its slot nor that home. Retired pools and lost sets are
+    /// skipped.
     #[must_use]
     pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
         self.unretired_sets().find_map(|set| {
@@ -187,7 +191,7 @@ impl Layout {
         })
     }
 
-    /// Takes in the newer addresses of `other`, unless two nodes would then share one.
+    /// Copies the newer addresses from `other`, unless two nodes would then share one.
     fn absorb_addresses(&mut self, other: &Self) {
         let mut nodes = self.nodes.clone();
         for (mine, theirs) in nodes.iter_mut().zip(&other.nodes) {

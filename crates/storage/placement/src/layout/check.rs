@@ -1,4 +1,4 @@
-//! What makes a layout one that can be worked with.
+//! Validates layouts and memberships, so that other code can rely on their consistency.
 
 use std::collections::HashSet;
 
@@ -11,16 +11,16 @@ use crate::{
     notation::ENDPOINTS_MAX,
 };
 
-/// Pools of a cluster at most: each key asks every pool for a score.
+/// The most pools in a cluster. Placing a key computes a score for every pool.
 const POOLS_MAX: usize = 256;
 
-/// Maps of a cluster at most. Each pool command adds one, and none is ever removed.
+/// The most maps in a cluster. Each pool command adds one, and none is ever removed.
 const MAPS_MAX: usize = 10_000;
 
-/// Checks everything that code behind [`Layout::from_bytes`] relies on.
+/// Checks everything that the users of a [`Layout`] rely on.
 ///
 /// # Errors
-/// [`PlacementError::DocumentInvalid`] naming what is wrong.
+/// [`PlacementError::DocumentInvalid`], which describes the problem.
 pub(super) fn check_layout(layout: &Layout) -> Result<(), PlacementError> {
     check_outline(layout)?;
     let mut drives = HashSet::new();
@@ -135,10 +135,10 @@ fn check_node(layout: &Layout, slot: &DriveSlot) -> Result<(), PlacementError> {
 }
 
 impl SetLayout {
-    /// Checks what can be said of a set without its layout.
+    /// Checks the properties of a set that do not depend on the rest of the layout.
     ///
     /// # Errors
-    /// [`PlacementError::DocumentInvalid`] naming what is wrong.
+    /// [`PlacementError::DocumentInvalid`], which describes the problem.
     pub(super) fn check(&self) -> Result<(), PlacementError> {
         let (index, count) = (self.index, self.drives.len());
         if self.drives.is_empty() || count > usize::from(DRIVES_MAX) {

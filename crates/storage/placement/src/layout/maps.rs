@@ -1,4 +1,4 @@
-//! Maps: numbered lists of pool weights, and the set that each gives a key.
+//! Maps, which are numbered lists of pool weights, and the lookup of a key's set in a map.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -34,7 +34,7 @@ impl fmt::Display for MapId {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PoolMap {
-    /// By pool. Pools that were added after this map have none.
+    /// The weight of each pool. Pools that were added after this map are not listed.
     pub weights: Vec<u64>,
     /// The command that created it.
     pub reason: MapReason,
@@ -60,7 +60,7 @@ pub enum MapReason {
     /// Only the weights changed.
     #[default]
     Rebalance,
-    /// The command before was undone.
+    /// The previous command was undone.
     Cancel,
     /// Sets were declared lost.
     Abandon,
@@ -170,10 +170,11 @@ impl Layout {
         Ok(self.set_in(MapId::FIRST, key)?.expect("every layout has the first map"))
     }
 
-    /// The set of a key in a map: its pool by weighted rendezvous, and the set within the pool by a
-    /// keyed hash of bucket id and placing name. `None` for an unknown map.
+    /// The set of a key in a map, or `None` for an unknown map. Weighted rendezvous hashing selects
+    /// the pool, and a hash of the bucket ID and the object's key selects the set within it.
     ///
-    /// In every map, registries are in the registry's set, and a set's membership in that set.
+    /// In every map, bucket records and cluster documents are in the registry's set, except that a
+    /// set's membership is in that set itself.
     ///
     /// # Errors
     /// [`CodecError`] when the name of an upload or part is malformed.

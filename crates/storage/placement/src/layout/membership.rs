@@ -1,5 +1,5 @@
-//! A set's membership as a document of its own: the value of a register in that set, and what each of
-//! its drives keeps of it (docs/internals/format/layout.md).
+//! A set's membership as a separate document, and its changes. The document is the value of a
+//! register in that set, and each drive also keeps a copy (`docs/internals/format/layout.md`).
 
 use holdfast_types::{DriveId, Keyspace, Quorum, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};
@@ -8,16 +8,16 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{DriveSlot, SetLayout};
 use crate::error::PlacementError;
 
-/// What the document says it is.
+/// The value of the document's `format` field.
 const FORMAT: &str = "holdfast-set";
 
-/// The version written.
+/// The only version of the format.
 const VERSION: u64 = 1;
 
-/// Bytes of a document at most: 16 drives with the longest paths.
+/// The size limit of a document, which allows 16 drives with the longest paths.
 const BYTES_MAX: usize = 128 << 10;
 
-/// What the names of the documents begin with; the set's index follows.
+/// The prefix of a membership register's name. The set's index follows.
 const PREFIX: &[u8] = b"set/";
 
 #[derive(Serialize, Deserialize)]
@@ -29,7 +29,7 @@ struct MembershipEnvelope {
     set: SetLayout,
 }
 
-/// The set whose membership a document's key names.
+/// The set whose membership is stored under `key`, if it is such a key.
 pub(super) fn set_of_document(key: &RegisterKey) -> Option<SetIndex> {
     let digits = key.name.strip_prefix(PREFIX).filter(|_| key.space == Keyspace::Document)?;
     std::str::from_utf8(digits).ok()?.parse().ok().map(SetIndex)
@@ -42,7 +42,7 @@ impl SetLayout {
         RegisterKey::document(&format!("set/{}", set.0))
     }
 
-    /// The document.
+    /// Encodes the membership document.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let (format, version) = (FORMAT.to_owned(), VERSION);
@@ -51,10 +51,11 @@ impl SetLayout {
         serde_json::to_vec(&document).expect("numbers, strings and lists always serialize")
     }
 
-    /// Reads a document and checks all of it.
+    /// Decodes and validates a membership document.
     ///
     /// # Errors
-    /// [`PlacementError`] when the bytes are not one, or contradict themselves.
+    /// [`PlacementError`] when the document is malformed or inconsistent, has an unknown version,
+    /// or fails its checksum.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PlacementError> {
         let syntax = |cause: String| PlacementError::DocumentSyntax { cause };
         if bytes.len() > BYTES_MAX {
@@ -92,12 +93,13 @@ impl SetLayout {
         self.drives.iter().enumerate().filter(|(_, slot)| slot.rebuilding).map(|(at, _)| at)
     }
 
-    /// The membership after `slot` went to `drive`, which is to be rebuilt: at the place of the one
-    /// before it, under the next epoch.
+    /// The membership of the next epoch, in which `drive` has `slot` and must be rebuilt. The slot
+    /// keeps its node and path.
     ///
     /// # Errors
-    /// [`PlacementError::MemberRebuilding`] when `slot` counts and another drive of the set does not: with
-    /// every drive that does not count one less may fail, so it is one after the other.
+    /// [`PlacementError::MemberRebuilding`] when the slot's drive counts and another drive is being
+    /// rebuilt. Each drive that does not count reduces the failures that the set tolerates, so
+    /// counting drives are replaced one at a time.
     pub fn with_replaced(&self, slot: usize, drive: DriveId) -> Result<Self, PlacementError> {
         let other = self.rebuilding().find(|other| *other != slot);
         if let Some(other) = other.filter(|_| !self.drives[slot].rebuilding) {
@@ -123,7 +125,8 @@ impl SetLayout {
         self.with_replaced(slot, drive)
     }
 
-    /// The membership after all drives of `gone` (slot, and who has it from now on) were given up.
+    /// The membership of the next epoch, in which each slot in `gone` has the given new drive,
+    /// which must be rebuilt. This does not check how many drives still count.
     #[must_use]
     pub fn with_given_up(&self, gone: &[(usize, DriveId)]) -> Self {
         let mut next = self.clone();
@@ -135,13 +138,13 @@ impl SetLayout {
         next
     }
 
-    /// The same membership under the next epoch: a drive has forgotten some of what it accepted.
+    /// The same membership under the next epoch, for a drive that has lost some of its registers.
     #[must_use]
     pub fn renewed(&self) -> Self {
         Self { epoch: SetEpoch(self.epoch.0 + 1), ..self.clone() }
     }
 
-    /// Drives that count.
+    /// The number of counting drives.
     #[must_use]
     pub fn counting(&self) -> usize {
         self.drives.len() - self.rebuilding().count()
