@@ -7,8 +7,9 @@
 //! 96 the records, `length` bytes, then zeros up to a multiple of 4096
 //! ```
 //!
-//! All numbers big-endian. The chain value covers everything: it is a checksum over the header, which
-//! holds the checksum of the records and the chain value of the batch before.
+//! All numbers are big-endian. The *chain value* is the checksum of the header. It covers the whole
+//! log so far, because the header contains the checksum of the records and the previous chain
+//! value.
 
 use holdfast_types::{
     DriveId,
@@ -25,18 +26,18 @@ pub const HEADER_BYTES: usize = 96;
 /// Bytes that the chain value covers.
 const COVERED: usize = 80;
 
-/// What a header says.
+/// The decoded header of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
-    /// The drive it was written for.
+    /// The drive that wrote the batch.
     pub drive: DriveId,
     /// The open count of the drive when it was written.
     pub generation: u64,
-    /// Its number; the first ever is 1.
+    /// The batch number. A drive's first batch has number 1.
     pub number: u64,
     /// Bytes of its records.
     pub length: u32,
-    /// How many they are.
+    /// The number of records.
     pub records: u32,
     /// The chain value of the batch before; 0 for batch 1.
     pub previous: u128,
@@ -45,7 +46,7 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Its bytes, and its chain value.
+    /// Returns the encoded header and the batch's chain value.
     #[must_use]
     pub fn encode(&self) -> ([u8; HEADER_BYTES], u128) {
         let mut bytes = [0; HEADER_BYTES];
@@ -62,7 +63,7 @@ impl BatchHeader {
         (bytes, chain)
     }
 
-    /// Reads a whole header; returns it with its chain value.
+    /// Decodes and verifies a header. Returns it with its chain value.
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are not a header.
@@ -87,7 +88,7 @@ impl BatchHeader {
         Ok((header, chain))
     }
 
-    /// Bytes of the whole batch on the media.
+    /// The length of the batch on the medium, including its header and padding.
     #[must_use]
     pub const fn total_bytes(&self) -> u64 {
         crate::device::whole_blocks(HEADER_BYTES as u64 + self.length as u64)

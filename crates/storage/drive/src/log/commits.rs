@@ -1,7 +1,8 @@
-//! [`CommitWaiters`]: no answer leaves before the log batch it rests on is durable (INV-DRIVE-GATE).
+//! [`CommitWaiters`]: holds each reply until the log batch that it depends on is durable
+//! (INV-DRIVE-GATE).
 //!
-//! Shared by the drive, which enters answers, and by the thread that completes batches, which lets
-//! them out without another thread hop.
+//! The drive adds replies, and the log thread sends them directly after its flush, which saves a
+//! thread switch.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use holdfast_drive_api::{DriveError, DriveResult};
 use holdfast_types::{DriveId, ErrorClass};
 use parking_lot::Mutex;
 
-/// Called once with the answer, from whichever thread completes the batch.
+/// Called once with the reply, possibly on the thread that completes the batch.
 pub type Completion = Box<dyn FnOnce(DriveResult) + Send>;
 
 /// Runs once when the batch is durable, or with the reason why it never will be.
@@ -22,14 +23,14 @@ struct CommitsState {
     waiting: BTreeMap<u64, Vec<Waiter>>,
 }
 
-/// Answers waiting for their batches.
+/// The replies that wait for their batches.
 pub(crate) struct CommitWaiters {
     drive: DriveId,
     inner: Mutex<CommitsState>,
 }
 
 impl CommitWaiters {
-    /// Nobody waits; everything up to batch `durable` is durable.
+    /// Starts with no waiters, and with all batches up to `durable` on the medium.
     #[must_use]
     pub fn new(drive: DriveId, durable: u64) -> Self {
         Self { drive, inner: Mutex::new(CommitsState { durable, ..CommitsState::default() }) }
@@ -41,13 +42,13 @@ impl CommitWaiters {
         self.inner.lock().durable
     }
 
-    /// Why the drive is fenced, when it is.
+    /// The reason why the drive is fenced, if it is.
     #[must_use]
     pub fn fenced(&self) -> Option<String> {
         self.inner.lock().fenced.clone()
     }
 
-    /// Lets `result` out once `batch` is durable.
+    /// Passes `result` to `done` once `batch` is durable, or an error if the drive is fenced.
     pub fn answer(&self, batch: u64, done: Completion, result: DriveResult) {
         let append = self.append_span(batch);
         self.when(batch, move |durable| {
@@ -56,7 +57,7 @@ impl CommitWaiters {
         });
     }
 
-    /// The span of waiting for a batch of the log to be written and synced; none for one that is.
+    /// The tracing span of the wait for `batch`. It is disabled if the batch is already durable.
     fn append_span(&self, batch: u64) -> tracing::Span {
         if holdfast_trace::is_active() && batch > self.durable() {
             holdfast_trace::span!("log.append", batch)
@@ -81,7 +82,7 @@ impl CommitWaiters {
         waiter(verdict);
     }
 
-    /// Everything up to `batch` is durable.
+    /// Marks all batches up to `batch` as durable, and runs their waiters.
     pub fn release(&self, batch: u64) {
         let mut inner = self.inner.lock();
         assert!(batch >= inner.durable, "batches become durable in order (INV-LOG-3)");
@@ -94,7 +95,7 @@ impl CommitWaiters {
         }
     }
 
-    /// Nothing more will ever be known to be durable (INV-DRIVE-FENCE).
+    /// Fences the drive: all current and future waiters get an error (INV-DRIVE-FENCE).
     pub fn fence(&self, cause: &str) {
         let mut inner = self.inner.lock();
         let was_fenced = inner.fenced.is_some();
@@ -110,7 +111,7 @@ impl CommitWaiters {
         }
     }
 
-    /// The error a fenced drive answers.
+    /// The error that a fenced drive replies with.
     #[must_use]
     pub(crate) fn fence_error(&self, cause: &str) -> DriveError {
         let message = format!("fenced because its device failed: {cause}");

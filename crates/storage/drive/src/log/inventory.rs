@@ -1,11 +1,15 @@
-//! [`SegmentInventory`]: the segments that were written, what lives in them, and which are free.
+//! [`SegmentInventory`]: the live shards in each written segment of the log, and the free segments.
+//!
+//! A segment's *share* is the fraction of it that compaction would have to move. A segment is
+//! *sparse* if that share is small, and *empty* if it has no live shard.
 //!
 //! ```text
-//! begun -> written -> sealed -> no live shard in it -> recycled: free -> taken: used again under a new number, or removed
-//!                        `----> sparse: its shards are moved elsewhere --^
+//! being written -> full -> empty -> free -> reused under a new number, or removed
+//!                   `-> sparse -^ (compaction moves its shards elsewhere)
 //! ```
 //!
-//! A drive may have a million of them. Nothing here walks over all but [`SegmentInventory::restore`]: what is asked is kept in order.
+//! A drive may have a million segments, so queries use sorted sets that each change updates. Only
+//! `restore` and `retain` visit all segments.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,27 +17,27 @@ use std::{
     sync::Arc,
 };
 
-/// Segments of one group of a [`SegmentMap`], by number.
+/// Segment numbers in one group of a [`SegmentMap`].
 const GROUP: u32 = 1024;
 
-/// What a Move writes of a shard beside its bytes.
+/// Bytes that a Move record takes in addition to the shard.
 const MOVE_BYTES: u64 = 40;
 
-/// The share of a segment that is all alive.
+/// The share of a completely live segment. Shares are in units of 1/1024.
 pub(crate) const WHOLE: u16 = 1024;
 
 /// A segment with a larger live share is compacted only after a shard in it was dropped. Otherwise
 /// a drive that has just filled up would rewrite its whole log to gain the padding of its batches.
 const DENSE: u16 = WHOLE / 10 * 9;
 
-/// What a manifest says of a segment.
+/// The usage of one segment, as a manifest stores it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SegmentUse {
-    /// Its length; 0 when that is not known yet.
+    /// The segment's length; 0 if it is not known yet.
     pub bytes: u64,
-    /// Shards in it that are live.
+    /// The number of live shards in the segment.
     pub live_shards: u64,
-    /// Their bytes.
+    /// The total length of those shards.
     pub live_bytes: u64,
 }
 
@@ -44,7 +48,7 @@ impl SegmentUse {
         if self.live_shards == 0 { 0 } else { self.bytes.saturating_sub(moved) }
     }
 
-    /// How much of it there would be to move, in parts of [`WHOLE`].
+    /// The fraction that compaction would have to move, where [`WHOLE`] is all of it.
     fn share(&self) -> u16 {
         let moved = self.live_bytes + self.live_shards * MOVE_BYTES;
         let parts = (moved * u64::from(WHOLE)).checked_div(self.bytes);
@@ -55,25 +59,26 @@ impl SegmentUse {
 /// A group of segments, by number.
 pub type SegmentGroup = BTreeMap<u32, SegmentUse>;
 
-/// Segments by number, in groups: a copy shares what does not change afterwards, and takes a step for a thousand of them.
+/// The usage of segments by number. They are stored in copy-on-write groups of 1,024, so a clone
+/// costs one step for each group, and shares the groups that do not change afterwards.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SegmentMap {
     groups: BTreeMap<u32, Arc<SegmentGroup>>,
 }
 
 impl SegmentMap {
-    /// What is known of a segment.
+    /// The usage of a segment.
     #[must_use]
     pub fn get(&self, id: u32) -> Option<&SegmentUse> {
         self.groups.get(&(id / GROUP))?.get(&id)
     }
 
-    /// Says what a segment is from now on.
+    /// Adds a segment, or replaces its usage.
     pub fn set(&mut self, id: u32, used: SegmentUse) {
         Arc::make_mut(self.groups.entry(id / GROUP).or_default()).insert(id, used);
     }
 
-    /// Forgets a segment.
+    /// Removes a segment and returns its usage.
     pub fn remove(&mut self, id: u32) -> Option<SegmentUse> {
         let group = self.groups.get_mut(&(id / GROUP))?;
         let gone = Arc::make_mut(group).remove(&id);
@@ -83,41 +88,41 @@ impl SegmentMap {
         gone
     }
 
-    /// The groups, by what their numbers divided by 1024 are.
+    /// The groups, keyed by segment number divided by 1,024.
     #[must_use]
     pub const fn groups(&self) -> &BTreeMap<u32, Arc<SegmentGroup>> {
         &self.groups
     }
 
-    /// Whether a group is the one here, unchanged since one map was copied from the other.
+    /// Whether this map shares `group` with a clone, which means that neither has changed it.
     #[must_use]
     pub fn shares(&self, number: u32, group: &Arc<SegmentGroup>) -> bool {
         self.groups.get(&number).is_some_and(|known| Arc::ptr_eq(known, group))
     }
 
-    /// All of them, rising.
+    /// All segments in ascending order.
     pub fn entries(&self) -> impl Iterator<Item = (&u32, &SegmentUse)> {
         self.groups.values().flat_map(|group| group.iter())
     }
 
-    /// All of them, rising.
+    /// As [`Self::entries`], with the numbers by value.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &SegmentUse)> {
         self.entries().map(|(id, used)| (*id, used))
     }
 
-    /// Those above a number, rising.
+    /// The segment numbers above `id`, in ascending order.
     pub fn above(&self, id: u32) -> impl Iterator<Item = u32> {
         let groups = self.groups.range(id / GROUP..).map(|(_, group)| group);
         groups.flat_map(|group| group.keys().copied()).skip_while(move |other| *other <= id)
     }
 
-    /// How many there are.
+    /// The number of segments.
     #[must_use]
     pub fn len(&self) -> usize {
         self.groups.values().map(|group| group.len()).sum()
     }
 
-    /// Whether there are none.
+    /// Whether there are no segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
@@ -137,24 +142,25 @@ impl FromIterator<(u32, SegmentUse)> for SegmentMap {
 pub(crate) struct SegmentInventory {
     map: SegmentMap,
     count: usize,
-    /// Without a live shard, and the last batch that dropped one: the next to be free.
+    /// Empty segments that are not free yet, each with the batch that dropped its last shard.
     empty: BTreeMap<u32, u64>,
-    /// With live shards, the sparsest first; but those that were read out.
+    /// Share and number of the segments with live shards, except those in `read_out`.
     live: BTreeSet<(u16, u32)>,
-    /// Begun since the drive was opened, and no shard was dropped from them.
+    /// Segments that were started since the drive was opened, and have not lost a shard.
     intact: BTreeSet<u32>,
-    /// Out of which everything was moved that could be read: what is left is rotten or hidden, and to read them again is vain.
+    /// Segments that compaction has already read. Any shard left in them is corrupt, or its
+    /// location is in a corrupt range, so reading them again would gain nothing.
     read_out: BTreeSet<u32>,
-    /// Live shards were in them, and their files are gone: nothing can be read or moved, and they are never free.
+    /// Segments with live shards whose files are gone. They are never read, compacted or reused.
     missing: BTreeSet<u32>,
-    /// Free, by length.
+    /// Length and number of the free segments.
     free: BTreeSet<(u64, u32)>,
     free_bytes: u64,
     dead_bytes: u64,
 }
 
 impl SegmentInventory {
-    /// What a manifest says.
+    /// Builds the inventory from a manifest's table.
     #[must_use]
     pub fn restore(map: &SegmentMap) -> Self {
         let mut inventory = Self { map: map.clone(), count: map.len(), ..Self::default() };
@@ -165,13 +171,13 @@ impl SegmentInventory {
         inventory
     }
 
-    /// For a manifest.
+    /// The table to store in a manifest.
     #[must_use]
     pub const fn map(&self) -> &SegmentMap {
         &self.map
     }
 
-    /// How many there are, free ones among them.
+    /// The number of segments, including free ones.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.count
@@ -183,19 +189,19 @@ impl SegmentInventory {
         self.dead_bytes
     }
 
-    /// Whether there is such a segment.
+    /// Whether the segment is known and its file is not missing.
     #[must_use]
     pub fn has(&self, id: u32) -> bool {
         self.map.get(id).is_some() && !self.missing.contains(&id)
     }
 
-    /// Whether live shards were in files that are gone.
+    /// Whether the file of a segment with live shards is missing.
     #[must_use]
     pub(crate) fn lacks_live(&self) -> bool {
         !self.missing.is_empty()
     }
 
-    /// Whether there is such a segment, and how long it is is known.
+    /// Whether the segment exists and its length is known.
     #[must_use]
     pub(crate) fn knows_length(&self, id: u32) -> bool {
         self.has(id) && self.map.get(id).is_some_and(|used| used.bytes > 0)
@@ -226,7 +232,7 @@ impl SegmentInventory {
         }
     }
 
-    /// Changes what is known of a segment, by `batch`.
+    /// Changes a segment's usage as of `batch`, and updates the sorted sets.
     fn change(&mut self, id: u32, batch: u64, change: impl FnOnce(&mut SegmentUse)) {
         let known = self.map.get(id).copied();
         let mut used = known.unwrap_or_default();
@@ -240,7 +246,7 @@ impl SegmentInventory {
             return;
         }
         if let Some(known) = known {
-            // An empty one keeps its batch unless it is changed by another.
+            // A segment that stays empty keeps the later of the two batches.
             let dropped_at = self.empty.remove(&id).unwrap_or(0);
             self.live.remove(&(self.rank(id, &known), id));
             return self.sort_in(id, &used, dropped_at.max(batch));
@@ -248,7 +254,7 @@ impl SegmentInventory {
         self.sort_in(id, &used, batch);
     }
 
-    /// A segment is written from now on.
+    /// Records that the log has started to write a segment of `bytes`.
     pub fn begin(&mut self, id: u32, bytes: u64) {
         if self.map.get(id).is_none() {
             self.intact.insert(id);
@@ -256,7 +262,7 @@ impl SegmentInventory {
         self.change(id, 0, |used| used.bytes = bytes);
     }
 
-    /// A live shard of `len` bytes comes to a segment, or is dropped there, by `batch`.
+    /// Records that `batch` added (`comes`) or dropped a live shard of `len` bytes in a segment.
     pub fn count(&mut self, id: u32, len: u64, comes: bool, batch: u64) {
         if !comes {
             self.end_intact(id);
@@ -272,8 +278,9 @@ impl SegmentInventory {
         });
     }
 
-    /// All that lives was counted anew as of `batch`: shards and bytes by segment. Takes note of the next thousand segments above a
-    /// number. Returns the last of them; `None` when there was none.
+    /// Corrects the next 1,024 segments after number `above` from the result of a tally. `live` has
+    /// the shards and bytes of each segment as of `batch`. Returns the last segment that was
+    /// visited, or `None` if none was left.
     pub(crate) fn recount(
         &mut self,
         live: &BTreeMap<u32, (u64, u64)>,
@@ -295,12 +302,12 @@ impl SegmentInventory {
         known.last().copied()
     }
 
-    /// Those below a number in which nothing lives, and the last batch that dropped something there.
+    /// The empty segments below `id`, each with the batch that dropped its last shard.
     pub(crate) fn empty_below(&self, id: u32) -> impl Iterator<Item = (u32, u64)> {
         self.empty.range(..id).map(|(id, dropped_at)| (*id, *dropped_at))
     }
 
-    /// An empty segment is free (INV-LOG-5 is the caller's to see to).
+    /// Marks an empty segment as free. The caller must ensure INV-LOG-5.
     pub(crate) fn recycle(&mut self, id: u32) {
         let was_empty = self.empty.remove(&id);
         debug_assert!(was_empty.is_some(), "what lives stays");
@@ -313,19 +320,19 @@ impl SegmentInventory {
         self.free_bytes += bytes;
     }
 
-    /// How many are free.
+    /// The number of free segments.
     #[must_use]
     pub fn free(&self) -> usize {
         self.free.len()
     }
 
-    /// Bytes of the free ones.
+    /// The total length of the free segments.
     #[must_use]
     pub const fn free_bytes(&self) -> u64 {
         self.free_bytes
     }
 
-    /// Takes the shortest free segment out that has at least `bytes`.
+    /// Removes the shortest free segment of at least `bytes`, and returns its number and length.
     pub(crate) fn take_free(&mut self, bytes: u64) -> Option<(u32, u64)> {
         let (bytes, id) = self.free.range((bytes, 0)..).next().copied()?;
         self.free.remove(&(bytes, id));
@@ -370,7 +377,8 @@ impl SegmentInventory {
         from_start.take_while(|id| *id < ids.end).any(is_sparse)
     }
 
-    /// Everything that can be moved out of a segment is on its way, or (`false`) was not moved after all.
+    /// Excludes a segment from compaction because all its readable shards are being moved. `false`
+    /// makes it a candidate again, after the move was given up.
     pub(crate) fn set_read_out(&mut self, id: u32, is_read_out: bool) {
         let Some(used) = self.map.get(id).copied() else { return };
         if is_read_out {
@@ -381,8 +389,9 @@ impl SegmentInventory {
         }
     }
 
-    /// Takes note of the files there are. Those that are gone were free when they were removed, or took another number; shards
-    /// that rot keeps from being dropped may still seem to live there.
+    /// Drops the segments whose files are gone, because they were removed or renumbered while free.
+    /// If such a segment still seems to have live shards, for example because corruption hid the
+    /// drop of one, it is marked as missing instead.
     pub fn retain(&mut self, is_there: impl Fn(u32) -> bool) {
         let gone = self.map.iter().filter(|(id, _)| !is_there(*id));
         let gone: Vec<(u32, bool)> = gone.map(|(id, used)| (id, used.live_shards == 0)).collect();

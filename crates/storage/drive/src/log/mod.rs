@@ -1,33 +1,34 @@
-//! The log: chained batches of records in pre-written, recycled segments
-//! (docs/internals/format/log.md).
+//! The drive's write-ahead log: a chain of batches in segment files that are filled with zeros in
+//! advance and reused (docs/internals/format/log.md).
 //!
-//! Owns what is in `log/`. Never interprets a record: the drive's tables do.
+//! This module owns the files in `log/`. It stores records, and `state::table` applies them.
 //!
 //! ```text
 //! append -> pending batch -> take -> BatchJob: write, fdatasync (one in flight) -> done
-//!                                         |-> who waits for the commit goes on
+//!                                         `-> the replies that waited for the batch are sent
 //! ```
 //!
-//! INV-LOG-1: a block once flushed is never written again before its segment is recycled.
-//! INV-LOG-2: a batch is all or nothing, and lies within one segment.
-//! INV-LOG-3: batch numbers rise by one over all opens, and each batch names the checksum of the one
-//! before it; the log ends where the chain has no continuation.
-//! INV-LOG-4: a batch header of a higher number beyond the end means that memory was lost.
-//! INV-LOG-5: a segment is recycled only when neither manifest's replay needs it, no live shard lies in
-//! it, what dropped the last one is durable, and nobody reads it.
+//! - INV-LOG-1: a flushed block is not written again until its segment is reused.
+//! - INV-LOG-2: a batch is atomic and is stored within one segment.
+//! - INV-LOG-3: batch numbers increase by one, even across restarts. Each batch contains the
+//!   checksum of the previous one, and the log ends where this chain ends.
+//! - INV-LOG-4: a batch with a higher number beyond the end means that records were lost.
+//! - INV-LOG-5: a segment is reused only if no replay from a retained manifest needs it, it has no
+//!   live shard, the record that dropped its last shard is durable, and nobody is reading it.
 //!
-//! | module | holds |
+//! | Module | Content |
 //! |---|---|
-//! | [`record`] | the events and their bytes |
-//! | [`batch`] | the header of a batch |
-//! | [`segment`] | the files: names, creation |
-//! | [`inventory`] | which of them were written, what lives in them, which are free |
-//! | [`window`] | the shards in a part of one |
-//! | `old_records` | the records that a segment still has |
-//! | `tail` | the batches behind a gap |
-//! | `files` | segments that are read, and who reads them |
-//! | [`writer`] | [`writer::LogWriter`], pending batches, and [`writer::BatchJob`] |
-//! | [`replay`](mod@replay) | reading the chain back, finding its end, telling amnesia |
+//! | [`record`] | The record types and their encoding |
+//! | [`batch`] | The header of a batch |
+//! | `segment` | Naming, creating and listing segment files |
+//! | [`inventory`] | The live shards of each segment, and the free segments |
+//! | `window` | Reading the inline shards of a segment |
+//! | `old_records` | Reading all records that are left in a segment |
+//! | `tail` | The batches after a gap in the chain |
+//! | `files` | Open segment files, and the leases of their readers |
+//! | [`writer`] | Collecting records into batches, and writing those |
+//! | [`commits`] | The replies that wait for a batch |
+//! | `replay` | Reading the chain back, finding its end, and detecting lost records |
 
 pub mod batch;
 pub mod commits;

@@ -1,26 +1,26 @@
-//! Records of the log: the events from which a drive's state follows
-//! (docs/internals/format/log.md).
+//! The records of the log, from which all of a drive's state is derived
+//! (docs/internals/format/log.md). `lsm::rot` defines the states of corrupt ranges.
 //!
 //! ```text
 //! record   type u8 | length varint | payload
-//! 1 Accept   register key blob | held (value.rs) | place; inline bytes come last:
-//!              place u8: 0 none | 1 inline: length varint, bytes | 2 as in value.rs
+//! 1 Accept   register key blob | held (see `value`) | location; inline bytes come last:
+//!              location u8: 0 none | 1 inline: length varint, bytes | 2 as in `value`
 //! 2 Settle   register key blob | operation 16 | holders u16 | set size u8 | drop below u8
 //! 3 Purge    register key blob | ballot 28
 //! 4 Bucket   stamp
 //! 5 Ceiling  ballot 28
 //! 6 Open     open count varint | wall clock, us varint
-//! 7 Move     operation 16 | old place | new place, as in Accept
-//! 8 Lost     register key blob | operation 16 | place
-//! 9 Member   set epoch varint | membership blob, empty: as it was
+//! 7 Move     operation 16 | old location | new location, as in Accept
+//! 8 Lost     register key blob | operation 16 | location
+//! 9 Member   set epoch varint | membership blob, empty if unchanged
 //! 10 Stand   standing u8 | floor 28 | purge floor 28
 //! 11 Erase   register key blob
-//! 12 Rot     first key blob | end blob | log position varint | highest ballot 28
-//! 13 Scrub   book, as in scrub.rs
+//! 12 `Rot`   first key blob | end blob | log position varint | highest ballot 28
+//! 13 Scrub   scrub state, as in `value::scrub_book`
 //! 14 Fill    set epoch varint | floor 28
 //! 15 Filled  count varint, each: range, as in the manifest
 //! 16 Healed  count varint, each: range, as in the manifest
-//! 17 Recount all pending items, too u8
+//! 17 Recount u8: 1 to include all pending items
 //! 18 Named   register key blob
 //! 19 Tally   registers, repairs, shards, used bytes: varint
 //! 20 References  operation 16 | count varint
@@ -60,145 +60,146 @@ const NAMED: u8 = 18;
 const TALLY: u8 = 19;
 const REFERENCES: u8 = 20;
 
-/// Marks inline bytes that ride in the record itself.
+/// The tag of a shard whose bytes are in the record itself.
 const INLINE: u8 = 1;
 
-/// An event.
+/// One change of the drive's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
     /// An entry was accepted or installed.
     Accept {
-        /// The register, encoded.
+        /// The encoded register key.
         register: Bytes,
         /// The entry.
         held: Held,
-        /// What the drive keeps beside it.
+        /// The drive's local data about the entry.
         note: Note,
         /// The shard that came with it.
         shard: NewShard,
     },
     /// An operation was chosen.
     Settle {
-        /// The register, encoded.
+        /// The encoded register key.
         register: Bytes,
         /// The operation.
         operation: OperationId,
         /// Its known holders.
         holders: HolderMask,
-        /// Drives of the set.
+        /// The number of drives in the set.
         set_size: u8,
-        /// Whether entries below it go.
+        /// Whether the entries with lower ballots are removed.
         drop_below: bool,
     },
-    /// A register's entries up to a ballot are gone.
+    /// A register's entries up to a ballot are removed.
     Purge {
-        /// The register, encoded.
+        /// The encoded register key.
         register: Bytes,
-        /// The ballot.
+        /// The highest ballot that is removed.
         ballot: Ballot,
     },
     /// A bucket has a new stamp.
     Bucket(BucketStamp),
-    /// Promises may be given up to here.
+    /// The drive may promise ballots up to this one.
     Ceiling(Ballot),
     /// The drive was opened.
     Open {
-        /// How often by now.
+        /// The open count, including this opening.
         open_count: u64,
-        /// When.
+        /// The wall-clock time in microseconds.
         at: u64,
     },
-    /// A live shard was copied elsewhere. Applies only where the old place still stands.
+    /// A live shard was copied to a new location. Applies only if the old location is current.
     Move {
         /// The operation.
         operation: OperationId,
-        /// Where the shard lay.
+        /// The old location.
         old: Place,
-        /// Where it lies now.
+        /// The new location, or the bytes if they stay in the log.
         new: NewShard,
     },
-    /// A shard was found rotten where it lay. Applies only where the place still stands.
+    /// A shard was found corrupt or missing. Applies only if its location is current.
     Lost {
-        /// A register, encoded, whose entry wrote it.
+        /// The encoded key of a register with an entry that refers to the shard.
         register: Bytes,
         /// The operation.
         operation: OperationId,
-        /// Where it lay.
+        /// The location at which it was found corrupt.
         place: Place,
     },
     /// The drive adopted a set epoch.
     Member {
         /// The epoch.
         epoch: SetEpoch,
-        /// The membership under it; empty when a request brought the number alone.
+        /// The membership of that epoch. Empty if the drive has learned only the epoch.
         membership: Bytes,
     },
-    /// The drive stands elsewhere in its set.
+    /// The drive's standing in its set has changed.
     Stand {
-        /// Where.
+        /// The new standing.
         standing: Standing,
-        /// Everything is promised at least here.
+        /// Every key counts as promised at this ballot or higher.
         floor: Ballot,
-        /// What stood up to here may have been purged.
+        /// Entries up to this ballot may have been purged.
         purge_floor: Ballot,
     },
-    /// A register of a deleted bucket goes, whatever it holds.
+    /// A register of a deleted bucket is removed, whatever it contains.
     Erase {
-        /// The register, encoded.
+        /// The encoded register key.
         register: Bytes,
     },
-    /// Rot in a run hides what was known of a range of keys.
+    /// A corrupt block of a run hides a range of keys.
     Rot(RotRange),
-    /// How the scrub stands, exact as of this record.
+    /// The scrub's progress, exact as of this record.
     Scrub(Box<Book>),
-    /// Hidden ranges of registers that were recorded under an older epoch are open from here on: what lies
-    /// below is void.
+    /// Opens the hidden ranges of registers that were recorded under an older epoch. All earlier
+    /// records of their keys become void.
     Fill {
-        /// The set epoch that min(W, n - 1) others have adopted.
+        /// The set epoch that min(W, n - 1) other drives have adopted.
         epoch: SetEpoch,
-        /// Everything is promised at least here.
+        /// Every key counts as promised at this ballot or higher.
         floor: Ballot,
     },
-    /// Open ranges, as they stand, have what they should have.
+    /// These open ranges are complete again. It also opens a hidden range with its intact keys: see
+    /// `RotRanges::fill`.
     Filled(Vec<RotRange>),
-    /// Of filled ranges, as they stand, nothing that is void is left in runs and index.
+    /// These filled ranges have no void item left in the runs or the index, and are forgotten.
     Healed(Vec<RotRange>),
-    /// Ranges of places and pending items that are hidden, or whose count did not end, are counted anew from here on:
-    /// what lies below is void.
+    /// Starts the recount of the ranges of shard locations and pending items that are hidden, or
+    /// whose last recount did not finish. All earlier records of their keys become void.
     Recount {
-        /// And all pending items, hidden or not.
+        /// Whether all pending items are recounted too, hidden or not.
         pending: bool,
     },
-    /// What a register names in ranges that are counted anew is counted: its shards are missing there, its
-    /// pending items are put.
+    /// The recount has reached a register. Within the ranges being recounted, the shards that it
+    /// refers to get a reference and count as missing, and its pending items are recreated.
     Named {
-        /// The register, encoded.
+        /// The encoded register key.
         register: Bytes,
     },
-    /// What a walk over all that is held came to, exact as of this record.
+    /// The drive's counters as the tally has recomputed them, exact as of this record.
     Tally(Recounted),
-    /// So many entries name an operation.
+    /// Sets the number of entries that refer to an operation.
     References {
         /// The operation.
         operation: OperationId,
-        /// How many.
+        /// The number of entries.
         count: u64,
     },
 }
 
-/// A shard that a record brings.
+/// The shard that a record stores or refers to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NewShard {
-    /// None.
+    /// The record has no shard.
     None,
-    /// It rides in the record.
+    /// The bytes are in the record.
     Inline(Bytes),
-    /// It lies in volumes, synced before.
+    /// The bytes are in volumes, and were synced before the record was written.
     At(Place),
 }
 
 impl Record {
-    /// The inline bytes it brings, and whose they are.
+    /// The record's inline shard and its operation, if it has one.
     #[must_use]
     pub const fn inline(&self) -> Option<(OperationId, &Bytes)> {
         match self {
@@ -210,13 +211,13 @@ impl Record {
         }
     }
 
-    /// Whether what is hidden, void or counted is other than before.
+    /// Whether the record changes which keys are hidden, void or being recounted.
     #[must_use]
     pub(crate) const fn changes_rot(&self) -> bool {
         matches!(self, Self::Rot(_) | Self::Fill { .. } | Self::Filled(_) | Self::Recount { .. })
     }
 
-    /// Bytes it takes in a batch.
+    /// The record's length in a batch.
     #[must_use]
     pub(crate) fn encoded_bytes(&self) -> usize {
         let mut head = Writer::new();
@@ -224,7 +225,7 @@ impl Record {
         head.into_bytes().len() + tail
     }
 
-    /// Appends the record but for inline bytes, which the caller appends next. Returns them.
+    /// Appends the record without its inline shard. Returns that shard, for the caller to append.
     pub(crate) fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
         let start = out.len();
         let (kind, tail) = self.encode_body(out);
@@ -296,7 +297,7 @@ impl Record {
         }
     }
 
-    /// The kinds that rot and scrubs bring.
+    /// Encodes the record types that concern corruption and the scrub.
     fn encode_rare(&self, out: &mut Writer) -> u8 {
         match self {
             Self::Rot(range) => {
@@ -341,8 +342,9 @@ impl Record {
         }
     }
 
-    /// Reads one record off the front of `input`, which is the rest of a batch that ends at `end` of
-    /// its file. Also returns where its inline bytes end.
+    /// Reads one record from `input`, which has the remaining records of a batch. `end` is the file
+    /// offset at which those end. Also returns the file offset at which this record, and so its
+    /// inline shard, ends.
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are not a record.

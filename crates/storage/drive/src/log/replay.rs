@@ -1,4 +1,5 @@
-//! Reading the chain of batches back.
+//! Replay: reads the chain of batches from a manifest's position, finds its end, and checks that no
+//! records were lost after that end (INV-LOG-3, INV-LOG-4).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,21 +26,21 @@ use crate::{
 /// Bytes read ahead while walking a segment.
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// What the chain held.
+/// The result of a replay.
 pub struct Replayed {
     /// The position and chain value of the batch that comes next.
     pub end: LogPosition,
-    /// The highest generation that a batch header shows of those that may lie behind the beginning.
+    /// The highest generation in the first batch headers of the segments in `lengths`.
     pub generation: u64,
-    /// Every segment there is, rising.
+    /// The numbers of all segments, in ascending order.
     pub there: Vec<u32>,
-    /// The lengths of those that may hold what follows the beginning. No other was looked at.
+    /// The lengths of the segments that may hold batches after the start. No others were opened.
     pub lengths: BTreeMap<u32, u64>,
-    /// Those that the chain runs through.
+    /// The segments in which batches were replayed.
     pub visited: BTreeSet<u32>,
 }
 
-/// One record of the chain, and where.
+/// One record of the chain, with its position.
 pub(crate) struct Replay<'a> {
     /// Its batch.
     pub batch: u64,
@@ -51,12 +52,14 @@ pub(crate) struct Replay<'a> {
     pub record: &'a Record,
 }
 
-/// Reads every record from `start` to the end of the chain, makes durable what was read, and makes
-/// sure that nothing follows. How many segments there are before `start` does not matter.
+/// Applies every record from `start` to the end of the chain, checks that no later batch exists,
+/// and makes the replayed batches durable. If `start` is ordered, earlier segments are not opened.
 ///
 /// # Errors
-/// [`DriveFault::Amnesic`] when batches are missing, [`DriveFault::Unread`] when bad sectors are, or may be, the reason;
-/// [`DriveFault::Unreadable`] when a whole batch holds what is not a record; [`DriveFault::Disk`].
+/// - [`DriveFault::Amnesic`] if batches are missing.
+/// - [`DriveFault::Unread`] if bad sectors hide batches, or may do so.
+/// - [`DriveFault::Unreadable`] if an intact batch contains a malformed record.
+/// - [`DriveFault::Disk`] if the device fails.
 pub fn replay(
     (disk, files): (&dyn Disk, &Arc<OpenFiles>),
     drive: DriveId,
@@ -84,7 +87,7 @@ pub(super) fn chain_end(
     Ok(walk.at)
 }
 
-/// A whole batch, verified.
+/// A batch that has passed its checksums.
 struct Batch {
     header: BatchHeader,
     segment: u32,
@@ -114,7 +117,7 @@ struct ReplayWalk {
     files: BTreeMap<u32, SegmentReader>,
     /// The first header of each segment that has one.
     first: BTreeMap<u32, BatchHeader>,
-    /// Segments that begin with something else than zeros or a header of ours.
+    /// Segments that start with neither zeros nor a batch header of this drive.
     unclear: BTreeSet<u32>,
     at: LogPosition,
     visited: BTreeSet<u32>,
@@ -159,7 +162,7 @@ impl ReplayWalk {
         Ok(walk)
     }
 
-    /// The next batch of the chain: where it would lie, or at the beginning of another segment.
+    /// Reads the next batch, which directly follows the previous one or starts another segment.
     fn next_batch(&mut self) -> Result<Option<Batch>, DriveFault> {
         let here = (self.at.segment, self.at.offset);
         let begins = self.first.iter().filter(|(_, header)| header.number == self.at.batch);
@@ -180,7 +183,7 @@ impl ReplayWalk {
         Ok(None)
     }
 
-    /// The continuation of the chain at this place, if a whole one is there.
+    /// The batch at this position and its chain value, if it is intact and continues the chain.
     fn batch_at(&mut self, segment: u32, offset: u64) -> Result<Option<(Batch, u128)>, DiskError> {
         let at = self.at;
         let Some(file) = self.files.get_mut(&segment) else { return Ok(None) };
@@ -200,7 +203,7 @@ impl ReplayWalk {
         Ok(Some((Batch { header, segment, offset, records }, chain)))
     }
 
-    /// A batch of a higher number than the next one, and its segment, if there is any.
+    /// Searches for a batch with a higher number than the next one. Returns its segment and number.
     fn found_behind(&mut self) -> Result<Option<(u32, u64)>, DiskError> {
         let end = self.at;
         let mut begins = self.first.iter().map(|(id, header)| (*id, header.number));
@@ -218,11 +221,12 @@ impl ReplayWalk {
         Ok(None)
     }
 
-    /// The segment in which the next batch may lie where the medium gives nothing back: it may have been acknowledged. Torn
-    /// writes can be read, and bad sectors elsewhere are room that was never written.
+    /// Finds a segment with unreadable sectors where the next batch may be stored. That batch may
+    /// have been acknowledged. A torn write is no such case, because it is readable, and bad
+    /// sectors elsewhere are in space that the chain has not reached.
     fn lost_end(&mut self) -> Result<Option<u32>, DiskError> {
         let LogPosition { segment, offset, batch, is_ordered, .. } = self.at;
-        // It may also begin another segment: the next one, or one that shows its header.
+        // The batch may also start the next segment, or a segment that has its header.
         let next = self.files.range(segment + 1..).next().map(|(id, _)| *id);
         let unclear = next.filter(|id| is_ordered && self.unclear.contains(id));
         let shown = self.first.iter().filter(|(_, header)| header.number == batch);
@@ -251,7 +255,7 @@ impl ReplayWalk {
         Ok(None)
     }
 
-    /// The chain has ended: nothing may follow it (INV-LOG-4), and what was read becomes durable.
+    /// Checks that nothing follows the end of the chain (INV-LOG-4), and syncs what was replayed.
     fn finish(mut self, disk: &dyn Disk) -> Result<Replayed, DriveFault> {
         let end = self.at;
         if let Some((segment, number)) = self.found_behind()? {
@@ -260,7 +264,8 @@ impl ReplayWalk {
                 "the log ends before batch {}, but segment {segment} holds batch {number}",
                 end.batch
             );
-            // What is not given back now may be the next time, or to another machine: that is no lost memory yet.
+            // Unreadable sectors may be readable later or on another machine, so the drive is not
+            // amnesic yet.
             return Err(match self.files.values().any(|file| file.has_lost) {
                 true => {
                     let cause = format!("bad sectors: {cause}");
@@ -278,7 +283,8 @@ impl ReplayWalk {
             return Err(DriveFault::Unread { path, cause, is_log: true });
         }
         if end.batch == self.start && self.start > 1 {
-            // A manifest is stored after its batches: the first one behind it may well be missing.
+            // Not an error: a manifest is stored after the batches that it covers, and the log may
+            // end right there.
             tracing::debug!(batch = end.batch, "the log has no records after the checkpoint");
         }
         for id in &self.visited {
@@ -290,13 +296,13 @@ impl ReplayWalk {
     }
 }
 
-/// Reads a segment through a window.
+/// Reads a segment through a read-ahead buffer.
 pub(super) struct SegmentReader {
     file: Arc<dyn DiskFile>,
     pub(super) len: u64,
     window: AlignedBuf,
     window_at: u64,
-    /// Whether the medium did not give all of it back. Of a lost file it gives nothing: it has no length.
+    /// Whether a read has met bad sectors, or the whole file is lost. A lost file has `len` 0.
     pub(super) has_lost: bool,
 }
 
@@ -309,7 +315,7 @@ impl SegmentReader {
         Ok(Self { file, len, window: AlignedBuf::zeroed(0), window_at: 0, has_lost })
     }
 
-    /// `len` bytes at `offset`, which lie within the file.
+    /// Returns `len` bytes at `offset`, which must be within the file.
     pub(super) fn bytes(&mut self, offset: u64, len: u64) -> Result<&[u8], DiskError> {
         debug_assert!(offset + len <= self.len);
         let inside =
@@ -317,16 +323,18 @@ impl SegmentReader {
         if !inside {
             let start = offset / BLOCK_U64 * BLOCK_U64;
             let needed = whole_blocks(offset + len) - start;
-            // The first look at a segment is at its first block only.
+            // No read-ahead for the first block, because most segments are read no further.
             let ahead = if offset + len == BLOCK_U64 { needed } else { needed.max(WINDOW_BYTES) };
             let ahead = ahead.min(self.len - start) as usize;
             if ahead > self.window.capacity() {
                 self.window = AlignedBuf::zeroed(ahead);
             }
             self.window.set_len(ahead);
-            // It was written past the page cache, and to bring it there would cost more than all else that is done with it.
+            // Bypasses the page cache, because filling it would cost more than all the rest of the
+            // replay.
             self.file.read_medium(start, &mut self.window)?;
-            // What lies behind a bad region is read by itself, not taken for lost with it (INV-LOG-4).
+            // A read gives up after many bad sectors. The rest is dropped from the buffer and read
+            // again later, so that it does not count as lost too (INV-LOG-4).
             let (tried, lost) = tried(start, &self.window);
             self.window.set_len(tried.max(needed as usize));
             self.has_lost |= lost > 0;
@@ -344,7 +352,7 @@ impl SegmentReader {
         Ok(BatchHeader::decode(&self.bytes(offset, BLOCK as u64)?[..HEADER_BYTES]).ok())
     }
 
-    /// The number of a batch above `above`, whose header lies at or behind `from`.
+    /// The number of the first batch at or after offset `from` whose number exceeds `above`.
     fn header_above(
         &mut self,
         drive: DriveId,

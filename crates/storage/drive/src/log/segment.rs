@@ -1,4 +1,5 @@
-//! The files of the log: `log/00000001.seg` and so on, written with zeros before they are used.
+//! The segment files of the log, `log/00000001.seg` and so on. Each is filled with zeros before
+//! use.
 
 use std::sync::Arc;
 
@@ -6,13 +7,11 @@ use crate::device::{
     Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile, discard, salvage::tried,
 };
 
-/// The folder of the log.
+/// The directory of the log.
 pub(crate) const LOG_FOLDER: &str = "log";
 
-/// Ends the name of a segment.
 const SUFFIX: &str = ".seg";
 
-/// The path of a segment.
 #[must_use]
 pub(crate) fn segment_path(segment: u32) -> String {
     format!("{LOG_FOLDER}/{segment:08}{SUFFIX}")
@@ -20,9 +19,9 @@ pub(crate) fn segment_path(segment: u32) -> String {
 
 /// Creates a segment of `bytes` zeros.
 ///
-/// 1. Zeros under a temporary name: a crash leaves a file that the next open removes.
-/// 2. fdatasync: every later write is an overwrite.
-/// 3. Rename and folder fsync: from here the segment exists, whole.
+/// 1. Write zeros under a temporary name. After a crash, the next open removes that file.
+/// 2. Call fdatasync, so that every later write only overwrites allocated blocks.
+/// 3. Rename the file and fsync the directory. The complete segment exists from here on.
 ///
 /// # Errors
 /// When the device fails or is full.
@@ -34,16 +33,16 @@ pub(crate) fn create_segment(
     create_zeroed(disk, &segment_path(segment), bytes, Zeros::Written)
 }
 
-/// How the zeros of a new file come about.
+/// How a new file gets its zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Zeros {
-    /// They are written: for what is synced often, a little at a time.
+    /// The zeros are written. For files with many small, synced writes.
     Written,
-    /// As [`DiskFile::set_aside`] does it: for what is written much at a time.
+    /// The space is allocated with [`DiskFile::set_aside`]. For files with large writes.
     SetAside,
 }
 
-/// Creates a file of zeros that exists under its name only when it is whole.
+/// Creates a file of zeros, which gets its name only once it is complete.
 ///
 /// # Errors
 /// When the device fails or is full.
@@ -63,7 +62,7 @@ pub(crate) fn create_zeroed(
     };
     let named = made.and_then(|()| file.sync()).and_then(|()| disk.rename(&temporary, path));
     if let Err(error) = named {
-        // Gives the space back on a full disk; the first error is the one to tell.
+        // Frees the space on a full disk. The first error is the one to report.
         let _ = disk.remove(&temporary);
         return Err(error);
     }
@@ -71,23 +70,25 @@ pub(crate) fn create_zeroed(
     Ok(file)
 }
 
-/// fsync of a folder in which a file has another name. Should it fail, for want of space perhaps, nobody knows which name stays: that
-/// is final, and nothing to try again with another number.
+/// Syncs a directory after a rename. If that fails, even for lack of space, it is unknown which
+/// name survives a crash. The error is therefore final, and must not be retried with another
+/// number.
 fn sync_names(disk: &dyn Disk, folder: &str) -> Result<(), DiskError> {
     disk.sync_dir(folder).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
 }
 
-/// Gives a free segment another number, above all others: numbers rise with the log. What is left of its content has
-/// lower batch numbers.
+/// Prepares a free segment for reuse by renaming it to a number above all others, because segment
+/// numbers increase along the log. Its old content has lower batch numbers than anything to come.
 ///
-/// 1. It is looked at: a lost one keeps its number, for it can be neither renamed nor written.
-/// 2. Rename and folder fsync: a crash leaves it under the one number or the other, free.
-/// 3. It is opened: from here on it can be written. A first block that cannot be read is written anew, for replay must
-///    be able to tell that nothing begins there (INV-LOG-4).
+/// 1. Check the file. A lost file keeps its number, because it can be neither renamed nor written.
+/// 2. Rename it and fsync the directory. After a crash it is free under either number.
+/// 3. Open it for writing. An unreadable first block is overwritten with zeros, because replay must
+///    be able to tell that no batch starts there (INV-LOG-4).
 ///
 /// # Errors
-/// When the device fails, or has no room for the new name: it keeps its number. When there is no descriptor for it
-/// ([`DiskErrorKind::Exhausted`]): it has the new one. When it is lost ([`DiskError::means_rot`]).
+/// - The device fails, or has no space for the new name. The segment keeps its number.
+/// - No file descriptor is left ([`DiskErrorKind::Exhausted`]). The segment has the new number.
+/// - The file is lost ([`DiskError::means_rot`]).
 pub(crate) fn renumber_segment(
     disk: &dyn Disk,
     segment: u32,
@@ -112,9 +113,9 @@ pub(crate) fn renumber_segment(
 
 /// Finds every numbered file with `suffix` in `folder`, and removes unfinished ones.
 ///
-/// The names found are made durable first: a process that died between the rename and the sync of the
-/// folder leaves a file that is seen and not safe, and what is synced into it goes with its name when
-/// the power does.
+/// The names are made durable before they are returned. A process that died between a rename and
+/// the directory sync leaves a visible file whose name a power cut can still undo. Any data that
+/// was synced into that file would be lost with the name.
 ///
 /// # Errors
 /// When the device fails.
@@ -136,7 +137,8 @@ pub(crate) fn list_numbered(
     Ok(files)
 }
 
-/// The numbers of all segments, rising, from the folder alone: there may be a million. Their names are durable.
+/// The numbers of all segments in ascending order, with their names made durable. No segment is
+/// opened, because there may be a million.
 ///
 /// # Errors
 /// When the device fails.
@@ -160,7 +162,8 @@ mod tests {
     };
 
     /// Goal: a file that an open finds is safe before anything relies on it. The crash test found a
-    /// volume that was renamed by a process that died before it synced the folder: the next one put
+    /// volume that was renamed by a process that died before it synced the directory: the next one
+    /// put
     /// acknowledged bytes into it, and then the power went, and the volume with it.
     ///
     /// Method: the creation fails at each of its calls; what the next open finds is written and synced;

@@ -1,5 +1,5 @@
-//! The batches behind a gap in the log: listing them, and erasing them once an operator has
-//! accepted their loss.
+//! The batches after a gap in the log's chain. This module lists them, and erases them once an
+//! operator has accepted their loss.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -23,9 +23,9 @@ use crate::{
 /// The part of a log that replay does not reach.
 #[derive(Debug, Default)]
 pub struct LostTail {
-    /// The batches from the gap to the last one that was found. 0 if the log has no gap.
+    /// The number of batches from the gap to the last one that was found. 0 if there is no gap.
     pub batches: u64,
-    /// The encoded registers that they changed, as far as the intact ones show.
+    /// The encoded keys of the registers that these batches changed, as far as intact ones show.
     pub registers: BTreeSet<Bytes>,
     /// The segments to erase, each with its first offset and its end.
     extents: Vec<(u32, u64, u64)>,

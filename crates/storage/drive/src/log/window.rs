@@ -1,5 +1,5 @@
-//! Inline shards read back from a segment, a window at a time: a segment may have many times the bytes that a drive should
-//! hold in memory for it.
+//! Reads the inline shards of a segment in *windows* of a few MiB, because a whole segment can be
+//! too large to keep in memory.
 
 use bytes::Bytes;
 use holdfast_types::{DriveId, OperationId, codec::Reader};
@@ -14,33 +14,34 @@ use crate::{
     value::Place,
 };
 
-/// Bytes read at once, unless one batch is longer.
+/// Bytes read at once, unless a single batch is longer.
 const WINDOW_BYTES: u64 = 4 << 20;
 
-/// A shard found in a segment, live or not.
+/// A shard that was found in a segment. It may no longer be live.
 #[derive(Clone)]
 pub struct WindowShard {
-    /// Whose it is.
+    /// The operation that wrote the shard.
     pub operation: OperationId,
-    /// Where it lies.
+    /// The shard's location.
     pub place: Place,
     /// Its bytes.
     pub bytes: Bytes,
 }
 
-/// What a part of a segment holds.
+/// The content of one window.
 #[derive(Default)]
 pub struct Window {
-    /// Its shards.
+    /// The shards in the window.
     pub found: Vec<WindowShard>,
-    /// Where the next one begins; `None` at the end.
+    /// The offset of the next window; `None` at the end of the segment.
     pub next: Option<u64>,
-    /// The segment is lost, and all that lives in it.
+    /// Whether the segment's file is lost, with all shards in it.
     pub is_lost: bool,
 }
 
-/// The shards of the batches that begin from `from` on, as far as a window reaches. Blocks that are not a batch are passed
-/// over: a rotten batch loses its shards, which reads will find. So does a segment that is lost.
+/// Reads the shards of the batches in the window that starts at offset `from`. Blocks that are not
+/// part of an intact batch are skipped. The shards of a corrupt batch or a lost segment are
+/// therefore left out, and reads of them will detect the loss.
 ///
 /// # Errors
 /// When the device fails.
@@ -68,7 +69,7 @@ fn read_shards(
     let len = file.len()? / BLOCK_U64 * BLOCK_U64;
     let left = len.saturating_sub(from);
     let mut bytes = file.read_new(from, left.min(WINDOW_BYTES) as usize)?;
-    // Behind a bad region the next window begins.
+    // A read gives up after many bad sectors. The next window starts where it gave up.
     bytes.truncate(tried(from, &bytes).0);
     let (mut found, mut at) = (Vec::new(), 0);
     while at + BLOCK <= bytes.len() {
@@ -82,7 +83,7 @@ fn read_shards(
         let total = header.total_bytes() as usize;
         if at + total > bytes.len() {
             if at > 0 {
-                // It begins the next window.
+                // This batch starts the next window.
                 break;
             }
             bytes = file.read_new(from, total)?;
@@ -100,7 +101,7 @@ fn read_shards(
     Ok(Window { found, next: (next < len).then_some(next), is_lost: false })
 }
 
-/// The shards among the records of a batch, which begin at `offset` of their segment.
+/// Adds the inline shards of a batch's records, which start at `offset` in their segment.
 fn find_shards(body: &[u8], records: u32, segment: u32, offset: u64, found: &mut Vec<WindowShard>) {
     let end = offset + body.len() as u64;
     let mut input = Reader::new(body);

@@ -1,4 +1,5 @@
-//! [`LogWriter`]: pending batches, and the job that makes one durable.
+//! [`LogWriter`] collects records into pending batches, and a [`BatchJob`] makes one batch durable.
+//! Only one job is in flight at a time.
 
 use std::{
     collections::VecDeque,
@@ -22,55 +23,55 @@ use crate::{
     value::Place,
 };
 
-/// Bytes of the buffer a batch starts with; a longer one grows.
+/// The initial size of a batch's buffer. It grows for a longer batch.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Buffers kept for the next batches.
 const BUFFERS_KEPT: usize = 4;
 
-/// A Settle, Purge or Move waits at most this long for a batch to ride on.
+/// A record that is not urgent, such as a Settle, waits at most this long before its batch is due.
 pub(crate) const IDLE_BATCH_MICROS: u64 = 1_000_000;
 
-/// The log has no room: no segment is free.
+/// No segment has space for the record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LogFull;
 
-/// Where a record went.
+/// The position of an appended record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Appended {
-    /// Its batch: answers that rest on it wait for this one.
+    /// The record's batch, which replies that depend on the record must wait for.
     pub batch: u64,
-    /// Where its inline bytes lie; none when it has none.
+    /// The location of the record's inline shard, or [`Place::None`].
     pub inline: Place,
 }
 
-/// A file that the log can go on in.
+/// A segment that is ready to be written.
 pub(crate) struct Segment {
     /// Its number.
     pub id: u32,
     /// Its length.
     pub bytes: u64,
-    /// The file, open: a batch never waits for a descriptor.
+    /// The file is already open, so that a batch never waits for a file descriptor.
     pub file: Arc<dyn DiskFile>,
 }
 
-/// A segment that is not ready any more.
+/// A segment that the writer has taken from its queue of ready segments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Begun {
     /// Its number.
     pub id: u32,
     /// Its length.
     pub bytes: u64,
-    /// It was too short for a record and passed over: it is free, and behind the log.
+    /// Whether it was skipped as too short for a record. It is then free again.
     pub is_passed: bool,
 }
 
-/// A batch that is filling, or waits for its turn.
+/// A batch that is being filled, or is waiting to be written.
 struct PendingBatch {
     number: u64,
     segment: u32,
     file: Arc<dyn DiskFile>,
-    /// Segments that the log has left: closed with this batch, where that may wait for the device.
+    /// Segments that the log has left. The job closes them, because closing can block.
     left: Vec<Segment>,
     offset: u64,
     room: usize,
@@ -82,20 +83,20 @@ struct PendingBatch {
     opened_at: u64,
 }
 
-/// What the owner of a drive appends to.
+/// The end of the log, to which the drive's owner appends.
 pub(crate) struct LogWriter {
     drive: DriveId,
     generation: u64,
     batch_bytes_max: usize,
     pool: Arc<BufPool>,
-    /// Empty: room to encode a record in, kept from one that was appended to the next.
+    /// A scratch buffer for encoding a record. It is empty between calls.
     head: Vec<u8>,
     /// The segment that the last batch went to.
     current: Option<Segment>,
-    /// Those that the log goes on in, by rising numbers: so numbers rise with the log.
+    /// The segments to write next, in ascending order, because numbers increase along the log.
     ready: VecDeque<Segment>,
     begun: Vec<Begun>,
-    /// The highest number that a segment had in this open.
+    /// The highest segment number that has been used since the drive was opened.
     highest: u32,
     next: LogPosition,
     pending: VecDeque<PendingBatch>,
@@ -103,12 +104,13 @@ pub(crate) struct LogWriter {
     pending_bytes: usize,
     in_flight: bool,
     chain: u128,
-    /// When the last batch left, if it holds records.
+    /// When the last batch was handed to a job; `None` if that batch had no records.
     last: Option<u64>,
 }
 
 impl LogWriter {
-    /// A writer that goes on behind `end` in a fresh segment, under a new generation. None has a number above `highest`.
+    /// Continues the log after `end`, in a fresh segment and under a new generation. No existing
+    /// segment may have a number above `highest`.
     #[must_use]
     pub fn new(
         drive: DriveId,
@@ -137,19 +139,18 @@ impl LogWriter {
         }
     }
 
-    /// Appends a batch without records when the log has been idle for a while behind one with
-    /// records: from then on rot of that one is a gap in the chain, not its end
-    /// (docs/internals/drive.md).
-    /// Rot of the empty one loses nothing.
+    /// Appends an empty batch if the log has been idle for a while since a batch with records.
+    /// Corruption of those records then shows as a gap in the chain instead of as its end
+    /// (docs/internals/drive.md). Corruption of the empty batch loses nothing.
     pub(crate) fn append_idle(&mut self, now: u64) {
         let due = self.last.is_some_and(|left| now.saturating_sub(left) >= IDLE_BATCH_MICROS);
-        // Without room it waits for the next time.
+        // If the log is full, the next call tries again.
         if due && self.is_idle() && self.open_batch(0, now).is_ok() {
             self.hurry();
         }
     }
 
-    /// Appends a record to the pending batch. `urgent` records have someone waiting for them.
+    /// Appends a record to the pending batch. An `urgent` record makes that batch due at once.
     ///
     /// # Errors
     /// [`LogFull`] when no segment has room.
@@ -190,7 +191,7 @@ impl LogWriter {
         self.open_batch(bytes, now)
     }
 
-    /// Begins a batch with room for `bytes`: behind the last one, or in a fresh segment.
+    /// Starts a batch with space for `bytes`, after the last one or in a fresh segment.
     fn open_batch(&mut self, bytes: usize, now: u64) -> Result<(), LogFull> {
         let needed = HEADER_BYTES + bytes;
         let mut next = self.next_position();
@@ -229,7 +230,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Where the next batch would begin if it fits there.
+    /// The position of the next batch, provided that it fits into the current segment.
     fn next_position(&self) -> LogPosition {
         self.pending.back().map_or(self.next, |last| LogPosition {
             segment: last.segment,
@@ -240,7 +241,7 @@ impl LogWriter {
         })
     }
 
-    /// The number that the next record's batch has, when it opens one.
+    /// The number that the next new batch will get.
     #[must_use]
     pub(crate) fn next_batch(&self) -> u64 {
         self.next_position().batch
@@ -258,8 +259,9 @@ impl LogWriter {
         self.pending_bytes
     }
 
-    /// Closes the pending batch, so that a record appended from now on goes to a later one. Returns
-    /// the position of that one but for its chain value, which is known when the closed one is done.
+    /// Closes the pending batch, so that further records go to a later one. Returns the position of
+    /// that later batch. Its chain value is valid only if the log is idle, because it depends on
+    /// the batches that have yet to be written.
     pub fn seal(&mut self) -> LogPosition {
         let next = self.next_position();
         if let Some(last) = self.pending.back_mut() {
@@ -268,20 +270,20 @@ impl LogWriter {
         LogPosition { chain: self.chain, ..next }
     }
 
-    /// Lets the pending batch leave at once, if there is one.
+    /// Makes the last pending batch due at once, if there is one.
     pub fn hurry(&mut self) {
         if let Some(last) = self.pending.back_mut() {
             last.urgent = true;
         }
     }
 
-    /// Whether nothing waits and nothing is being written.
+    /// Whether no batch is pending or being written.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.in_flight && self.pending.is_empty()
     }
 
-    /// Which open of the drive it is: batches carry it, and no two opens have the same.
+    /// The drive's open count, which every batch carries. No two openings have the same.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.generation
@@ -293,36 +295,36 @@ impl LogWriter {
         self.chain
     }
 
-    /// Segments of at least `bytes` that the log can go on in.
+    /// The number of ready segments of at least `bytes`.
     #[must_use]
     pub fn ready(&self, bytes: u64) -> usize {
         self.ready.iter().filter(|segment| segment.bytes >= bytes).count()
     }
 
-    /// The number for the next segment; `None` when all were given, after four billion.
+    /// Allocates the next segment number; `None` once all four billion are used up.
     pub fn next_number(&mut self) -> Option<u32> {
         self.highest = self.highest.checked_add(1)?;
         Some(self.highest)
     }
 
-    /// Takes a new segment in. Its number is above those of all others.
+    /// Adds a ready segment. Its number must be above all others.
     pub(crate) fn add_segment(&mut self, segment: Segment) {
         let last = self.ready.back().or(self.current.as_ref());
         debug_assert!(last.is_none_or(|last| last.id < segment.id), "numbers rise with the log");
         self.ready.push_back(segment);
     }
 
-    /// Gives the segment back that would be used last.
+    /// Removes and returns the ready segment that would be used last.
     pub(crate) fn take_ready(&mut self) -> Option<Segment> {
         self.ready.pop_back()
     }
 
-    /// The segments that were begun, or passed over, since this was asked last.
+    /// Returns the segments that were started or skipped since the last call.
     pub(crate) fn take_begun(&mut self) -> Vec<Begun> {
         std::mem::take(&mut self.begun)
     }
 
-    /// Whether the next batch may be written: its time has come, and the one before it is done.
+    /// Whether the next batch should be written now. The previous one must be done.
     #[must_use]
     pub fn is_due(&self, now: u64) -> bool {
         let due = |front: &PendingBatch| {
@@ -333,7 +335,7 @@ impl LogWriter {
         !self.in_flight && self.pending.front().is_some_and(due)
     }
 
-    /// The next batch to write, if its time has come.
+    /// The job for the next batch, if that is due.
     pub fn take(
         &mut self,
         now: u64,
@@ -361,7 +363,7 @@ impl LogWriter {
         })
     }
 
-    /// Takes note of a written batch.
+    /// Records the outcome of the job in flight, which allows the next one.
     pub fn done(&mut self, outcome: &BatchOutcome) {
         assert!(self.in_flight, "one batch is out at a time, and each is done once");
         self.in_flight = false;
@@ -386,7 +388,7 @@ impl PendingBatch {
     }
 }
 
-/// One batch on its way to the media. Runs on the log's thread.
+/// The write of one batch. It runs on the log thread.
 pub struct BatchJob {
     drive: DriveId,
     generation: u64,
@@ -397,27 +399,27 @@ pub struct BatchJob {
     pending: PendingBatch,
 }
 
-/// What became of a batch.
+/// The result of a [`BatchJob`].
 #[derive(Debug)]
 pub struct BatchOutcome {
-    /// Its number.
+    /// The batch number.
     pub number: u64,
     /// Its chain value, or why it failed.
     pub chain: Result<u128, DiskError>,
 }
 
 impl BatchJob {
-    /// Its number.
+    /// The batch number.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.pending.number
     }
 
-    /// Writes the batch and lets out the answers that waited for it.
+    /// Writes the batch and sends the replies that waited for it.
     ///
-    /// 1. Write past the page cache: a crash leaves some blocks, the checksums tell.
-    /// 2. fdatasync: the batch is part of the log for ever.
-    /// 3. Answers leave.
+    /// 1. Write it, bypassing the page cache. The checksums detect a write that a crash has torn.
+    /// 2. Call fdatasync. The batch is now permanently part of the log.
+    /// 3. Send the replies.
     ///
     /// A failure fences the drive (INV-DRIVE-FENCE).
     #[must_use]
