@@ -1,14 +1,16 @@
-//! What memtable, runs and index hold: a register's entries, where an operation's shard lies, pending items.
-//! The byte formats are in docs/internals/format/log.md, "Values".
+//! The values in the memtable, the runs and the index: a register's entries, the location of an
+//! operation's shard, and pending items. docs/internals/format/log.md specifies them under
+//! "Values".
 //!
 //! ```text
 //! register  format u8 = 1 | count varint | count *
 //!             ( shard index u8 | status u8 | settled u8 | holders u16 | set size u8 | at varint
 //!             | entry blob )
-//! place     format u8 = 2 | references varint | shard index u8 | rotten u8 | kind u8
+//! location  format u8 = 2 | references varint | shard index u8 | corrupt u8 | kind u8
 //!             0 none | 1 inline: segment u32, offset u64, length u32
-//!             | 2 extents: length varint, count varint, count * (volume u32, block u32, blocks u32)
-//! pending item     no bytes: its key says all
+//!             | 2 extents: length varint, count varint,
+//!                          count * (volume u32, block u32, blocks u32)
+//! pending item     no bytes, because its key has all the information
 //! ```
 
 pub mod scrub_book;
@@ -20,36 +22,36 @@ use holdfast_types::{
     codec::{CodecError, Reader, Writer},
 };
 
-/// The version of a register's format above.
+/// The format version of a register's value.
 const FORMAT: u8 = 1;
 
-/// The version of a place's format above.
+/// The format version of a shard location's value.
 const PLACE_FORMAT: u8 = 2;
 
 pub use holdfast_drive_api::rot::{PLACE_SPACE, REPAIR_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE};
 
-/// A register as the drive keeps it: the protocol's state, and what only this drive knows of it.
+/// A register as the drive stores it: the protocol's state, and local data about each entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RegisterRecord {
-    /// The entries, by falling ballot.
+    /// The entries, by descending ballot.
     pub state: RegisterState,
     /// One for each entry, in the same order.
     pub notes: Vec<Note>,
 }
 
-/// What the drive keeps beside an entry.
+/// The drive's local data about an entry. This is unrelated to the entry's event note.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Note {
     /// Which shard this drive holds.
     pub shard: ShardIndex,
-    /// Drives of the set, once a Settle said so; 0 before.
+    /// The number of drives in the set, as a Settle reported it; 0 before that.
     pub set_size: u8,
     /// The drive's clock when the entry was accepted, in microseconds.
     pub at: u64,
 }
 
 impl RegisterRecord {
-    /// The record's bytes.
+    /// Encodes the record.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         debug_assert_eq!(self.state.entries.len(), self.notes.len());
@@ -65,7 +67,7 @@ impl RegisterRecord {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut record = Self::default();
         record.decode_in_place(bytes)?;
@@ -81,7 +83,7 @@ impl RegisterRecord {
             return Err(CodecError::Unknown("register format"));
         }
         let count = input.narrow::<usize>()?;
-        // Most registers have one entry, and a list that grows by itself makes room for four.
+        // Most registers have one entry, and a `Vec` that grows by itself allocates four.
         let room = count.min(2);
         self.state.entries.reserve_exact(room);
         self.notes.reserve_exact(room);
@@ -93,7 +95,7 @@ impl RegisterRecord {
         input.finish()
     }
 
-    /// A copy that takes `more` entries without growing.
+    /// A copy with spare capacity for `more` entries.
     pub(crate) fn copy_with_room(&self, more: usize) -> Self {
         let mut entries = Vec::with_capacity(self.notes.len() + more);
         let mut notes = Vec::with_capacity(self.notes.len() + more);
@@ -102,19 +104,19 @@ impl RegisterRecord {
         Self { state: RegisterState { entries }, notes }
     }
 
-    /// The highest ballot in it.
+    /// The highest ballot of its entries, or zero if there are none.
     #[must_use]
     pub fn highest(&self) -> Ballot {
         self.state.head().map_or(Ballot::ZERO, |held| held.entry.ballot)
     }
 
-    /// What the drive keeps beside the entry of `operation`.
+    /// The drive's local data about the entry of `operation`.
     #[must_use]
     pub fn note_of(&self, operation: OperationId) -> Option<&Note> {
         self.notes.get(self.at(operation)?)
     }
 
-    /// Where the entry of `operation` stands among the entries.
+    /// The index of the entry of `operation`.
     #[must_use]
     pub fn at(&self, operation: OperationId) -> Option<usize> {
         self.state.entries.iter().position(|held| held.entry.operation == operation)
@@ -155,8 +157,8 @@ impl RegisterRecord {
         gone
     }
 
-    /// Notes that an operation's shard is not here any more: the entry's own, or a part's. Nothing is
-    /// dropped by it.
+    /// Marks the entries that claim the operation's shard, as their own or a part's, as missing it.
+    /// No entry is removed, so the result is always empty.
     pub fn lose(&mut self, operation: OperationId) -> Vec<Held> {
         for held in &mut self.state.entries {
             if claims_shard(held, operation) {
@@ -172,7 +174,7 @@ impl RegisterRecord {
         self.state.entries.iter().any(|held| claims_shard(held, operation))
     }
 
-    /// The shard that the drive should hold of an operation that an entry names.
+    /// The index of the shard that the drive should hold of an operation that an entry refers to.
     pub(crate) fn shard_of(&self, operation: OperationId) -> Option<ShardIndex> {
         let mut entries = self.state.entries.iter().zip(&self.notes);
         let naming =
@@ -180,7 +182,8 @@ impl RegisterRecord {
         naming.map(|(_, note)| note.shard)
     }
 
-    /// Shards of the settled entry that are missing somewhere, once the set's size is known.
+    /// The shards of the settled entry that some drive lacks. Those of other drives are known only
+    /// once a Settle has reported the set's size.
     #[must_use]
     pub fn missing(&self) -> HolderMask {
         let entries = self.state.entries.iter().zip(&self.notes);
@@ -195,13 +198,13 @@ impl RegisterRecord {
         HolderMask(missing)
     }
 
-    /// The keys of the pending items this register gives rise to.
+    /// The keys of this register's pending items.
     #[must_use]
     pub fn pending(&self, register: &[u8]) -> Vec<Vec<u8>> {
         self.pending_prefixes().into_iter().flatten().map(|prefix| prefix.key(register)).collect()
     }
 
-    /// The same items without their keys: the one that is ordered by age, and the repair.
+    /// The key prefixes of those items: the unsettled head or tombstone, then the repair record.
     pub(crate) fn pending_prefixes(&self) -> [Option<PendingPrefix>; 2] {
         let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else {
             return [None; 2];
@@ -225,15 +228,16 @@ fn claims_shard(held: &Held, operation: OperationId) -> bool {
     is_own || lacks_by_part(held, operation)
 }
 
-/// Whether the loss of a part's shard makes this entry short. Only of a settled one: an open one that
-/// says `Missing` might never find the holders it needs, and the next who reads it tells again.
+/// Whether losing the shard of a part marks this entry as missing. That applies only to a settled
+/// entry, because an unsettled one marked `Missing` might never reach the holders that it needs.
+/// The next reader reports the loss again.
 fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
     held.settled
         && held.shard == ShardStatus::NoData
         && held.entry.parts.iter().any(|part| part.operation == operation)
 }
 
-/// What the key of a pending item has before its register.
+/// The part of a pending item's key that precedes the register key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PendingPrefix {
     space: u8,
@@ -249,7 +253,7 @@ impl PendingPrefix {
     }
 }
 
-/// Appends one entry as the drive keeps it.
+/// Appends one entry with the drive's local data about it.
 pub(crate) fn encode_held(held: &Held, note: &Note, out: &mut Writer) {
     out.u8(note.shard.0);
     out.u8(held.shard as u8);
@@ -265,7 +269,7 @@ pub(crate) fn encode_held(held: &Held, note: &Note, out: &mut Writer) {
 /// The inverse of [`encode_held`].
 ///
 /// # Errors
-/// [`CodecError`] when the bytes are not such a form.
+/// [`CodecError`] if the bytes are malformed.
 pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, Note), CodecError> {
     let shard_index = ShardIndex(input.u8()?);
     let shard = match input.u8()? {
@@ -290,37 +294,37 @@ pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, Note), CodecE
     Ok((Held { entry, shard, settled, holders }, note))
 }
 
-/// A run of whole blocks in a volume.
+/// Contiguous blocks in a volume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Extent {
     /// The volume.
     pub volume: u32,
     /// The first block of 4 KiB.
     pub block: u32,
-    /// Blocks.
+    /// The number of blocks.
     pub blocks: u32,
 }
 
-/// Where bytes of a shard lie.
+/// The location of a shard's bytes on the drive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Place {
-    /// Nowhere: entries name the operation, but its shard never came.
+    /// Nowhere: entries refer to the operation, but the drive does not have its shard.
     #[default]
     None,
     /// In a segment of the log.
     Inline {
         /// The segment.
         segment: u32,
-        /// Where in its file.
+        /// The offset in the segment's file.
         offset: u64,
-        /// Bytes.
+        /// The shard's length.
         len: u32,
     },
     /// In volumes.
     Extents {
         /// Bytes of the shard.
         len: u64,
-        /// In order; each begins with a block of header.
+        /// The extents in order. Each starts with a header block.
         extents: Vec<Extent>,
     },
 }
@@ -337,13 +341,13 @@ impl Place {
         }
     }
 
-    /// Whether there is none.
+    /// Whether this is [`Self::None`].
     #[must_use]
     pub const fn is_none(&self) -> bool {
         matches!(self, Self::None)
     }
 
-    /// Appends the place.
+    /// Appends the encoded location.
     pub fn encode(&self, out: &mut Writer) {
         match self {
             Self::None => out.u8(0),
@@ -369,7 +373,7 @@ impl Place {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] if the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match input.u8()? {
             0 => Self::None,
@@ -396,29 +400,29 @@ impl Place {
     }
 }
 
-/// Where an operation's shard lies, and how many entries of this drive name the operation. The bytes
-/// are dropped with the last of them (INV-REF-1).
+/// The location of an operation's shard, and the number of entries on this drive that refer to the
+/// operation. The bytes are freed with the last such entry (INV-REF-1).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PlaceRecord {
-    /// Entries that name the operation.
+    /// The number of entries that refer to the operation.
     pub references: u64,
     /// Which shard it is.
     pub shard: ShardIndex,
-    /// Whether a block of it was found rotten. What is left stays until another copy comes: blocks
-    /// that still verify may be the last of their stripes (INV-ROT-1).
+    /// Whether a block of the shard was found corrupt. The bytes are kept until another copy
+    /// arrives, because the intact blocks may be needed to restore their stripes (INV-ROT-1).
     pub rotten: bool,
-    /// Where it lies.
+    /// The shard's location.
     pub place: Place,
 }
 
 impl PlaceRecord {
-    /// Whether the whole shard is here, as far as is known.
+    /// Whether the drive has the shard, and has not found it corrupt.
     #[must_use]
     pub const fn is_whole(&self) -> bool {
         !self.place.is_none() && !self.rotten
     }
 
-    /// The key under which an operation's place is kept.
+    /// The key under which an operation's record is stored.
     #[must_use]
     pub fn key(operation: OperationId) -> [u8; 17] {
         let mut key = [PLACE_SPACE; 17];
@@ -426,7 +430,7 @@ impl PlaceRecord {
         key
     }
 
-    /// The record's bytes.
+    /// Encodes the record.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::with_capacity(40);
@@ -441,7 +445,7 @@ impl PlaceRecord {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(bytes);
         if input.u8()? != PLACE_FORMAT {
@@ -463,16 +467,16 @@ impl PlaceRecord {
 /// One value, decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
-    /// Of a register key.
+    /// The value of a register key.
     Register(RegisterRecord),
-    /// Of an operation's key.
+    /// The value of an operation's key.
     Place(PlaceRecord),
-    /// Of a pending item's key.
+    /// The empty value of a pending item's key.
     Pending,
 }
 
 impl Value {
-    /// The value's bytes.
+    /// Encodes the value.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         match self {
@@ -482,7 +486,7 @@ impl Value {
         }
     }
 
-    /// Reads the value that belongs to `key`.
+    /// Decodes a value. The first byte of `key` determines its type.
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are not such a value.
@@ -495,13 +499,13 @@ impl Value {
         }
     }
 
-    /// The highest ballot in it.
+    /// The highest ballot of a register, and zero for other values.
     #[must_use]
     pub fn highest(&self) -> Ballot {
         if let Self::Register(record) = self { record.highest() } else { Ballot::ZERO }
     }
 
-    /// Roughly the memory it takes.
+    /// An estimate of the value's size in memory, in bytes.
     #[must_use]
     pub fn weight(&self) -> u64 {
         match self {

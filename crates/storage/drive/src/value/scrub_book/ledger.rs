@@ -1,15 +1,16 @@
-//! [`Ledger`]: what a pass of the scrub still owes, exact at each moment (INV-SCRUB-1).
+//! [`Ledger`]: the shards that a scrub pass has yet to read (INV-SCRUB-1).
 
 use bytes::Bytes;
 use holdfast_drive_api::scrub::ShardCount;
 
 use crate::value::PLACE_SPACE;
 
-/// What a pass still owes: exact at each moment, for whatever changes a place changes it, too.
+/// Counts the shards that a pass still *owes*, that is, has yet to read. The count is always exact,
+/// because every change of a shard location updates it.
 ///
 /// ```text
-/// places by key:   covered   |  step under way  |  owed
-///                          from               ahead
+/// locations by key:   covered   |  current step  |  owed
+///                             from             ahead
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ledger {
@@ -20,25 +21,25 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A pass that owes all that is live.
+    /// Starts a pass that owes all `live` shards.
     #[must_use]
     pub fn begin(live: ShardCount) -> Self {
         let from = Bytes::from_static(&[PLACE_SPACE]);
         Self { ahead: from.clone(), from, step: ShardCount::default(), owed: live }
     }
 
-    /// As a restart finds it: nothing is under way.
+    /// Resumes a pass at `from`, with no step in progress.
     pub(crate) fn at(from: Bytes, owed: ShardCount) -> Self {
         Self { ahead: from.clone(), from, step: ShardCount::default(), owed }
     }
 
-    /// The first place that is not covered.
+    /// The key of the first location that is not covered yet.
     #[must_use]
     pub const fn from(&self) -> &Bytes {
         &self.from
     }
 
-    /// All that is not covered.
+    /// The shards that are not covered yet, including those of the current step.
     #[must_use]
     pub const fn owed(&self) -> ShardCount {
         let mut all = self.owed;
@@ -46,7 +47,7 @@ impl Ledger {
         all
     }
 
-    /// A place came.
+    /// Records that a shard location was added.
     pub fn came(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
             self.owed.add(ShardCount::one(bytes));
@@ -55,7 +56,7 @@ impl Ledger {
         }
     }
 
-    /// A place went.
+    /// Records that a shard location was removed.
     pub fn went(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
             self.owed.take(ShardCount::one(bytes));
@@ -64,10 +65,10 @@ impl Ledger {
         }
     }
 
-    /// Begins a step over the places up to `to`, which are `taken` now.
+    /// Starts a step over the locations up to `to`. `taken` counts the shards found there.
     ///
     /// # Panics
-    /// When a step is under way.
+    /// If a step is in progress.
     pub fn step(&mut self, to: Bytes, taken: ShardCount) {
         assert!(self.from == self.ahead && to >= self.ahead, "one step is under way at a time");
         self.ahead = to;
@@ -75,19 +76,19 @@ impl Ledger {
         self.step = taken;
     }
 
-    /// The step is done: what came within it meanwhile came behind the pass.
+    /// Completes the step. Shards that were added to its range meanwhile count as behind the pass.
     pub fn close(&mut self) {
         self.from = self.ahead.clone();
         self.step = ShardCount::default();
     }
 
-    /// The step is given up: its places are owed again.
+    /// Abandons the step, so that its shards are owed again.
     pub fn reopen(&mut self) {
         self.ahead = self.from.clone();
         self.owed.add(std::mem::take(&mut self.step));
     }
 
-    /// As a restart finds it, which begins with the step under way anew.
+    /// The state to resume from after a restart, which repeats the current step.
     #[must_use]
     pub(crate) fn settled(&self) -> Self {
         let mut settled = self.clone();

@@ -1,21 +1,21 @@
-//! The scrub as a caller sees it, and what a drive keeps of it: the [`Book`], in its log and manifests.
+//! [`Book`]: the state of a drive's scrub, which is stored in the log and the manifests.
 //!
 //! ```text
-//! Idle --start, or due--> Shards --every place read--> Runs --every run read--> Idle, a Pass on record
+//! Idle --started or due--> Shards --all shards read--> Runs --all runs read--> Idle
 //! ```
 //!
-//! A pass proves itself by its [`Ledger`] (INV-SCRUB-1). It begins with what the drive's table counts as
-//! live, and every place that comes or goes ahead of the pass changes it, by the code that changes the
-//! table. What the pass reads is taken off. When the pass has come to the end and something is still owed,
-//! it was not read, whatever the reason: such a pass is not called complete. What is written behind the
-//! pass is not its business.
+//! A pass proves that it was complete with its [`Ledger`], which counts the shards that it has yet
+//! to read (INV-SCRUB-1). The count starts at the drive's live shards. The code that adds or drops
+//! a shard ahead of the pass adjusts it, and the pass subtracts each shard that it reads. A
+//! remainder at the end means that shards were missed, for whatever reason, and the pass is
+//! incomplete. Shards written behind the pass do not count.
 //!
 //! ```text
-//! book    phase u8 (0 idle, 1 shards, 2 runs) | paused u8 | rate, pass, started at varint
-//!           | from blob | owed, read, missed: shards varint, bytes varint | found varint
-//!           | next run, last run, run bytes, run bytes missed varint
-//!           | last pass, last complete pass: there u8, then pass, started at, finished at varint,
-//!             read, missed, found, run bytes, run bytes missed as above
+//! book  phase u8 (0 idle, 1 shards, 2 runs) | paused u8 | rate varint | current pass
+//!         | first key not yet covered, blob | shards and bytes still to read, varints
+//!         | next run, last run varint
+//!         | last pass, last complete pass: each a u8 and, if that is 1, a pass
+//! pass  as in `ScrubPass::encode`
 //! ```
 
 mod ledger;
@@ -27,46 +27,46 @@ pub use ledger::Ledger;
 
 use crate::value::PLACE_SPACE;
 
-/// Bytes a second at which a drive is read at least when nobody set a rate: a tenth of what the slowest of today's drives can
-/// do. In a [`Book`] it says that nobody did; whoever sets just this one gets [`rate_set`].
+/// The lowest automatic scrub rate in bytes per second, a tenth of what slow drives can read. In a
+/// [`Book`], this value means that no operator has set a rate: see [`rate_set`].
 pub const RATE_DEFAULT: u64 = 16 << 20;
 
 /// The highest rate: faster than any device.
 pub const RATE_MAX: u64 = 64 << 30;
 
-/// The rate at which all of `bytes` are read in five sevenths of the time from the begin of a pass to that of the next:
-/// the rest is for what comes in meanwhile, and for restarts.
+/// The rate that reads `bytes` in five sevenths of the interval between passes. The rest of the
+/// interval is a margin for new data and restarts.
 #[must_use]
 pub(crate) fn rate_for(bytes: u64, every_micros: u64) -> u64 {
     let rate = u128::from(bytes) * 7 * 1_000_000 / (5 * u128::from(every_micros.max(1)));
     u64::try_from(rate).unwrap_or(u64::MAX).clamp(RATE_DEFAULT, RATE_MAX)
 }
 
-/// How a book keeps a rate that somebody set.
+/// The stored form of a rate that an operator set. It is never the marker [`RATE_DEFAULT`].
 #[must_use]
 pub(crate) const fn rate_set(rate: u64) -> u64 {
     if rate == RATE_DEFAULT { rate + 1 } else { rate }
 }
 
-/// The first key behind all places.
+/// The first key after all shard locations.
 pub(crate) const PLACES_END: [u8; 1] = [PLACE_SPACE + 1];
 
-/// What a drive keeps of its scrub.
+/// The stored state of a drive's scrub.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Book {
-    /// What it does.
+    /// The current phase.
     pub phase: ScrubPhase,
-    /// Whether it is held.
+    /// Whether an operator has paused the scrub.
     pub paused: bool,
-    /// Bytes a second.
+    /// The rate in bytes per second, or [`RATE_DEFAULT`] for an automatic rate.
     pub rate: u64,
-    /// The pass under way, as far as it is; `finished_at` is 0.
+    /// The progress of the current pass. Its `finished_at` is 0.
     pub pass: ScrubPass,
-    /// What the pass owes.
+    /// The shards that the pass has yet to read.
     pub ledger: Ledger,
     /// The next run to be read, by number.
     pub next_run: u64,
-    /// The last run that the pass reads: later ones were written after it began.
+    /// The last run that the pass reads. Later ones were written after it had read the shards.
     pub last_run: u64,
     /// The last pass.
     pub last: Option<ScrubPass>,
@@ -91,7 +91,7 @@ impl Default for Book {
 }
 
 impl Book {
-    /// Begins the next pass over all that is live.
+    /// Starts a pass over the `live` shards.
     pub fn begin(&mut self, live: ShardCount, now: u64) {
         assert_eq!(self.phase, ScrubPhase::Idle, "one pass is under way at a time");
         self.pass = ScrubPass { pass: self.pass.pass + 1, started_at: now, ..ScrubPass::default() };
@@ -99,7 +99,7 @@ impl Book {
         self.phase = ScrubPhase::Shards;
     }
 
-    /// A place came or went.
+    /// Records that the shard location at `key` was added (`comes`) or removed.
     pub fn moved(&mut self, key: &[u8], bytes: u64, comes: bool) {
         if self.phase != ScrubPhase::Shards || bytes == 0 {
             return;
@@ -107,20 +107,21 @@ impl Book {
         if comes { self.ledger.came(key, bytes) } else { self.ledger.went(key, bytes) }
     }
 
-    /// A shard was recorded as rotten, whoever found it; `is_new`: it was not yet.
+    /// Counts a corrupt shard that the scrub or a reader has found, unless it was known already.
     pub fn found(&mut self, is_new: bool) {
         self.pass.found += u64::from(is_new && self.phase != ScrubPhase::Idle);
     }
 
-    /// Rot in a run was put on record. A replay over it may have kept places that the ledger had seen go, so that it owes too
-    /// little and proves nothing. The pass is not complete, as one that comes to such a run: how much it cannot read is not known.
+    /// Marks the pass as incomplete because a corrupt range was recorded while it reads shards. A
+    /// replay over that range may keep locations that the ledger has already subtracted, so the
+    /// ledger may be too low and proves nothing. The number of missed bytes is unknown.
     pub(crate) fn run_rotted(&mut self) {
         if self.phase == ScrubPhase::Shards {
             self.pass.run_missed = self.pass.run_missed.max(1);
         }
     }
 
-    /// The shards are behind it; what is owed now was missed. Runs up to `last_run` are next.
+    /// Ends the shard phase, counts the ledger's remainder as missed, and starts on the runs.
     pub(crate) fn begin_runs(&mut self, last_run: u64) {
         assert_eq!(self.phase, ScrubPhase::Shards, "runs are read behind the shards");
         self.pass.missed.add(self.ledger.owed());
@@ -129,7 +130,7 @@ impl Book {
         (self.next_run, self.last_run) = (0, last_run);
     }
 
-    /// The pass is at its end.
+    /// Ends the pass and returns its result.
     pub fn finish(&mut self, now: u64) -> ScrubPass {
         assert_eq!(self.phase, ScrubPhase::Runs, "a pass ends behind the runs");
         let pass = ScrubPass { finished_at: now, ..self.pass };
@@ -141,20 +142,21 @@ impl Book {
         pass
     }
 
-    /// As a restart is to find it.
+    /// The state to resume from after a restart, in which the current step has not started.
     #[must_use]
     pub fn settled(&self) -> Self {
         Self { ledger: self.ledger.settled(), ..self.clone() }
     }
 
-    /// Takes over what the log says; while the drive runs that is what it just logged of itself.
+    /// Applies a `Scrub` record. A running drive has just logged that record from this state, and
+    /// keeps its step in progress. Only replay changes anything.
     pub fn adopt(&mut self, stored: &Self) {
         if self.settled() != *stored {
             *self = stored.clone();
         }
     }
 
-    /// Appends the book.
+    /// Appends the encoded state.
     pub fn encode(&self, out: &mut Writer) {
         let ledger = self.ledger.settled();
         out.u8(self.phase as u8);
@@ -196,7 +198,7 @@ impl Book {
         Ok(Self { phase, paused, rate, pass, ledger, next_run, last_run, last, complete })
     }
 
-    /// What a caller is told; `runs_left` are the bytes of the runs that are still to be read.
+    /// The status to report. `runs_left` is the number of bytes of runs that are still to be read.
     #[must_use]
     pub fn status(&self, runs_left: u64) -> ScrubStatus {
         let under_way = self.phase != ScrubPhase::Idle;
