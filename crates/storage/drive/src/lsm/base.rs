@@ -1,4 +1,5 @@
-//! [`Base`]: what lies under the memtable: runs, and the index that lists for them.
+//! [`Base`]: the layer below the memtables. It consists of the sorted runs, and the index that
+//! serves some of their scans.
 
 use std::sync::Arc;
 
@@ -15,13 +16,14 @@ use crate::{
     value::Value,
 };
 
-/// Old versions of a key that a scan reads past before it seeks the next key, which costs as much.
+/// Old versions of a key that a scan reads past before it seeks the next key. A seek costs about as
+/// much as reading this many.
 const PASSED_MAX: usize = 16;
 
 /// Removed keys at which a page ends, even if it is empty: about a millisecond.
 pub const REMOVED_MAX: usize = 4096;
 
-/// Fewest removed or deleted keys in a row that are worth a seek.
+/// The fewest consecutive removed or deleted keys that are worth a seek.
 pub(crate) const STRETCH_MIN: usize = 128;
 
 /// Which versions of each key a scan reads.
@@ -40,28 +42,28 @@ pub struct VersionSpan {
     pub key: Bytes,
     /// The first version.
     pub from: VersionId,
-    /// Most versions, not counting `null`.
+    /// The maximum number of versions, not counting `null`.
     pub versions: usize,
 }
 
-/// Why the base does not answer.
+/// Why the base has no result.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BaseError {
-    /// It cannot be known.
+    /// The device failed, or a value is malformed.
     #[error("record lookup failed: {cause}")]
     Failed {
-        /// What was found.
+        /// The underlying error.
         cause: String,
     },
-    /// The run block that knew is rotten, or was (INV-RUN-1).
+    /// The key is in a corrupt range (INV-RUN-1).
     #[error("record lookup failed: its metadata is corrupt")]
     Rotten(RottenRange),
-    /// Nothing is wrong, but the answer is not in memory: an I/O thread has to bring this up first.
+    /// Not a failure: the data is not in memory, and an I/O thread has to load it first.
     #[error("record lookup failed: it is not in memory")]
     Waits(Missing),
 }
 
-/// What a decision lacks.
+/// What must be loaded before a decision can be made.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Missing {
     /// The values of single keys.
@@ -70,11 +72,11 @@ pub enum Missing {
     Key(VersionSpan),
     /// A page of a range.
     Page {
-        /// First key, inclusive.
+        /// The first key, inclusive.
         start: Bytes,
-        /// First key not wanted.
+        /// The end, exclusive.
         end: Option<Bytes>,
-        /// Most records.
+        /// The maximum number of records.
         limit: usize,
         /// Which versions.
         depth: Depth,
@@ -95,11 +97,11 @@ pub enum Missing {
 /// A page of raw records.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BasePage {
-    /// Keys, strictly rising, and values.
+    /// Keys and values, in strictly ascending order.
     pub items: Vec<(Bytes, Bytes)>,
     /// Whether keys of the range may follow.
     pub more: bool,
-    /// The items that end a front, rising: what their key has behind them is left out.
+    /// The registers that end a front, in ascending order. Their keys' older versions are left out.
     pub cuts: Vec<Bytes>,
     /// The removed keys that were read.
     pub removed: RemovedKeys,
@@ -110,7 +112,8 @@ pub struct BasePage {
 pub struct RemovedKeys {
     /// How many there were.
     pub count: usize,
-    /// The first and the last key of each long stretch, rising. Their numbers add up to its length.
+    /// The first and last key of each long stretch, in ascending order. The numbers of such a pair
+    /// add up to the stretch's length.
     pub marks: Vec<(Bytes, usize)>,
     /// Set if they ended the page: the first key that it does not cover.
     pub stopped_at: Option<Bytes>,
@@ -200,25 +203,25 @@ fn malformed(cause: CodecError) -> BaseError {
     BaseError::Failed { cause: cause.to_string() }
 }
 
-/// What lies under the memtable.
+/// The layer below the memtables.
 pub trait Base: Send + Sync {
     /// The value of a key.
     ///
     /// # Errors
-    /// When it cannot be known.
+    /// If the key is in a corrupt range, or the device fails.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError>;
 
     /// Records from `start` (inclusive) to `end` (exclusive), at most `limit`. A page that has
     /// passed [`REMOVED_MAX`] removed keys ends early; see [`BasePage::next`].
     ///
     /// # Errors
-    /// When they cannot be known.
+    /// As [`Self::get`].
     fn scan(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<BasePage, BaseError>;
 
-    /// As [`Self::scan`]; the versions behind the front of a key may be left out.
+    /// As [`Self::scan`], but the versions after the front of a key may be left out.
     ///
     /// # Errors
-    /// When they cannot be known.
+    /// As [`Self::get`].
     fn scan_fronts(
         &self,
         start: &[u8],
@@ -231,16 +234,16 @@ pub trait Base: Send + Sync {
     /// Registers of one key. [`BasePage::more`] is set if older versions may follow.
     ///
     /// # Errors
-    /// When they cannot be known.
+    /// As [`Self::get`].
     fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError>;
 
-    /// As [`Self::get`], from memory alone: `None` when it would have to wait for the device.
+    /// As [`Self::get`], but only from memory. Returns `None` instead of waiting for the device.
     ///
     /// # Errors
     /// As [`Self::get`].
     fn try_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, BaseError>;
 
-    /// As [`Self::key`], from memory alone: `None` when it would have to wait for the device.
+    /// As [`Self::key`], but only from memory. Returns `None` instead of waiting for the device.
     ///
     /// # Errors
     /// As [`Self::key`].
@@ -257,8 +260,8 @@ pub trait Base: Send + Sync {
     /// Whether it holds nothing at all.
     fn is_empty(&self) -> bool;
 
-    /// What rot hides, or makes void, from now on: it answers with nothing that is void (INV-FILL-1). A base
-    /// without runs holds nothing that could be.
+    /// Sets the corrupt ranges, so that the base returns no void item from now on (INV-FILL-1). The
+    /// default does nothing, because a base without runs has no such items.
     fn pass_by(&self, _rot: &RotRanges) {}
 }
 
@@ -271,22 +274,22 @@ impl From<RunError> for BaseError {
     }
 }
 
-/// The runs of a store, as they are at each call, and the index that lists for them.
+/// The base of a real drive. Each call uses the runs that the store has at that moment.
 pub struct RunsBase {
     runs: Arc<RunStore>,
     index: Option<Arc<IndexKeeper>>,
 }
 
 impl RunsBase {
-    /// The runs alone: exactly the state up to the manifest's position. Replay reads from these, for an
-    /// index may be ahead of the manifest, and records must not be applied twice.
+    /// Only the runs, which are exactly the state up to the manifest's position. Replay uses this,
+    /// because the index may be ahead of the manifest, and records must not be applied twice.
     #[must_use]
     pub const fn new(runs: Arc<RunStore>) -> Self {
         Self { runs, index: None }
     }
 
-    /// The runs, and the index that lists where it can. Single keys are the runs' alone: their filters tell of most that
-    /// are not held, and of the others one block is read.
+    /// The runs, and the index for the scans that it can serve. Single keys always come from the
+    /// runs, where the filters exclude most absent keys and a present one costs one block.
     #[must_use]
     pub const fn indexed(runs: Arc<RunStore>, index: Arc<IndexKeeper>) -> Self {
         Self { runs, index: Some(index) }
@@ -369,7 +372,7 @@ impl Base for RunsBase {
         let mut items = set.iter(start, end);
         let mut page = BasePage { items: Vec::with_capacity(limit), ..BasePage::default() };
         let mut ends = FrontEnds::default();
-        // Versions read behind the front that ended last.
+        // The number of versions that were read after the end of the last front.
         let mut passed: Option<usize> = None;
         let mut removed = RemovedCounter::default();
         while let Some((item, is_held)) = items.next_key()? {
@@ -422,7 +425,7 @@ impl Base for RunsBase {
     }
 }
 
-/// What filters and blocks in memory say; `None` when they do not know.
+/// Converts the result of a lookup in memory; `None` if it needs the device.
 fn in_memory<F, T>(
     found: Result<F, RunError>,
     values: impl FnOnce(F) -> T,

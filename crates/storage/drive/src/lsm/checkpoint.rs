@@ -1,25 +1,23 @@
-//! What a manifest says: the state of a drive up to a position of its log. Plain values; the byte
-//! format and the files are the manifest's.
+//! [`Checkpoint`]: the content of a manifest, which is the state of a drive up to a position of its
+//! log. The `manifest` module owns the files and their encoding.
 //!
-//! How the pieces fit (docs/internals/drive.md):
+//! A checkpoint takes four steps (docs/internals/drive.md):
 //!
-//! ```text
-//! 1 switch   the memtable and the facts as of the end of batch P     (owner thread, in memory)
-//! 2 run      write these records as a sorted run, fsync        a crash leaves an unnamed file
-//! 3 manifest name the run, P, facts, bitmaps; temp, fsync, rename   from here replay starts at P
-//! 4 recycle  log segments before the OLDER of the two manifests with no live inline shard
-//! ```
+//! 1. The drive's owner switches to a new memtable, and copies its facts as of the end of batch P.
+//! 2. The old memtable is written as a sorted run and synced. A crash leaves an unreferenced file.
+//! 3. A manifest with the run, P, the facts and the bitmaps is stored. Replay now starts after P.
+//! 4. Log segments without live shards are freed if they precede the *older* of the two manifests.
 //!
-//! Runs, index and memtable hold opaque byte keys and values, ordered by key:
+//! The memtable, the runs and the index are ordered by these keys:
 //!
-//! | first byte | rest of the key | value |
+//! | First byte | Rest of the key | Value |
 //! |---|---|---|
-//! | 1..=6 | [`holdfast_types::RegisterKey::encode_register`] as a whole | a register's entries |
-//! | 0x81 | operation id | where its shard lies, and how many entries name it |
-//! | 0x82..=0x84 | pending items, see `record.rs` | small |
+//! | 1..=6 | The rest of [`holdfast_types::RegisterKey::encode_register`] | A register's entries |
+//! | 0x81 | An operation ID | Its shard's location, and the number of entries that refer to it |
+//! | 0x82..=0x84 | A pending item, see `value::PendingPrefix` | Empty |
 //!
-//! A removed key is kept in a run as "removed" while an older run may hold it. Keys have at
-//! most some 2.2 KiB, values at most [`VALUE_BYTES_MAX`].
+//! A removed key stays in a run as a removal while an older run may hold it. Keys have at most a
+//! few KiB, and values at most `VALUE_BYTES_MAX`.
 
 use bytes::Bytes;
 use holdfast_drive_api::member::Standing;
@@ -35,11 +33,11 @@ use crate::{
     volume::blocks::RecordedBlocks,
 };
 
-/// Bytes of the longest value: metadata and part list of an entry at their limits, times the entries
-/// that one register may keep, is refused earlier by the log's record limit.
+/// The longest value that a run can store. A single entry is far shorter, because its record has to
+/// fit into a log segment.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// Where replay starts: the place and identity of the first batch that the runs do not cover.
+/// Where replay starts: the position and identity of the first batch that the runs do not cover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogPosition {
     /// The segment.
@@ -48,15 +46,15 @@ pub struct LogPosition {
     pub offset: u64,
     /// The batch's number.
     pub batch: u64,
-    /// The checksum of the batch before it, which it names.
+    /// The chain value of the previous batch, which this batch must contain.
     pub chain: u128,
-    /// Whether what follows lies in this segment and in those of higher numbers. Not so on a drive whose segments were
-    /// used again under the numbers they had.
+    /// Whether all later batches are in this segment or in segments with higher numbers. This is
+    /// false on a drive whose segments were reused without being renumbered.
     pub is_ordered: bool,
 }
 
 impl LogPosition {
-    /// Segments of lower numbers hold nothing that a replay from here reads.
+    /// The lowest segment that a replay from this position may need.
     #[must_use]
     pub(crate) const fn first_segment(&self) -> u32 {
         if self.is_ordered { self.segment } else { 0 }
@@ -70,48 +68,48 @@ pub struct DurableFacts {
     pub open_count: u64,
     /// The set epoch it has adopted.
     pub set_epoch: SetEpoch,
-    /// Where it stands in its set.
+    /// Its standing in its set.
     pub standing: Standing,
-    /// Floor of a rebuilt drive: everything is promised at least here.
+    /// The floor of a rebuilt or refilled drive. Every key counts as promised at least at this.
     pub floor: Ballot,
-    /// No promise given lies above this; after a restart everything is promised here.
+    /// No promise is above this ballot. After a restart, every key counts as promised at it.
     pub ceiling: Ballot,
-    /// Registers not held refuse ballots up to here.
+    /// Entries up to this ballot may have been purged, so the drive refuses such ballots.
     pub purge_floor: Ballot,
-    /// Registers held.
+    /// The number of registers.
     pub registers: u64,
-    /// Repair records held.
+    /// The number of repair records.
     pub repairs: u64,
     /// Bytes of live shards.
     pub used_bytes: u64,
-    /// Live shards.
+    /// The number of live shards.
     pub shards: u64,
 }
 
-/// All that a manifest says.
+/// The content of a manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// Whose it is.
+    /// The drive that it describes.
     pub drive: DriveId,
-    /// Rises by one with every manifest; the two newest are kept.
+    /// The manifest's number, which increases by one. The two newest manifests are kept.
     pub sequence: u64,
     /// Where replay starts.
     pub log: LogPosition,
-    /// Facts.
+    /// Epoch, floors and counters.
     pub facts: DurableFacts,
     /// The membership document last adopted; empty when none was.
     pub membership: Bytes,
     /// The bucket table.
     pub buckets: Vec<BucketStamp>,
-    /// Which blocks of volumes are taken.
+    /// The allocated blocks of the volumes.
     pub volumes: RecordedBlocks,
-    /// The written segments of the log, and what lives in them.
+    /// The written segments of the log, and their live shards.
     pub segments: SegmentMap,
     /// The runs, newest first.
     pub runs: Vec<RunMeta>,
-    /// What rot hides.
+    /// The recorded corrupt ranges.
     pub rot: RotRanges,
-    /// How the scrub stands.
+    /// The state of the scrub.
     pub scrub: Book,
     /// The usage of the buckets that are not empty. `None` if it is unknown, and below the cluster
     /// level that allows a manifest to contain it.
@@ -129,7 +127,7 @@ pub struct CountedBucket {
     pub has_versions: bool,
 }
 
-/// Counters that are found out anew.
+/// The counters that a tally recomputes after corruption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Recounted {
     /// Registers.
@@ -143,13 +141,13 @@ pub struct Recounted {
 }
 
 impl Recounted {
-    /// Takes the place of the counters.
+    /// Overwrites the counters in `facts` with these.
     pub fn tell(&self, facts: &mut DurableFacts) {
         let Self { registers, repairs, shards, used_bytes } = *self;
         *facts = DurableFacts { registers, repairs, shards, used_bytes, ..*facts };
     }
 
-    /// Appends them.
+    /// Appends the encoded counters.
     pub fn encode(&self, out: &mut Writer) {
         for number in [self.registers, self.repairs, self.shards, self.used_bytes] {
             out.varint(number);
@@ -159,7 +157,7 @@ impl Recounted {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form.
+    /// [`CodecError`] if the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (registers, repairs) = (input.varint()?, input.varint()?);
         let (shards, used_bytes) = (input.varint()?, input.varint()?);

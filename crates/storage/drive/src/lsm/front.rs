@@ -18,7 +18,7 @@ const VERSION_BYTES: usize = 16;
 /// Most versions of one key that a listing gets. A coordinator that needs more reads the key.
 const FRONT_VERSIONS_MAX: usize = 16;
 
-/// Follows the registers of a scan, and finds the last one of each front.
+/// Finds the last register of each front, given the registers of a scan in order.
 #[derive(Default)]
 pub(crate) struct FrontEnds {
     /// The encoded key of the last version that was not `null`.
@@ -84,7 +84,7 @@ pub(crate) fn register_of(key: &[u8], version: VersionId) -> Vec<u8> {
     [key, &version.0.to_be_bytes()].concat()
 }
 
-/// A position behind all registers of a register's key, and before all other keys that follow.
+/// A position after all registers of this register's key, and before the next key.
 pub(crate) fn behind_key(register: &[u8]) -> Vec<u8> {
     [key_of(register), &[u8::MAX; VERSION_BYTES + 1]].concat()
 }

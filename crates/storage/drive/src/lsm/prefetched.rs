@@ -1,10 +1,12 @@
-//! [`Prefetched`]: what was read from below the memtable for one request, without the drive's lock:
-//! by its caller beforehand, or by an I/O thread when it was [`Missing`]. Later requests find the
-//! block in the cache of the runs, which costs less than keeping the values decoded.
+//! [`Prefetched`]: what was read from the base for one request without the drive's lock. Either the
+//! caller reads it in advance, or an I/O thread does after a decision found it [`Missing`]. It is
+//! not kept for later requests, because their hits in the block cache cost less than keeping
+//! decoded values.
 //!
-//! Whatever is loaded is the base's answer at one *generation* of the base. A generation ends when an
-//! memtable set aside becomes part of the base (only then does the base's answer for a key change
-//! without the memtable covering the key); what was loaded in an earlier one is dropped.
+//! Everything in it comes from one *generation* of the base. A generation ends when a flushed
+//! memtable becomes part of the base, or the corrupt ranges change. Only then can the base's value
+//! of a key change without a memtable covering that key. Results of an earlier generation are
+//! dropped (INV-SEARCH-1).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,10 +18,10 @@ use crate::{
     value::Value,
 };
 
-/// The base's answers for one decision.
+/// The base's results for the decisions of one request.
 #[derive(Default, Debug)]
 pub struct Prefetched {
-    /// The generation of the base, read before the base was.
+    /// The generation of the base, as of before the base was read.
     generation: u64,
     keys: BTreeMap<Bytes, Option<Arc<Value>>>,
     /// At most one for each attempt to decide.
@@ -36,10 +38,10 @@ impl Prefetched {
         Self { generation, ..Self::default() }
     }
 
-    /// Asks the base, which had reached `generation` before. Blocks.
+    /// Reads `missing` from the base, which had reached `generation` before this call. Blocks.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If a lookup fails.
     pub(crate) fn load(
         base: &dyn Base,
         generation: u64,
@@ -104,7 +106,7 @@ impl Prefetched {
         self.spans.push((span, page));
     }
 
-    /// Adds what was loaded since. Answers of different generations are never mixed.
+    /// Adds results that were loaded later. If their generation differs, they replace these.
     pub(crate) fn extend(&mut self, later: Self) {
         if later.generation != self.generation {
             *self = later;
@@ -120,19 +122,19 @@ impl Prefetched {
         self.generation
     }
 
-    /// The value of a key, if it was asked for.
+    /// The value of a key, if it was loaded.
     #[must_use]
     pub(crate) fn key(&self, key: &[u8]) -> Option<&Option<Arc<Value>>> {
         self.keys.get(key)
     }
 
-    /// Registers of a key, if they were asked for.
+    /// The registers of a span, if they were loaded.
     #[must_use]
     pub(crate) fn span(&self, span: &VersionSpan) -> Option<&BasePage> {
         self.spans.iter().find(|(loaded, _)| loaded == span).map(|(_, page)| page)
     }
 
-    /// How many pages were asked for.
+    /// The number of loaded pages.
     #[must_use]
     pub(crate) fn page_count(&self) -> usize {
         self.pages.len() + usize::from(self.digested.is_some())
@@ -144,7 +146,7 @@ impl Prefetched {
         (from[..] == *start && to.as_deref() == end).then_some(page)
     }
 
-    /// A page, if it was asked for.
+    /// The first page of a range, if it was loaded.
     #[must_use]
     pub(crate) fn page(
         &self,
@@ -160,7 +162,7 @@ impl Prefetched {
     }
 }
 
-/// A page that goes on for up to `budgets` times the removed keys that end an ordinary one.
+/// Reads a page that may pass `budgets` times as many removed keys as an ordinary one.
 fn scan_within(
     base: &dyn Base,
     start: &[u8],

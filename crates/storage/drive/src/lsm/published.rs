@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 
 use crate::lsm::base::Base;
 
-/// The base of a drive; none while it is empty, and after the drive is closed.
+/// The base of a drive. It is absent while the base is empty, and after the drive is closed.
 #[derive(Clone, Default)]
 pub(crate) struct PublishedBase(Arc<RwLock<Option<(Arc<dyn Base>, u64)>>>);
 
@@ -25,7 +25,7 @@ impl PublishedBase {
 pub(crate) struct BasePublisher(PublishedBase);
 
 impl BasePublisher {
-    /// Starts a generation. `base` must already answer as it does in that generation.
+    /// Starts a generation. `base` must already have the content of that generation.
     pub(crate) fn publish(&self, base: &Arc<dyn Base>, generation: u64) {
         let published = (!base.is_empty()).then(|| (base.clone(), generation));
         *self.0.0.write() = published;

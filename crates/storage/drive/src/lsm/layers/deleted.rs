@@ -41,7 +41,7 @@ const RANGE_TOMBSTONES: usize = 256;
 /// Memory of all ranges: some 5 million tombstones before ranges are joined.
 const RANGES_BYTES_MAX: usize = 4 << 20;
 
-/// Memory of a range beside its keys.
+/// Memory of a range in addition to its keys.
 const SLOT_BYTES: usize = 96;
 
 /// New tombstones of a bucket that may wait for its deletes to pause: a few milliseconds of a scan.
@@ -56,7 +56,7 @@ pub(crate) struct DeletedRanges {
     /// By their start. They do not overlap, and each bound begins with an encoded key.
     ranges: BTreeMap<Bytes, DeletedRange>,
     bytes: usize,
-    /// The batch that answers resting on the ranges wait for.
+    /// The batch that replies must wait for if they depend on these ranges.
     basis: u64,
     /// New tombstones outside all ranges, one element for each bucket.
     unread: Vec<UnreadTombstones>,
@@ -83,7 +83,7 @@ pub(crate) struct UnreadTombstones {
 pub(crate) enum WalkItem {
     /// A register that is not deleted.
     Live(Bytes, Arc<Value>),
-    /// The versions of a key behind this register are left out.
+    /// The older versions of this register's key are left out.
     Cut(Bytes),
     /// Nothing but deleted keys from `start` up to, not including, `end`.
     Deleted { start: Bytes, end: Bytes },
@@ -227,7 +227,8 @@ impl DeletedRanges {
         self.ranges.range::<[u8], _>((Bound::Included(position), Bound::Unbounded))
     }
 
-    /// Where the adjoining ranges that hold `position` end, or the first such bound beyond `limit`.
+    /// The end of the adjoining ranges that start with the one containing `position`. It stops at
+    /// the first end that reaches `limit`.
     fn jump(&self, position: &[u8], limit: Option<&Bytes>) -> Option<Bytes> {
         let mut end = self.end_before(position).filter(|end| position < &end[..])?;
         for (start, range) in self.starting_at(end) {
@@ -349,11 +350,11 @@ impl LiveWalk {
         self.end.as_ref().is_none_or(|end| start < end).then(|| start.clone())
     }
 
-    /// Jumps over known ranges, or reads some `wanted` records up to the next one. Returns what it
-    /// passed, and the batch that an answer resting on that waits for.
+    /// Jumps over known ranges, or reads about `wanted` records up to the next range. Returns what
+    /// it passed, and the batch that a reply must wait for if it depends on that.
     ///
     /// # Errors
-    /// When the base cannot say. The walk stays where it was.
+    /// As [`Layers::scan`]. The walk stays where it was.
     pub(crate) fn step(
         &mut self,
         layers: &mut Layers,
@@ -382,7 +383,8 @@ impl LiveWalk {
         let cached = &mut layers.prefetched.deleted_cached;
         let mut builder = RangeBuilder { ranges, cached, basis: page.basis, current };
         let passed = self.pass(&mut page, &position, &mut builder);
-        // At the end of the walk it ends with its last tombstone, so that new keys do not drop it.
+        // At the end of the walk, the range ends with its last tombstone, so that writes of later
+        // keys do not drop it.
         builder.close(self.position());
         Ok((passed, page.basis))
     }
@@ -395,7 +397,7 @@ impl LiveWalk {
         builder: &mut RangeBuilder<'_>,
     ) -> Vec<WalkItem> {
         let mut passed = Vec::with_capacity(page.items.len());
-        // A removed register stands before its whole key, of which a front shows only a part.
+        // A removed register is sorted before its whole key, of which a front shows only a part.
         let marks = mem::take(&mut page.removed_marks).into_iter();
         let mut marks = marks.map(|(register, count)| (key_start(&register), count)).peekable();
         let mut items = page.take_with_cuts().peekable();
@@ -452,8 +454,8 @@ impl LiveWalk {
 }
 
 impl RangeBuilder<'_> {
-    /// Adds `count` deleted keys from `start` to `end`. Nothing live lies before them and behind
-    /// those that were added last.
+    /// Adds `count` deleted keys from `start` to `end`. There must be no live key between them and
+    /// the keys that were added last.
     fn extend(&mut self, start: &Bytes, end: Bytes, count: usize) {
         if self.current.as_ref().is_some_and(|(_, range)| range.tombstones >= RANGE_TOMBSTONES) {
             self.close(Some(start.clone()));
@@ -480,7 +482,7 @@ fn key_start(register: &Bytes) -> Bytes {
     register.slice(..key_of(register).len())
 }
 
-/// Leaves the key within which a page ends to the next page, unless it is the first one.
+/// If a page ends within a key, leaves that key to the next page, unless it is the page's first.
 fn end_between_keys(page: &mut Page, from: &Bytes) {
     let Some(next) = &page.next else { return };
     let Ok(key) = RegisterKey::decode(&mut Reader::new(next)) else { return };

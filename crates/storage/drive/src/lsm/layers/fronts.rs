@@ -1,8 +1,8 @@
 //! Reading the newest versions of keys from all layers, without the older ones behind them.
 //!
-//! In a scan, the base ends a front by what it holds itself. If a memtable has deleted the version
-//! at which it did, the merged front ends there too, before a live version. That is valid, because
-//! a reply says where it ends.
+//! In a scan, the base decides where a front ends from its own content. If a memtable has deleted
+//! the version at that end, the merged front still ends there, before it reaches a live version.
+//! That is valid, because a reply says where it ends.
 
 use std::{borrow::Cow, ops::ControlFlow, sync::Arc};
 
@@ -21,7 +21,7 @@ use super::{
     VersionSpan, prefix_end,
 };
 
-/// Each further lookup in the base asks for this many times as many versions of a key.
+/// Each further lookup in the base requests this many times as many versions of a key.
 const SPAN_GROWTH: usize = 8;
 
 /// Consecutive registers of one key.
@@ -29,7 +29,7 @@ const SPAN_GROWTH: usize = 8;
 pub(crate) struct KeyVersions {
     /// In order. Those that a memtable has removed are among them, with no value.
     pub registers: Vec<(Bytes, Found)>,
-    /// The first version that was not looked at; `None` when all were.
+    /// The first version that was not read; `None` if all were.
     pub next: Option<VersionId>,
 }
 
@@ -40,7 +40,7 @@ struct MergedRegister<'a> {
     is_in_memtable: bool,
 }
 
-/// The layer that has the last word on a register. The base holds its value as a `V`.
+/// The newest layer that has a register. The base holds its value as a `V`.
 enum Newest<'a, V> {
     Memtable(MergedRegister<'a>),
     Base(&'a (Bytes, V)),
@@ -64,7 +64,7 @@ impl Layers {
     /// `null` for which `is_last` holds.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// As [`Self::get`].
     pub(crate) fn versions(
         &self,
         key: &Bytes,
@@ -83,7 +83,7 @@ impl Layers {
             let above = if first.is_none() && self.memtables().all(|it| it.is_unversioned(key)) {
                 Either::Left(self.memtables().find_map(|it| it.null_register(key)).into_iter())
             } else {
-                // By its beginning alone: each bound is a search of its own.
+                // No end is given, because finding it would cost a second search.
                 Either::Right(self.above(first.as_deref().unwrap_or(key), None))
             };
             let above = above.take_while(|(register, _)| {
@@ -172,10 +172,10 @@ impl Layers {
         }
     }
 
-    /// As [`Self::scan`], of all versions of each key or only of its front.
+    /// As [`Self::scan`], but `depth` selects all versions of each key or only its front.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// As [`Self::scan`].
     pub(crate) fn scan_at(
         &self,
         depth: Depth,
@@ -188,8 +188,9 @@ impl Layers {
 }
 
 impl Page {
-    /// Adds registers up to the end of a front, and continues with the position behind that key.
-    /// Breaks at the end, or with the register for which no entry of a memtable is left.
+    /// Adds registers up to the end of a front, and returns `Continue` with the position after that
+    /// key. Returns `Break` when `merged` ends, or with the register at which `entries_left` ran
+    /// out.
     fn add_until_cut<'a>(
         &mut self,
         merged: impl Iterator<Item = Newest<'a, Arc<Value>>>,

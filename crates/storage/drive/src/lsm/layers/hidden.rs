@@ -1,4 +1,5 @@
-//! What rot hides from look-ups.
+//! The part of [`Layers`] that applies corrupt ranges to lookups, and collects newly found ones.
+//! `lsm::rot` defines their states.
 
 use bytes::Bytes;
 use holdfast_drive_api::{RotRange, rot::RANGES_MAX};
@@ -9,35 +10,37 @@ use crate::lsm::{rot::RotRanges, runs::RottenRange};
 use super::{BaseError, Layers};
 
 impl Layers {
-    /// What rot hides.
+    /// The recorded corrupt ranges.
     #[must_use]
     pub const fn rot(&self) -> &RotRanges {
         &self.rot
     }
 
-    /// Hides a range, which is on record now.
+    /// Hides a range that has been recorded in the log.
     pub fn hide(&mut self, range: RotRange) {
         self.rot.add(range);
         self.rot_changed();
     }
 
-    /// What is on record of rot.
+    /// Sets the corrupt ranges, as read from a manifest.
     pub(crate) fn restore_rot(&mut self, rot: RotRanges) {
         self.rot = rot;
         self.rot_changed();
     }
 
-    /// Hidden ranges of registers are open from a log position on. Whatever lies below is void, in memory,
-    /// runs and index alike.
+    /// Opens the hidden ranges of registers that were recorded before `epoch`. Their items from
+    /// before `since` become void in the memtable, the runs and the index.
     ///
     /// # Panics
-    /// When a memtable is set aside: its slots would be void, and are read without their position.
+    /// If a memtable is being flushed. Its items would be void, but lookups in a memtable do not
+    /// check log positions.
     pub fn open(&mut self, epoch: SetEpoch, since: Lsn) {
         let opened = self.rot.open(epoch, since);
         self.opened(&opened);
     }
 
-    /// Ranges of places and pending items are counted anew from a log position on. Whatever lies below is void.
+    /// Starts the recount of the silent ranges of shard locations and pending items, and of all
+    /// pending items if `pending` is set. Their items from before `since` become void.
     ///
     /// # Panics
     /// As [`Self::open`].
@@ -57,13 +60,13 @@ impl Layers {
         self.rot_changed();
     }
 
-    /// Open ranges are filled.
+    /// Applies a `Filled` record: see [`RotRanges::fill`].
     pub fn fill(&mut self, ranges: &[RotRange]) {
         self.rot.fill(ranges);
         self.rot_changed();
     }
 
-    /// Of filled ranges nothing is left that is void.
+    /// Removes filled ranges that have no void item left.
     pub(crate) fn forget_rot(&mut self, ranges: &[RotRange]) {
         self.rot.forget(ranges);
         self.rot_changed();
@@ -76,7 +79,8 @@ impl Layers {
         self.base_changed();
     }
 
-    /// Whether rot hides what is known of a key: rot on record or, in replay, met on the way.
+    /// Whether `key` is in a silent range or, during replay, in a corrupt block that was just
+    /// found.
     #[must_use]
     pub fn is_hidden(&self, key: &[u8]) -> bool {
         self.rot.of(key).is_some() || (self.replaying && self.is_met(key))
@@ -88,7 +92,7 @@ impl Layers {
         self.met.lock().iter().any(hides)
     }
 
-    /// Takes note of rot.
+    /// Notes a corrupt range that a read has found, unless it is already known.
     pub fn meet(&self, met: RottenRange) {
         let mut all = self.met.lock();
         if all.len() < RANGES_MAX && !all.contains(&met) && !self.rot.knows(&(&met).into()) {
@@ -96,18 +100,18 @@ impl Layers {
         }
     }
 
-    /// Whether rot hides anything from look-ups.
+    /// Whether any corrupt range is recorded or has been found.
     #[must_use]
     pub(crate) fn is_rotten(&self) -> bool {
         !self.rot.is_empty() || !self.met.lock().is_empty()
     }
 
-    /// Rot met that is not on record.
+    /// Takes the corrupt ranges that were found but are not recorded yet.
     pub(crate) fn take_met(&mut self) -> Vec<RottenRange> {
         std::mem::take(self.met.get_mut())
     }
 
-    /// Fails when rot hides keys from `start` to `end`.
+    /// Fails if a silent range has keys from `start` to `end`, except during replay.
     pub(crate) fn check_shown(&self, start: &[u8], end: Option<&[u8]>) -> Result<(), BaseError> {
         match self.rot.first_in(start, end) {
             Some(range) if !self.replaying => Err(BaseError::Rotten(range.into())),
@@ -115,10 +119,10 @@ impl Layers {
         }
     }
 
-    /// Replay goes on over rot: what it hides is taken as absent. Nobody is ever answered from what comes
-    /// of it, and `Table::refer` gives nothing back on its word.
+    /// A lookup during replay, which treats a key in a corrupt range as absent in order to
+    /// continue. No reply depends on the result, and `Table::refer` frees no shard because of it.
     pub(crate) fn replayed_get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
-        // What is counted anew is looked up by the count alone.
+        // Ranges that are being recounted stay readable, because only the recount looks them up.
         if self.rot.hides(key) {
             return Ok(None);
         }

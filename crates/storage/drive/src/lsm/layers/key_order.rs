@@ -11,15 +11,15 @@ const LEAF_ITEMS_MAX: usize = 128;
 /// Sorted slot numbers, in two levels.
 #[derive(Debug)]
 pub(super) struct KeyOrder {
-    /// In order. The first one has an empty fence, and is never removed.
+    /// In order. The first one has an empty separator, and is never removed.
     leaves: Vec<OrderLeaf>,
 }
 
 #[derive(Default, Debug)]
 struct OrderLeaf {
-    /// The leaf covers the keys from here up to the next leaf's fence.
+    /// The separator: the leaf covers the keys from here up to the next leaf's separator.
     fence: Box<[u8]>,
-    /// The length of the prefix that both fences, and so all keys between them, share.
+    /// The length of the prefix that both separators, and so all keys between them, share.
     prefix_len: usize,
     items: Vec<LeafItem>,
 }

@@ -1,8 +1,8 @@
 //! [`LookupCache`]: what the current decision has looked up. It is consulted only for keys that no
 //! memtable has.
 //!
-//! It forgets no key while the decision lasts. What a block in memory answered may be gone from there a moment later, and a
-//! record that is in the log must be applied without waiting.
+//! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
+//! record is in the log, it must be applied without waiting for the device.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -11,7 +11,7 @@ use holdfast_types::VersionId;
 
 use super::Found;
 
-/// Keys that are searched one by one: a register's places, and those of a guard.
+/// Keys that are searched linearly: enough for the shard locations of a register and of a guard.
 const SINGLES_MAX: usize = 16;
 
 /// Bytes of a version at the end of a register's key.
@@ -23,33 +23,33 @@ struct SeenRegisters {
     /// The encoded key; empty when none was looked up.
     prefix: Vec<u8>,
     found: Vec<([u8; VERSION_BYTES], Found)>,
-    /// The first version of which nothing is known.
+    /// The first version that was not looked up; `None` if all were.
     next: Option<VersionId>,
 }
 
 impl SeenRegisters {
-    /// The version of a register that is one of them.
+    /// The version of `register`, if it is within the part of the key that was looked up.
     fn version_of(&self, register: &[u8]) -> Option<[u8; VERSION_BYTES]> {
         let version = register.strip_prefix(&self.prefix[..]).filter(|_| !self.prefix.is_empty());
         let version = version?.try_into().ok()?;
         self.next.is_none_or(|next| u128::from_be_bytes(version) < next.0).then_some(version)
     }
 
-    /// Forgets them, and keeps their room for the next key.
+    /// Forgets the registers, but keeps the allocations for the next key.
     fn clear(&mut self) {
         self.prefix.clear();
         self.found.clear();
     }
 }
 
-/// What was looked up.
+/// The results of the current decision's lookups.
 #[derive(Default, Debug)]
 pub(crate) struct LookupCache {
     registers: SeenRegisters,
-    /// Each with the place of its key in `single_keys`, which all decisions reuse.
+    /// Each result with the range of its key in `single_keys`, a buffer that all decisions reuse.
     singles: Vec<(Range<usize>, Found)>,
     single_keys: Vec<u8>,
-    /// Keys beyond [`SINGLES_MAX`]: the places of an object's parts.
+    /// Keys beyond [`SINGLES_MAX`], such as the shard locations of an object's parts.
     more: HashMap<Bytes, Found>,
 }
 
@@ -58,7 +58,7 @@ impl LookupCache {
         self.singles.iter().position(|(seen, _)| self.single_keys[seen.clone()] == *key)
     }
 
-    /// What is held for a key, if that is known.
+    /// The cached result for a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Found> {
         let single = self.single(key).map(|at| &self.singles[at].1);
         if let Some(found) = single.or_else(|| self.more.get(key)) {
@@ -70,7 +70,7 @@ impl LookupCache {
         Some(found.map(|(_, found)| found.clone()).unwrap_or_default())
     }
 
-    /// Takes note of what is held for a key.
+    /// Caches the result for a key.
     pub(crate) fn note(&mut self, key: &[u8], found: &Found) {
         if self.singles.len() < SINGLES_MAX {
             let start = self.single_keys.len();
@@ -81,7 +81,7 @@ impl LookupCache {
         }
     }
 
-    /// Takes note of the registers before version `next` of the key that encodes as `prefix`.
+    /// Caches the registers before version `next` of the key that encodes as `prefix`.
     pub(crate) fn note_registers(
         &mut self,
         prefix: &[u8],
@@ -99,12 +99,12 @@ impl LookupCache {
         }
     }
 
-    /// Another decision begins, or what layers hold has changed otherwise.
+    /// Empties the cache, for a new decision or because the base has changed.
     pub(crate) fn clear(&mut self) {
         self.registers.clear();
         self.singles.clear();
         self.single_keys.clear();
-        // With its room: few decisions need any.
+        // Frees the map's memory too, because few decisions need it.
         if !self.more.is_empty() {
             self.more = HashMap::new();
         }

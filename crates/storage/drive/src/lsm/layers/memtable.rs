@@ -1,4 +1,5 @@
-//! [`Memtable`]: net changes by key, in order.
+//! [`Memtable`]: the net effect of the log's tail on each key, with a hash index and a sorted
+//! index.
 
 use std::{
     collections::BTreeSet,
@@ -25,10 +26,11 @@ use super::{
 /// Roughly the memory of a slot (56 bytes) and of its items in both indexes.
 const SLOT_BYTES: u64 = 96;
 
-/// What a change costs whoever replays the log, on a processor of 2 GHz,
+/// The time to replay one change, on a 2 GHz processor.
 const REPLAY_CHANGE_MICROS: u64 = 3;
 
-/// and what it costs more when the key's older value has to be read from a run that is in no cache (`testbed bench index --full`).
+/// The extra time if the key's older value must be read from a run that is in no cache (`testbed
+/// bench index --full`).
 const REPLAY_READ_MICROS: u64 = 50;
 
 /// Bytes of shards in the log that a replay reads and verifies in a microsecond.
@@ -39,14 +41,14 @@ const REPLAY_BYTES_PER_MICRO: u64 = 1_000;
 pub struct MemtableEntry {
     /// The value; `None` when the key was removed.
     pub value: Option<Arc<Value>>,
-    /// Answers that rest on it wait for this batch.
+    /// Replies that depend on this entry wait for this batch.
     pub basis: u64,
-    /// Nothing below holds the key: when it is removed again, nothing need be remembered of it.
+    /// Whether no lower layer has the key. Removing it then needs no removal to be stored.
     pub fresh: bool,
 }
 
 impl MemtableEntry {
-    /// What it answers.
+    /// The entry as the result of a lookup.
     #[must_use]
     pub fn found(&self) -> Found {
         Found { value: self.value.clone(), basis: self.basis }
@@ -66,7 +68,7 @@ struct SpaceIndex {
 #[derive(Debug)]
 pub struct Memtable {
     slots: Slots,
-    /// In order. Pending items come and go within a second, so their own indexes stay small.
+    /// Sorted by first byte. Pending items mostly last under a second, so their indexes stay small.
     spaces: Vec<SpaceIndex>,
     /// The keyspaces and buckets in which a version other than `null` was written.
     versioned: BTreeSet<[u8; SCOPE_BYTES]>,
@@ -102,7 +104,7 @@ const fn widen(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
 }
 
-/// The keyspace and bucket of an encoded key or register; `None` for places and pending items.
+/// The keyspace and bucket of an encoded key or register; `None` for other keys.
 fn scope_of(key: &[u8]) -> Option<&[u8; SCOPE_BYTES]> {
     key.first_chunk().filter(|_| Keyspace::try_from(space_of(key)).is_ok())
 }
@@ -111,13 +113,13 @@ fn weight_of(slot: &KeySlot) -> u64 {
     SLOT_BYTES + slot.key.len() as u64 + slot.entry.value.as_deref().map_or(0, Value::weight)
 }
 
-/// The space of a key.
+/// The first byte of a key, which selects its [`SpaceIndex`].
 fn space_of(key: &[u8]) -> u8 {
     key.first().copied().unwrap_or(0)
 }
 
 impl Memtable {
-    /// What was last put or removed.
+    /// The entry of a key, which may be a removal.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
         self.find(&self.hash_key(key)).map(|slot| &self.slots[slot].entry)
@@ -156,7 +158,7 @@ impl Memtable {
         (key, entry)
     }
 
-    /// Puts or removes a key. `was_absent` tells that nothing was held for it.
+    /// Puts or removes a key. `was_absent` says that no layer had a value for it.
     pub fn put(&mut self, key: Bytes, value: Option<Arc<Value>>, basis: u64, was_absent: bool) {
         let hashed = self.hash_key(&key);
         let hash = hashed.hash;
@@ -223,12 +225,12 @@ impl Memtable {
         self.weight -= weight_of(&self.slots.remove(slot));
     }
 
-    /// The log holds so many bytes of a shard beside the changes.
+    /// Adds the bytes of an inline shard to the estimated replay time.
     pub(super) const fn logged(&mut self, bytes: u64) {
         self.replay_micros += bytes / REPLAY_BYTES_PER_MICRO;
     }
 
-    /// Drops the slots of a range of keys, as if they had never been put.
+    /// Drops the entries in a range of keys without leaving removals.
     pub(crate) fn drop_range(&mut self, start: &[u8], end: Option<&[u8]>) {
         let slots: Vec<u32> = self.slots_in(start, end).collect();
         for slot in slots {
@@ -241,7 +243,7 @@ impl Memtable {
         );
     }
 
-    /// Slots in a range of keys.
+    /// The entries from `start` (inclusive) to `end` (exclusive).
     pub fn range<'a>(
         &'a self,
         start: &[u8],
@@ -256,26 +258,27 @@ impl Memtable {
         indexes.flat_map(move |index| index.order.range(&self.slots, start, end))
     }
 
-    /// Roughly its memory in bytes.
+    /// Its estimated memory in bytes.
     #[must_use]
     pub const fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// Roughly the processor time that it takes to make it again from the log. Changes that undo each other take no memory, but
-    /// they take that. What was replayed counts as read throughout, so that a long tail is written out soon after the opening.
+    /// The estimated CPU time to rebuild the memtable from the log. Changes that undo each other
+    /// take no memory, but do take this time. Every key that was replayed counts as a read from a
+    /// run, so that a long tail is flushed soon after the drive opens.
     #[must_use]
     pub(crate) const fn replay_micros(&self) -> u64 {
         self.replay_micros
     }
 
-    /// Keys in it.
+    /// The number of keys, including removals.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Every slot, in key order.
+    /// All entries, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &MemtableEntry)> {
         self.range(&[], None)
     }

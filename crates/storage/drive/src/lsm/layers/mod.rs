@@ -1,5 +1,9 @@
-//! [`Memtable`]: the net state of the log's tail, above a [`Base`] that holds the rest; and [`Layers`],
-//! which answers from both (docs/internals/drive.md).
+//! [`Layers`]: reads the memtable, the flushing memtable and the [`Base`] as one ordered map, in
+//! which the newest layer that has a key wins (docs/internals/drive.md).
+//!
+//! Once replay is over, lookups never wait for the device. If the base lacks something in memory,
+//! they return [`BaseError::Waits`], and the request is decided again after an I/O thread has
+//! loaded it.
 
 pub(crate) mod deleted;
 mod fronts;
@@ -36,46 +40,47 @@ use crate::{
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
 
-/// Records of one page asked from the base: a page of a list is a few of them.
+/// The most records in one page from the base. A page of a listing may need several of these.
 const PAGE_RECORDS: usize = 1024;
 
-/// Pages read by I/O threads at which a scan ends: well below the rounds that a request may wait.
+/// A scan ends after I/O threads have read this many pages for it. That is well below the number of
+/// times that a request may wait for them.
 pub(crate) const PAGES_MAX: usize = 16;
 
 /// A request that cannot end early doubles the budget of removed keys with each further page, up
 /// to this many times. Its rounds then cover ten million of them.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
 
-/// A value and the batch that answers resting on it wait for.
+/// The result of a lookup.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
     /// The value, if the key is held.
     pub value: Option<Arc<Value>>,
-    /// The batch.
+    /// The batch that a reply must wait for if it depends on this result.
     pub basis: u64,
 }
 
 /// Records of a range.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Keys, strictly rising, and values.
+    /// Keys and values, in strictly ascending order.
     pub items: Vec<(Bytes, Arc<Value>)>,
-    /// Highest basis of all slots in the part of the range looked at, removed keys included.
+    /// The highest basis in the covered part of the range, including that of removed keys.
     pub basis: u64,
-    /// Where the part of the range that was not looked at begins; `None` when all was.
+    /// Where the range continues; `None` if the page reaches its end.
     pub next: Option<Bytes>,
-    /// Set on a page that shows nothing: all it covers is hidden by rot.
+    /// Set on an empty page that stands for a corrupt range.
     pub gap: Option<Gap>,
-    /// Registers that end a front, rising: what their key has behind them is left out.
+    /// The registers that end a front, in ascending order. Their keys' older versions are left out.
     pub cuts: Vec<Bytes>,
     /// About how many removed keys were read.
     pub removed: usize,
-    /// Some of the removed keys, rising, each with the number of those that it stands for.
+    /// A sample of the removed keys in ascending order, each with the number that it stands for.
     pub removed_marks: Vec<(Bytes, usize)>,
 }
 
 impl Page {
-    /// The records that it has cost, removed ones included.
+    /// The number of records that were read for the page, including removed ones.
     #[must_use]
     pub const fn cost(&self) -> usize {
         self.items.len() + self.removed
@@ -110,7 +115,7 @@ impl Page {
         items.map(|(key, value)| (key, Some(value))).merge_by(cuts, |item, cut| item.0 <= cut.0)
     }
 
-    /// The page that says that nothing is known from `first` up to `behind`.
+    /// An empty page that reports a gap from `first` up to `behind`, but not beyond `end`.
     fn hidden(first: &[u8], behind: Option<Bytes>, end: Option<&[u8]>) -> Self {
         let next = behind.filter(|behind| end.is_none_or(|end| behind[..] < *end));
         let end = next.clone().or_else(|| end.map(Bytes::copy_from_slice));
@@ -119,35 +124,37 @@ impl Page {
     }
 }
 
-/// Memtable above flushing memtable above base.
+/// The memtable, the flushing memtable and the base, from newest to oldest.
 pub(crate) struct Layers {
     memtable: Memtable,
     flushing: Option<Arc<Memtable>>,
     base: Arc<dyn Base>,
-    /// While the log is replayed every removal is kept: the index that answers afterwards may be
-    /// ahead of the runs that replay reads from, and hold what was removed since.
+    /// Whether the log is being replayed. The memtable then keeps every removal, because the index
+    /// may be ahead of the runs that replay reads, and may contain keys that were removed later.
     replaying: bool,
-    /// Keys that rot hides: nothing is answered for them. Replay takes what it does not show as absent.
+    /// The recorded corrupt ranges. Lookups fail for silent keys; replay treats hidden ones as
+    /// absent.
     rot: RotRanges,
-    /// Rot met since [`Self::take_met`].
+    /// Corrupt ranges that were found since the last [`Self::take_met`].
     met: Mutex<Vec<RottenRange>>,
-    /// What was brought up for the decision being made.
+    /// What was loaded for the current decision.
     prefetched: Prefetched,
-    /// What the decision being made has looked up.
+    /// What the current decision has looked up.
     looked_up: RefCell<LookupCache>,
     generation: u64,
     publisher: BasePublisher,
     /// The value of all pending items.
     pending: Arc<Value>,
-    /// Where scans find nothing but settled tombstones.
+    /// Ranges that contain only settled tombstones.
     pub deleted: DeletedRanges,
-    /// Where they find nothing but those and keys behind delete markers.
+    /// Ranges that contain only settled tombstones and keys behind delete markers.
     marked: DeletedRanges,
 }
 
 impl Layers {
-    /// An empty memtable above `base`. Until [`Self::set_base`] look-ups wait for the device; from
-    /// then on they answer from memory, or [`BaseError::Waits`].
+    /// An empty memtable above `base`, ready for replay. Lookups wait for the device until
+    /// [`Self::set_base`] is called. After that they use only memory, or return
+    /// [`BaseError::Waits`].
     #[must_use]
     pub fn new(base: Arc<dyn Base>) -> Self {
         Self {
@@ -167,7 +174,7 @@ impl Layers {
         }
     }
 
-    /// What answers below the memtable, for I/O threads, and its generation.
+    /// The base and its generation, for I/O threads.
     #[must_use]
     pub fn base(&self) -> (Arc<dyn Base>, u64) {
         (self.base.clone(), self.generation)
@@ -178,8 +185,8 @@ impl Layers {
         self.publisher.subscribe()
     }
 
-    /// A decision begins or ends: lets it see what was loaded for it, unless that is of an earlier
-    /// generation (INV-SEARCH-1). Returns what was there.
+    /// Starts or ends a decision by swapping in what was loaded for it. That is discarded if it is
+    /// from an earlier generation (INV-SEARCH-1). Returns the previous value.
     pub(crate) fn lend(&mut self, prefetched: Prefetched) -> Prefetched {
         self.forget_lookups();
         let is_current = prefetched.generation() == self.generation;
@@ -187,17 +194,17 @@ impl Layers {
         std::mem::replace(&mut self.prefetched, current)
     }
 
-    /// No decision is being made: what was looked up is needed no more.
+    /// Clears the lookup cache, because the decision has ended or the base has changed.
     pub(crate) fn forget_lookups(&mut self) {
         self.looked_up.get_mut().clear();
     }
 
-    /// Pages that I/O threads have read for the decision being made.
+    /// The number of pages that I/O threads have read for the current request.
     pub(crate) fn pages_prefetched(&self) -> usize {
         self.prefetched.page_count()
     }
 
-    /// The deleted keys that walks have cached for the decision being made, in all its attempts.
+    /// The deleted keys that walks have cached for the current request, in all its attempts.
     pub(crate) const fn deleted_cached(&self) -> usize {
         self.prefetched.deleted_cached
     }
@@ -208,13 +215,13 @@ impl Layers {
         &self.memtable
     }
 
-    /// Roughly the memory of all that is in no run yet: the memtable, and the one that is being written.
+    /// The estimated memory of both memtables, in bytes.
     #[must_use]
     pub(crate) fn weight(&self) -> u64 {
         self.memtable.weight() + self.flushing.as_ref().map_or(0, |flushing| flushing.weight())
     }
 
-    /// Puts or removes a key. `was_absent` tells that nothing was held for it.
+    /// Puts or removes a key. `was_absent` says that no layer had a value for it.
     pub fn put(&mut self, key: Bytes, value: Option<Value>, basis: u64, was_absent: bool) {
         match &value {
             Some(value @ Value::Register(_)) => {
@@ -229,7 +236,7 @@ impl Layers {
             value => Arc::new(value),
         });
         if value.is_none() && !self.replaying && key.first() <= Some(&PLACE_SPACE) {
-            // The memtable may drop the key altogether, and the base may not answer from memory.
+            // The memtable may drop the key altogether, and a new lookup in the base might wait.
             self.looked_up.get_mut().note(&key, &Found { value: None, basis });
         }
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
@@ -252,12 +259,12 @@ impl Layers {
         outcome
     }
 
-    /// The log holds so many bytes of a shard beside the changes: a replay has to read them.
+    /// Adds the bytes of an inline shard to the estimated replay time.
     pub(crate) const fn logged(&mut self, bytes: u64) {
         self.memtable.logged(bytes);
     }
 
-    /// What lies above the base in a range of keys: older values of a key first.
+    /// The items of both memtables in a range of keys, first those of the flushing one.
     pub(crate) fn above_base<'a>(
         &'a self,
         start: &[u8],
@@ -268,10 +275,10 @@ impl Layers {
         slots.map(|(key, slot)| (key, slot.value.as_deref()))
     }
 
-    /// Sets the memtable aside to be written as a run; changes go to a new one from now on.
+    /// Turns the memtable into the flushing memtable, and starts an empty one.
     ///
     /// # Panics
-    /// When one is set aside already.
+    /// If a flush is already in progress.
     pub(crate) fn switch_memtable(&mut self) -> Arc<Memtable> {
         assert!(self.flushing.is_none(), "one memtable is written at a time");
         let flushing = Arc::new(std::mem::take(&mut self.memtable));
@@ -279,16 +286,17 @@ impl Layers {
         flushing
     }
 
-    /// Whether a memtable is set aside.
+    /// Whether there is a flushing memtable.
     #[must_use]
     pub(crate) const fn is_flushing(&self) -> bool {
         self.flushing.is_some()
     }
 
-    /// The memtable set aside is part of the base now. It is returned, for to free it takes a while.
+    /// Drops the flushing memtable from the layers, now that the base has its run. It is returned
+    /// because freeing it takes a while.
     ///
     /// # Panics
-    /// When none is set aside.
+    /// If no flush is in progress.
     pub fn flushed(&mut self) -> Arc<Memtable> {
         let flushed = self.flushing.take().expect("what was written was set aside");
         self.base_changed();
@@ -301,8 +309,8 @@ impl Layers {
         self.forget_lookups();
     }
 
-    /// Replay is over: answers come from `base` from now on, which holds the same or, for keys in the
-    /// memtable, what came later.
+    /// Ends replay and switches to `base`. The new base must have the same content as the old one,
+    /// except that it may have newer values for keys that are in the memtable.
     pub(crate) fn set_base(&mut self, base: Arc<dyn Base>) {
         self.base = base;
         self.replaying = false;
@@ -328,7 +336,7 @@ impl Layers {
         held.map(|bytes| self.base.decode(key, &bytes)).transpose()
     }
 
-    /// The base's page of a range. Never read on the caller's thread: a page is many blocks.
+    /// The base's page of a range. After replay only I/O threads read one, as it has many blocks.
     fn base_page(
         &self,
         depth: Depth,
@@ -351,10 +359,10 @@ impl Layers {
         Err(BaseError::Waits(Missing::Page { start, end, limit, depth, budgets }))
     }
 
-    /// Makes sure that look-ups of all these keys will be answered.
+    /// Ensures that lookups of these keys will not wait during the current decision.
     ///
     /// # Errors
-    /// [`BaseError::Waits`] naming all that are to be brought up; others as [`Self::get`].
+    /// [`BaseError::Waits`] with all keys that must be loaded first; otherwise as [`Self::get`].
     pub fn ready(&self, keys: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), BaseError> {
         Self::ready_by(keys, |key| self.get(key))
     }
@@ -385,10 +393,10 @@ impl Layers {
         if missing.is_empty() { Ok(()) } else { Err(BaseError::Waits(Missing::Keys(missing))) }
     }
 
-    /// What is held for a key.
+    /// The value of a key.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the key is in a corrupt range, is not in memory, or cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Found, BaseError> {
         if !self.replaying
             && let Some(range) = self.rot.of(key)
@@ -398,10 +406,10 @@ impl Layers {
         self.get_counted(key)
     }
 
-    /// As [`Self::get`], of a range that is being counted anew, too: for the count.
+    /// As [`Self::get`], but also reads ranges that are being recounted. The recount uses this.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the lookup in the base fails or has to wait.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
         if let Some(entry) = self.memtables().find_map(|memtable| memtable.get(key)) {
             return Ok(entry.found());
@@ -416,20 +424,20 @@ impl Layers {
         Ok(found)
     }
 
-    /// Records from `start` on, below `end`: some `wanted` of them. [`Page::next`] says where to go
-    /// on; a page may be empty and yet not the last. What rot hides is a page of its own, which says so
-    /// ([`Page::gap`]).
+    /// About `wanted` records from `start` (inclusive) to `end` (exclusive). [`Page::next`] says
+    /// where to continue, and even an empty page may not be the last. A silent corrupt range gets a
+    /// page of its own, with [`Page::gap`] set.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the base's page has not been loaded yet.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, wanted: usize) -> Result<Page, BaseError> {
         self.scan_at(Depth::All, start, end, wanted)
     }
 
-    /// As [`Self::scan_at`], of what counts: what is open, and not filled yet, is a gap as well.
+    /// As [`Self::scan_at`], but for replies that count in a quorum: open ranges are gaps too.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// As [`Self::scan`].
     pub(crate) fn scan_counting(
         &self,
         depth: Depth,
@@ -460,17 +468,17 @@ impl Layers {
         if hidden.holds(start) {
             return Ok(Page::hidden(start, hidden.behind(), end));
         }
-        // Up to what is hidden; who goes on from there is told.
+        // The page ends before the corrupt range, and the next one reports the gap.
         let mut page = read(Some(&hidden.start[..]))?;
         page.next.get_or_insert_with(|| hidden.start.clone());
         Ok(page)
     }
 
-    /// As [`Self::scan`], waiting for the device, and of all that layers hold, whatever is on record of
-    /// them; a rotten block is a gap, and noted. For audits, and before a drive serves.
+    /// As [`Self::scan`], but waits for the device and also reads within recorded corrupt ranges. A
+    /// corrupt block becomes a gap, and is noted. For audits, and for use before the drive serves.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the device fails, or a value is malformed.
     pub(crate) fn scan_blocking(
         &self,
         start: &[u8],
@@ -479,7 +487,7 @@ impl Layers {
         let mut until = end.map(Bytes::copy_from_slice);
         loop {
             match self.base.scan(start, until.as_deref(), PAGE_RECORDS) {
-                // The walk goes up to what is rotten, then behind it. The bound falls with each turn.
+                // Retry up to the corrupt range. The loop ends because `until` falls each time.
                 Err(BaseError::Rotten(met)) => {
                     self.meet(met.clone());
                     if met.start[..] <= *start {
@@ -506,7 +514,7 @@ impl Layers {
         limit: usize,
         below: &DecodedPage,
     ) -> Page {
-        // Each layer is looked at up to some key; the page ends at the lowest of them.
+        // Each layer is read up to some key, and the page ends at the lowest of those.
         let mut next = below.next();
         let flushing = self.flushing.as_deref();
         for layer in flushing.into_iter().chain([&self.memtable]) {
@@ -514,8 +522,9 @@ impl Layers {
             next = beyond.map(|(key, _)| key.clone()).or(next);
         }
         let until = next.as_deref().or(end);
-        // Of each key that is there the newest layer's word. Keys of one bucket begin alike, which makes each
-        // comparison dear: one for a key of two layers, none where only one is left.
+        // The newest layer wins. Comparisons are expensive because the keys of a bucket share a
+        // long prefix, so this merge makes at most one for each key, and none once a side is
+        // exhausted.
         let above = self.above(start, until);
         let inside = |key: &[u8]| next.as_ref().is_none_or(|next| key < &next[..]);
         let stored = below.items.iter().take_while(|(key, _)| inside(key));
@@ -532,7 +541,7 @@ impl Layers {
     }
 }
 
-/// The next key there is.
+/// The smallest key that is greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }

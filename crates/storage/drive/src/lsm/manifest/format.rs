@@ -1,32 +1,32 @@
-//! The bytes of a manifest (docs/internals/format/index.md).
+//! The encoding of a manifest (docs/internals/format/index.md).
 //!
 //! ```text
 //! magic 8 = "HFMANIF7", "HFMANIF8" with usage, or "HFMANIF9" with footprints too
 //!   | drive 16 | sequence u64
 //!   | log: segment varint, offset varint, batch varint, chain 16, ordered u8
-//!   | facts: open count varint, set epoch varint, standing u8, floor 28, ceiling 28, purge floor 28,
-//!            registers varint, repairs varint, used bytes varint,
-//!            shards varint
+//!   | facts: open count varint, set epoch varint, standing u8, floor 28, ceiling 28,
+//!            purge floor 28, registers varint, repairs varint, used bytes varint, shards varint
 //!   | membership blob
 //!   | buckets: count varint, each a bucket stamp
 //!   | volumes: count varint, each: volume varint, pages varint, page refs
-//!   | patches: count varint, oldest first, each: manifest varint, bytes varint, checksum 16, a slot varint a page
+//!   | patches: count varint, oldest first, each: manifest varint, bytes varint, checksum 16,
+//!              one slot varint for every 32 KiB
 //!   | segments, as in segments.rs
 //!   | runs: count varint, newest first, each: id, items, removals, bytes, lsn min, lsn max varint,
 //!           first key blob, last key blob, highest ballot 28
-//!   | rot: count varint, each: first key blob, end blob, log position varint, highest ballot 28,
-//!          set epoch varint, standing u8: 0 hidden, 1 open, 2 filled; since log position varint,
-//!          which for a hidden range is as in `RotRanges::encode`
-//!   | scrub: book, as in scrub.rs
+//!   | corrupt ranges: count varint, each: first key blob, end blob, log position varint,
+//!          highest ballot 28, set epoch varint, standing u8: 0 hidden, 1 open, 2 filled;
+//!          since log position varint, which for a hidden range is as in `RotRanges::encode`
+//!   | scrub state, as in `value::scrub_book`
 //!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
 //!   | footprints: count varint, each: bucket 16, 4 counters varint
 //!   | checksum 16 (XXH3-128 over all before it)
-//! page ref | form u8: 0 all free, 1 all taken, 2 stored: slot varint, checksum 16; first manifest whose patch
-//!          | changes it varint, 0: none
+//! page ref | form u8: 0 all free, 1 all allocated, 2 stored: slot varint, checksum 16
+//!          | first manifest whose patch changes it varint, 0: none
 //! ```
 //!
-//! Pages and patches are in `pages.rs`. `HFMANIF5` had no patches, and the length of each bitmap instead of its pages: the
-//! last page of a volume was shorter.
+//! `pages.rs` explains pages and patches. `HFMANIF5` has no patches. It stores the length of each
+//! bitmap instead of its page count, so the last page of a volume can be shorter.
 
 use holdfast_drive_api::{RotRange, member::Standing};
 use holdfast_types::{
@@ -51,7 +51,7 @@ use super::{
     segments,
 };
 
-/// Ends with the form, a digit.
+/// The magic is followed by one digit, the *form*, which is the version of the format.
 const MAGIC: [u8; 7] = *b"HFMANIF";
 
 /// The form that is written if the usage and the footprints of buckets are known.
@@ -63,13 +63,13 @@ const FORM_USAGE: u8 = b'8';
 /// The form that is written otherwise.
 const FORM: u8 = b'7';
 
-/// The first form in which numbers of segments may rise with the log.
+/// The first form that says whether segment numbers increase along the log.
 const FORM_ORDERED: u8 = b'7';
 
 /// The first form with patches.
 const FORM_PATCHES: u8 = b'6';
 
-/// The first form in which ranges of rot have an epoch and a standing.
+/// The first form in which corrupt ranges have an epoch and a standing.
 const FORM_STANDING: u8 = b'5';
 
 /// The oldest form that is read.
@@ -77,13 +77,13 @@ const FORM_FIRST: u8 = b'4';
 
 const CHECKSUM_BYTES: usize = 16;
 
-/// Pages of a volume: 16 TiB.
+/// The most pages of one volume, which cover 16 TiB.
 const PAGES_MAX: usize = 16 << 10;
 
-/// Bytes of a patch: thousands of times as many as a checkpoint of the largest memtable makes.
+/// The longest patch: thousands of times what a checkpoint of the largest memtable produces.
 const PATCH_BYTES_MAX: u32 = 1 << 30;
 
-/// The manifest of a checkpoint whose maps are at `maps`, and its segments in `segments`.
+/// Encodes a checkpoint whose pages have already been written to `maps` and `segments`.
 pub fn encode(
     checkpoint: &Checkpoint,
     maps: &MapRefs,
@@ -125,13 +125,13 @@ pub fn encode(
     bytes
 }
 
-/// Whether these are the bytes of a manifest, of whatever form.
+/// Whether the bytes end with their correct checksum, as a manifest of any form does.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let split = bytes.len().checked_sub(CHECKSUM_BYTES).map(|split| bytes.split_at(split));
     split.is_some_and(|(body, sum)| xxh3_128(body).to_be_bytes() == sum)
 }
 
-/// The inverse of [`encode`]; maps come back as nothing, to be read from where they are.
+/// The inverse of [`encode`]. Whatever is stored in pages is left empty, for the caller to read.
 ///
 /// # Errors
 /// [`CodecError`] when the bytes are not a manifest.
@@ -161,7 +161,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     let rot = if form >= FORM_STANDING {
         RotRanges::decode(&mut input)?
     } else {
-        // Added one by one: they may meet, and cover several kinds.
+        // Added one by one, because these ranges may overlap and may span several kinds of records.
         let mut rot = RotRanges::default();
         for range in decode_list(&mut input, RotRange::decode_met)? {
             rot.add(RotRange { epoch: facts.set_epoch, ..range });
@@ -330,7 +330,7 @@ fn decode_pages(input: &mut Reader<'_>) -> Result<Vec<PageRef>, CodecError> {
     (0..count).map(page).collect()
 }
 
-/// Of a form without patches: blocks, and the length of the bitmap.
+/// Decodes the pages of a form without patches, which stores the block count and bitmap length.
 fn decode_bitmap(input: &mut Reader<'_>) -> Result<Vec<PageRef>, CodecError> {
     let _blocks: u32 = input.narrow()?;
     let len = input.narrow::<usize>()?;

@@ -1,5 +1,6 @@
-//! What kept manifests name, read back from the medium: for the scrub. Pages of maps and segments are in both, and nobody reads them
-//! while the drive runs. What does not read is written anew with the next manifests, from memory, where it is whole.
+//! The scrub of the retained manifests and of the pages and patches that they refer to. Both
+//! manifests share those, and nothing else reads them while the drive runs. The next manifest
+//! rewrites corrupt ones from the state in memory.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +19,12 @@ use super::{
     span::SlotSpan,
 };
 
-/// Where a look goes on: the manifests first, by number, then what they name, by slot.
+/// A position of this scrub. The manifests come first, by number, and then their pages, by slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Spot {
     /// A manifest.
     Manifest(u64),
-    /// A page of a map, or a patch.
+    /// A bitmap page or a patch.
     Map(u32),
     /// A page of segments.
     Segments(u32),
@@ -35,20 +36,20 @@ impl Default for Spot {
     }
 }
 
-/// What a look came to.
+/// The result of one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Looked {
-    /// Where the next one begins; `None`: all was read.
+    /// Where the next step starts; `None` if everything was read.
     pub next: Option<Spot>,
     /// Bytes read.
     pub bytes: u64,
-    /// What is not what was written.
+    /// The number of corrupt manifests, pages and patches.
     pub unread: usize,
 }
 
 impl ManifestStore {
-    /// Reads what the kept manifests name from `from` on, some `budget` bytes of it. What is not what was written is taken over by no
-    /// manifest any more: two more of them, and nothing names it.
+    /// Verifies about `budget` bytes from the medium, starting at `from`. No later manifest reuses
+    /// a corrupt page or patch, so nothing refers to it after two more manifests.
     ///
     /// # Errors
     /// When the device fails, or there is no descriptor left.
@@ -90,7 +91,7 @@ impl ManifestStore {
     }
 }
 
-/// Everything that these name, once.
+/// The manifests and everything that they refer to, each once.
 fn named(kept: &[Kept]) -> BTreeMap<Spot, SlotSpan<'_>> {
     let mut all = BTreeMap::new();
     for kept in kept {
@@ -104,7 +105,7 @@ fn named(kept: &[Kept]) -> BTreeMap<Spot, SlotSpan<'_>> {
     all
 }
 
-/// Whether a manifest is what was written, and its length.
+/// Whether a manifest is intact on the medium, and its length.
 fn reads(disk: &dyn Disk, sequence: u64) -> Result<(bool, u64), DiskError> {
     let read = disk.open(&path_of(sequence), Access::Cached).and_then(|file| {
         let mut bytes = vec![0; file.len()? as usize];

@@ -1,32 +1,34 @@
-//! The manifest: which runs, which blocks, which facts are a drive's state up to a position of its
-//! log (docs/internals/drive.md).
+//! The manifest: the runs, allocated blocks and facts that make up a drive's state up to a position
+//! of its log (docs/internals/drive.md).
 //!
-//! Owns the manifest's files and bytes (docs/internals/format/index.md). Never decides what they
-//! say: that is a [`Checkpoint`] from the drive.
+//! This module owns the files and their encoding (docs/internals/format/index.md). The drive
+//! supplies their content as a [`Checkpoint`].
 //!
 //! ```text
-//! manifest/0000000000000007.manifest    the older of the two kept
+//! manifest/0000000000000007.manifest    the older of the two retained manifests
 //! manifest/0000000000000008.manifest    the newest
 //! manifest/new.tmp                      one being written, or left by a crash
-//! manifest/pages                        bitmap pages and patches of them, 32 KiB each, copied on write
-//! manifest/segments                     pages of a long table of the log's segments, copied on write
+//! manifest/pages                        bitmap pages and patches in 32 KiB slots, copy-on-write
+//! manifest/segments                     pages of a long table of log segments, copy-on-write
 //! ```
 //!
-//! Storing a checkpoint:
-//! 1. What changed of the bitmaps goes to slots that neither kept manifest names; fdatasync. A crash
-//!    leaves pages that nobody names.
-//! 2. The new manifest is written beside the others; fdatasync. It is read back from the medium: one that is not what was written
-//!    changes nothing (INV-MANIFEST-3). A crash leaves `new.tmp`.
-//! 3. Rename to its number, fsync of the folder: from here on it counts.
-//! 4. The manifest before the two newest is removed. A crash leaves three; the next open drops it, and whatever did not read, before
-//!    anything goes that these alone name.
+//! Storing a checkpoint takes these steps:
 //!
-//! INV-MANIFEST-1: what either kept manifest names (runs, pages, log from its position on) is not
-//! changed, so that rot in the newest costs nothing: the older one and a longer replay give the same
-//! state.
+//! 1. Write the changed pages to slots that neither retained manifest refers to, and fdatasync. A
+//!    crash leaves unreferenced pages.
+//! 2. Write `new.tmp`, fdatasync it, and read it back from the medium. If it differs, nothing
+//!    changes (INV-MANIFEST-3). A crash leaves `new.tmp`.
+//! 3. Rename it to its number, and fsync the directory. The manifest is now in effect.
+//! 4. Remove the third newest manifest. After a crash, the next open removes it and any unreadable
+//!    ones, before it deletes anything that only they refer to.
 //!
-//! INV-MANIFEST-2: pages and patches are in both, so that rot there is, too. What they say follows from the places in the runs: it is
-//! counted from these when a page does not read, and the next manifests take no such page over. The scrub reads them all.
+//! INV-MANIFEST-1: nothing that a retained manifest refers to is modified: its runs, its pages, and
+//! the log from its position on. If the newest is corrupt, the older one and a longer replay
+//! therefore give the same state.
+//!
+//! INV-MANIFEST-2: both manifests share pages and patches, so corruption there affects both. Their
+//! content is then recomputed from the shard locations in the runs, and later manifests do not
+//! reuse the corrupt slots. The scrub reads them all.
 
 mod format;
 #[cfg(test)]
@@ -54,26 +56,26 @@ use crate::{
 
 use self::pages::{MapRefs, PageWriter};
 
-/// The folder of a drive's manifests.
+/// The directory of a drive's manifests.
 pub(crate) const MANIFEST_FOLDER: &str = "manifest";
 
 const TEMPORARY: &str = "manifest/new.tmp";
 const PAGES: &str = "manifest/pages";
 const SUFFIX: &str = ".manifest";
 
-/// How many are kept.
+/// The number of retained manifests.
 const KEPT: usize = 2;
 
-/// Why there is no manifest to start from.
+/// Why a manifest cannot be opened or stored.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ManifestError {
     /// The device failed.
     #[error("manifest I/O failed: {0}")]
     Disk(#[from] DiskError),
-    /// There has never been one: the folder is blank.
+    /// The directory has no manifest.
     #[error("cannot open the manifest: there is none")]
     Absent,
-    /// There are some, and none can be read.
+    /// There are manifests, but none can be read.
     #[error("cannot open the manifest: none of {found} can be read ({why})")]
     Unreadable {
         /// How many there are.
@@ -81,19 +83,20 @@ pub enum ManifestError {
         /// What is wrong with the newest.
         why: String,
     },
-    /// A new one is something else on the medium than what was written. Nothing has changed: it is to be stored again.
+    /// A new manifest differs on the medium from what was written. Nothing has changed, and the
+    /// caller should store it again.
     #[error("cannot store the manifest: it does not read back as it was written")]
     Garbled,
 }
 
-/// What a kept manifest holds on to.
+/// What a retained manifest refers to.
 #[derive(Debug)]
 struct Kept {
     sequence: u64,
     log: LogPosition,
     runs: BTreeSet<RunId>,
     maps: MapRefs,
-    /// What is there; of the newest one alone.
+    /// The content of `maps`, kept only for the newest manifest.
     volumes: RecordedBlocks,
     segments: segments::SegmentTable,
 }
@@ -107,7 +110,7 @@ impl Kept {
     }
 }
 
-/// Slots that do not give back what was written there, and that kept manifests name.
+/// The corrupt slots that retained manifests refer to.
 #[derive(Debug, Default)]
 struct Unread {
     pages: BTreeSet<u32>,
@@ -136,14 +139,14 @@ pub struct ManifestStore {
     kept: Vec<Kept>,
     /// Files to remove: older ones, and ones that could not be read.
     stale: Vec<u64>,
-    /// The highest number there ever was.
+    /// The highest manifest number that has been used.
     highest: u64,
     unread: Unread,
 }
 
 impl ManifestStore {
-    /// Makes the folder of a new drive, without a manifest yet: the first [`Self::store`] makes it
-    /// one. What a crashed formatting left is replaced.
+    /// Creates the directory of a new drive. It has no manifest until the first [`Self::store`],
+    /// which also replaces any that an interrupted formatting left.
     ///
     /// # Errors
     /// [`ManifestError::Disk`].
@@ -159,11 +162,12 @@ impl ManifestStore {
         Ok(Self { disk, pages, kept: Vec::new(), stale, highest, unread })
     }
 
-    /// Opens the newest manifest that can be read. What it says of blocks and segments may have to be counted anew
-    /// ([`Self::lacks_blocks`], [`Self::lacks_segments`]).
+    /// Opens the newest readable manifest. Its allocated blocks and its segment usage may have to
+    /// be recomputed: see [`Self::lacks_blocks`] and [`Self::lacks_segments`].
     ///
     /// # Errors
-    /// [`ManifestError::Absent`] on a blank drive, [`ManifestError::Unreadable`] when there are some and none reads.
+    /// [`ManifestError::Absent`] on a blank drive, and [`ManifestError::Unreadable`] if no manifest
+    /// can be read.
     pub fn open(disk: Arc<dyn Disk>, drive: DriveId) -> Result<(Self, Checkpoint), ManifestError> {
         let mut sequences = list(&*disk)?;
         if sequences.is_empty() {
@@ -205,7 +209,7 @@ impl ManifestStore {
         Ok((store, checkpoint))
     }
 
-    /// Reads what the newest says in pages; those of an older one are read when it comes to count.
+    /// Reads the pages of the newest readable manifest. Those of the older one are not needed.
     fn read_tables(&mut self, checkpoint: &mut Checkpoint) -> Result<(), DiskError> {
         let (Some(last), drive) = (self.kept.last_mut(), checkpoint.drive) else { return Ok(()) };
         (checkpoint.volumes, self.unread.pages) =
@@ -223,27 +227,28 @@ impl ManifestStore {
         Ok(())
     }
 
-    /// Whether what the newest manifest says of taken blocks is not all there.
+    /// Whether a bitmap page or patch is corrupt, so that the stored allocation is incomplete.
     #[must_use]
     pub fn lacks_blocks(&self) -> bool {
         !self.unread.pages.is_empty()
     }
 
-    /// Whether what the newest manifest says of the log's segments is not all there.
+    /// Whether a page of the segment table is corrupt, so that the stored table is incomplete.
     #[must_use]
     pub fn lacks_segments(&self) -> bool {
         !self.unread.segments.is_empty()
     }
 
-    /// The number the next checkpoint must have: above all there ever were.
+    /// The number that the next checkpoint must have. It is above all that have been used.
     #[must_use]
     pub const fn next_sequence(&self) -> u64 {
         self.highest + 1
     }
 
-    /// Removes, durably, what is not kept: before anything goes that only such a manifest names. One that does not read may read
-    /// again at the next open, and would count then. Where one newer than `newest` is lost so that it cannot even be removed,
-    /// `newest` is stored once more, above it.
+    /// Durably removes the manifests that are not retained. Call it before deleting anything that
+    /// only they refer to, because an unreadable manifest may be readable at the next open and take
+    /// effect. If one that is newer than `newest` is too damaged to be removed, `newest` is stored
+    /// again under a higher number.
     ///
     /// # Errors
     /// As [`Self::store`].
@@ -262,11 +267,12 @@ impl ManifestStore {
         Ok(())
     }
 
-    /// Those that could not be removed stay in the list, or below all that counts.
+    /// Removes the stale manifests. One that cannot be removed stays in the list, unless it is lost
+    /// and older than the newest retained one.
     fn unlink_stale(&mut self) -> Result<(), DiskError> {
         let newest = self.kept.last().map_or(0, |kept| kept.sequence);
         while let Some(&sequence) = self.stale.last() {
-            // A lost one stays. Were it the newest, it would count again once it reads.
+            // A lost file cannot be removed. If it is the newest, it would win once it is readable.
             let is_harmless = |error: &DiskError| {
                 error.means_rot() && (error.is_not_found() || sequence < newest)
             };
@@ -279,11 +285,12 @@ impl ManifestStore {
         Ok(())
     }
 
-    /// Stores a checkpoint durably and drops the manifest before the last.
+    /// Stores a checkpoint durably, and removes the manifest that is then the third newest.
     ///
     /// # Errors
-    /// [`ManifestError::Disk`]: the drive is to be fenced; what counts is the old or the new one. [`ManifestError::Garbled`]: the
-    /// old one counts.
+    /// - [`ManifestError::Disk`]: the old or the new manifest is in effect, and the caller must
+    ///   fence the drive.
+    /// - [`ManifestError::Garbled`]: the old manifest is in effect.
     ///
     /// # Panics
     /// When its number is not [`Self::next_sequence`].
@@ -320,13 +327,14 @@ impl ManifestStore {
         Ok(self.unlink_stale()?)
     }
 
-    /// Segments of the log below this number are needed by neither kept manifest, but for their inline shards.
+    /// The lowest log segment that a replay from a retained manifest may need. Lower segments
+    /// matter only for their inline shards.
     #[must_use]
     pub(crate) fn first_segment(&self) -> u32 {
         self.kept.iter().map(|kept| kept.log.first_segment()).min().unwrap_or(0)
     }
 
-    /// Whether a kept manifest names `run`.
+    /// Whether a retained manifest refers to `run`.
     #[must_use]
     pub fn names(&self, run: RunId) -> bool {
         self.kept.iter().any(|kept| kept.runs.contains(&run))
@@ -353,7 +361,7 @@ fn path_of(sequence: u64) -> String {
     format!("{MANIFEST_FOLDER}/{sequence:016x}{SUFFIX}")
 }
 
-/// Numbers of the manifests there are, rising.
+/// The numbers of the manifest files, in ascending order.
 fn list(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
     let names = match disk.list(MANIFEST_FOLDER) {
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
@@ -374,7 +382,7 @@ fn reads_back(file: &dyn DiskFile, written: &[u8]) -> Result<bool, DiskError> {
     }
 }
 
-/// Reads one manifest, but for what lies in pages; the inner error says why it cannot be used.
+/// Reads one manifest without its pages. The inner error says why it cannot be used.
 fn load(
     disk: &dyn Disk,
     drive: DriveId,
@@ -395,8 +403,8 @@ fn load(
     Ok(Ok(decoded))
 }
 
-/// Zeros up to the end of the last block. Of a block that is written in part the system has to read the rest first, which may be a
-/// bad sector: nothing could be written there any more.
+/// Pads with zeros to whole blocks. For a partial block the kernel would first read the rest, so a
+/// bad sector there would make every write to it fail.
 fn fill_blocks(bytes: &mut Vec<u8>) {
     bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
 }

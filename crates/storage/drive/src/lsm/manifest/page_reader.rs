@@ -1,7 +1,8 @@
-//! Reading the maps of volumes back from their [`super::pages`] and patches, when a drive opens.
+//! Reads the allocation bitmaps of the volumes from their [`super::pages`] and patches when a drive
+//! opens.
 //!
-//! A full drive of 15 TB has 14,000 pages, 470 MB. They are read from the medium, in the order of their slots and many at a time:
-//! to bring them into the page cache would cost more processor time than to make maps of them.
+//! A full 15 TB drive has 14,000 pages, or 470 MB. They are read in slot order, many at a time, and
+//! past the page cache, because filling that would cost more CPU time than building the bitmaps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,13 +29,13 @@ use super::{
     span::checksum,
 };
 
-/// Pages in adjoining slots that are read at once: a mebibyte.
+/// The most pages in adjoining slots that are read at once: 1 MiB.
 const PAGES_AT_ONCE: usize = 32;
 
-/// A page on its way to its leaves.
+/// A page that is being read and converted to leaves.
 struct OpeningPage {
     at: PageRef,
-    /// What patches turn around, in any order.
+    /// The ranges of bits that patches invert, in any order.
     changes: Vec<Range<u32>>,
     leaves: Vec<Arc<Leaf>>,
 }
@@ -50,7 +51,7 @@ impl OpeningPage {
         self.at.bytes as usize == PAGE_BYTES && behind.is_some() && behind == next.slot()
     }
 
-    /// Makes the leaves of `bytes`, a whole page as it was written.
+    /// Applies the patches to `bytes`, which are the stored page, and builds the leaves.
     fn open(&mut self, bytes: &mut [u8]) {
         assert_eq!(bytes.len(), PAGE_BYTES, "patches lie anywhere in a page");
         std::mem::take(&mut self.changes).into_iter().for_each(|run| flip(bytes, run));
@@ -62,8 +63,8 @@ impl OpeningPage {
 /// The pages of each volume.
 type OpeningPages = BTreeMap<u32, Vec<OpeningPage>>;
 
-/// Reads the maps that a manifest names, and the slots that do not give back what was written there: with any of these the maps are
-/// wrong.
+/// Reads the bitmaps that a manifest refers to. Also returns the corrupt slots; if there are any,
+/// the bitmaps are wrong.
 ///
 /// # Errors
 /// When the device fails.
@@ -100,7 +101,8 @@ pub fn read(
     Ok((map, unread))
 }
 
-/// Opens pages that adjoin, or one that has no slot. One that is not what was written counts as free, and its slot as `unread`.
+/// Reads pages in adjoining slots, or one page without a slot. A corrupt page counts as all free,
+/// and its slot is added to `unread`.
 fn read_pages(
     (file, drive): (&dyn DiskFile, DriveId),
     pages: &mut [&mut OpeningPage],
@@ -111,7 +113,7 @@ fn read_pages(
     if let Some(first) = pages[0].slot() {
         let len = pages.iter().map(|page| written(page)).sum();
         match file.read_medium(u64::from(first) * PAGE_BYTES as u64, &mut buffer[..len]) {
-            // The checksums tell which of them it costs.
+            // The checksums below find out which pages are affected.
             Err(error) if error.means_rot() => buffer.fill(0),
             other => other?,
         }
@@ -122,7 +124,8 @@ fn read_pages(
         match page.at.span() {
             None => known.fill(if page.at.base == PageBase::Taken { 0xff } else { 0 }),
             Some(span) if checksum(drive, known) == span.checksum => {}
-            // Once more by itself: a long read gives up behind many bad sectors, and at the file's end.
+            // Retry alone, because a long read gives up after many bad sectors or at the file's
+            // end.
             Some(span) => match span.read((file, PAGE_BYTES), Medium::Device, drive)? {
                 Some(whole) if whole.len() == known.len() => known.copy_from_slice(&whole),
                 _ => {
@@ -136,7 +139,7 @@ fn read_pages(
     Ok(())
 }
 
-/// Hands the changes of the patch of manifest `sequence` to the pages that were not written anew since.
+/// Adds the changes in the patch of manifest `sequence` to the pages not rewritten since then.
 fn decode_patch(sequence: u64, bytes: &[u8], volumes: &mut OpeningPages) -> Result<(), CodecError> {
     let mut input = Reader::new(bytes);
     while input.remaining() > 0 {
@@ -158,9 +161,10 @@ fn decode_patch(sequence: u64, bytes: &[u8], volumes: &mut OpeningPages) -> Resu
     Ok(())
 }
 
-/// Turns the bits of a range around.
+/// Inverts a range of bits.
 fn flip(bytes: &mut [u8], run: Range<u32>) {
-    // All from the beginning of its first byte to that of its last, then what lies before either end in these two.
+    // Invert from the start of the first byte to the start of the last byte. Then invert the bits
+    // before each end of the range within its byte.
     let whole = (run.start / 8) as usize..(run.end / 8) as usize;
     bytes[whole].iter_mut().for_each(|byte| *byte = !*byte);
     for end in [run.start, run.end].into_iter().filter(|end| end % 8 != 0) {

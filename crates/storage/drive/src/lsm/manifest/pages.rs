@@ -1,8 +1,10 @@
-//! The maps of volumes as a manifest holds them: pages in slots of a file, and patches of what changed in them since.
+//! Writes the allocation bitmaps of the volumes for a manifest, as pages and patches.
 //!
-//! A page is 32 KiB of a volume's bitmap, 1 GiB of blocks. Where little of a page changed since the last manifest, the
-//! changes go to that manifest's *patch*, and the page stays as it is; so what is written grows with what changed. A page that
-//! has been patched for a while is written anew, each after another time, and a patch that no page needs any more goes.
+//! A *page* is 32 KiB of a volume's bitmap, which covers 1 GiB of blocks. It is stored in a *slot*
+//! of `manifest/pages`. If little of a page has changed since the last manifest, the page stays as
+//! it is and the changes go into the new manifest's *patch*, so that the bytes written are
+//! proportional to the changes. A page that has been patched for a while is rewritten, and a patch
+//! is dropped once no page needs it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,20 +33,21 @@ pub(crate) const PAGE_BYTES: usize = 32 << 10;
 /// Leaves of a page.
 pub(super) const PAGE_LEAVES: usize = PAGE_BYTES / LEAF_BYTES;
 
-/// With more changes than these, some 3 KiB, a page is written anew.
+/// A page with more changed ranges than this, about 3 KiB of patch, is rewritten.
 pub(super) const CHANGES_MAX: usize = 1024;
 
-/// A page is written anew once it was patched for as many manifests, and for up to as many more: not all at a time.
+/// A page is rewritten after it has been patched for one to two times this many manifests. The age
+/// varies by page, so that they are not all rewritten at once.
 const PATCHED_FOR: u64 = 32;
 
-/// What a page was full of when it was written.
+/// The content of a page before any patch is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PageBase {
     /// All its blocks were free.
     Free,
-    /// All its blocks were taken.
+    /// All its blocks were allocated.
     Taken,
-    /// What a slot of the pages file says.
+    /// The content is in a slot of the pages file.
     Stored {
         /// The slot.
         slot: u32,
@@ -53,19 +56,19 @@ pub enum PageBase {
     },
 }
 
-/// Where a page of a bitmap is.
+/// A manifest's reference to a bitmap page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PageRef {
-    /// What it was.
+    /// The page as it was last written.
     pub base: PageBase,
-    /// Bytes it had then; fewer than [`PAGE_BYTES`] only in manifests of before `HFMANIF6`.
+    /// Its length, which is below [`PAGE_BYTES`] only if a format before `HFMANIF6` wrote it.
     pub bytes: u32,
-    /// The first manifest whose patch changes it; 0: none does.
+    /// The first manifest whose patch changes the page, or 0 if there is none.
     pub since: u64,
 }
 
 impl PageRef {
-    /// Whether manifest `sequence` is to write page `number` of `volume` anew.
+    /// Whether manifest `sequence` must rewrite this page, which is page `number` of `volume`.
     fn is_due(&self, sequence: u64, volume: u32, number: usize) -> bool {
         let age_max = PATCHED_FOR + (u64::from(volume) + number as u64) % PATCHED_FOR;
         let is_old = self.since > 0 && sequence.saturating_sub(self.since) >= age_max;
@@ -73,20 +76,20 @@ impl PageRef {
     }
 }
 
-/// What changed from one manifest to the next, of pages that were not written.
+/// The changes from one manifest to the next in the pages that were not rewritten.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Patch {
-    /// The manifest that it came with.
+    /// The number of the manifest that added the patch.
     pub sequence: u64,
     /// Its length.
     pub bytes: u32,
     /// The checksum of its bytes.
     pub checksum: u128,
-    /// Where it is, one page in each slot.
+    /// The slots that hold it, one for every [`PAGE_BYTES`].
     pub slots: Vec<u32>,
 }
 
-/// What a manifest says of the maps.
+/// A manifest's references to the bitmaps of all volumes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MapRefs {
     /// The pages of each volume.
@@ -115,13 +118,13 @@ impl Patch {
 }
 
 impl MapRefs {
-    /// What they name.
+    /// All stored pages and patches.
     pub fn spans(&self) -> impl Iterator<Item = SlotSpan<'_>> {
         let pages = self.volumes.values().flatten().filter_map(PageRef::span);
         pages.chain(self.patches.iter().map(Patch::span))
     }
 
-    /// The slots they name.
+    /// The slots of all stored pages and patches.
     pub fn slots(&self) -> impl Iterator<Item = u32> {
         self.spans().flat_map(|span| span.slots.iter().copied())
     }
@@ -132,20 +135,20 @@ pub(crate) struct PageWriter<'a> {
     file: &'a dyn DiskFile,
     drive: DriveId,
     sequence: u64,
-    /// Slots that may not be written, and where the search goes on.
+    /// The slots that must not be written. The search for a free one continues at `next`.
     taken: BTreeSet<u32>,
     next: u32,
     wrote: bool,
     patch: Writer,
-    /// Slots that do not give back what was written there,
+    /// The corrupt slots.
     unread: &'a BTreeSet<u32>,
-    /// and the last manifest whose patch lies in such.
+    /// The newest manifest whose patch is in a corrupt slot, or 0.
     torn: u64,
 }
 
 impl<'a> PageWriter<'a> {
-    /// For manifest `sequence`; what the `kept` ones name is left alone (INV-MANIFEST-1), and taken over unless it lies in an
-    /// `unread` slot.
+    /// A writer for manifest `sequence`. It never overwrites what the `kept` manifests refer to
+    /// (INV-MANIFEST-1), and reuses their pages unless those are in `unread` slots.
     pub fn new(
         file: &'a dyn DiskFile,
         (drive, sequence): (DriveId, u64),
@@ -157,7 +160,8 @@ impl<'a> PageWriter<'a> {
         Self { file, drive, sequence, taken, next: 0, wrote: false, patch, unread, torn: 0 }
     }
 
-    /// Makes `map` durable, as it differs from the last manifest's; returns where it is.
+    /// Durably writes the differences between `map` and the last manifest's bitmaps. Returns the
+    /// references for the new manifest.
     ///
     /// # Errors
     /// When the device fails.
@@ -208,7 +212,7 @@ impl<'a> PageWriter<'a> {
         !is_torn && !page.span().is_some_and(|span| self.is_unread(&span))
     }
 
-    /// The page as it was, with what changed since in the patch; `None` when that is too much.
+    /// Adds a page's changes to the patch and returns its reference; `None` if there are too many.
     fn patch(
         &mut self,
         volume: u32,
@@ -263,7 +267,7 @@ impl<'a> PageWriter<'a> {
         Ok(PageRef { base, bytes: PAGE_BYTES as u32, since: 0 })
     }
 
-    /// Writes whole blocks to a slot that nothing names.
+    /// Writes whole blocks to a free slot, and returns that slot.
     fn store(&mut self, bytes: &[u8]) -> Result<u32, DiskError> {
         while self.taken.contains(&self.next) {
             self.next += 1;
@@ -275,7 +279,7 @@ impl<'a> PageWriter<'a> {
         Ok(slot)
     }
 
-    /// Writes the patch; returns it and those before it that a page still needs.
+    /// Writes the new patch. Returns it after the earlier patches that a page still needs.
     fn end_patch(&mut self, refs: &MapRefs, before: &[Patch]) -> Result<Vec<Patch>, DiskError> {
         let since = refs.volumes.values().flatten().map(|page| page.since).filter(|at| *at > 0);
         let oldest = since.min().unwrap_or(u64::MAX);
@@ -296,7 +300,7 @@ impl<'a> PageWriter<'a> {
     }
 }
 
-/// The leaves of a page; fewer than it could have at the end of a map.
+/// The leaves of a page. The last page of a bitmap may have fewer than [`PAGE_LEAVES`].
 fn leaves_of(blocks: &VolumeBlocks, number: usize) -> &[Arc<Leaf>] {
     let leaves = blocks.leaves();
     let end = ((number + 1) * PAGE_LEAVES).min(leaves.len());

@@ -1,14 +1,15 @@
-//! The segments of the log in a manifest: a short table stands in the manifest itself, a long one in pages beside it, of which
-//! those are written that changed.
+//! The table of log segments in a manifest. A short table is stored in the manifest itself. A long
+//! one is stored in pages, and only the changed pages are written.
 //!
 //! ```text
-//! table | pages: count varint; when there are none: the segments
-//!       | each page: group varint, slot varint, length varint, checksum 16 (XXH3-128 over drive and bytes)
-//! segments | count varint; each, rising: number less that of the one before, length, live shards, live bytes, varints
+//! table    | page count varint | the pages, or the segments if there are no pages
+//! page     | group, slot, length: varints | checksum 16 (XXH3-128 over drive and bytes)
+//! segments | count varint | each, in ascending order: difference from the previous number,
+//!            length, live shards, live bytes: varints
 //! ```
 //!
-//! A page holds the segments whose numbers divided by 1024 are its group. It lies in a slot of `manifest/segments` that no kept
-//! manifest names while it is written (INV-MANIFEST-1).
+//! A page holds the segments whose number divided by 1,024 equals its *group*. It is written to a
+//! slot of `manifest/segments` that no retained manifest refers to (INV-MANIFEST-1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,10 +32,10 @@ use super::{
 /// The file of the pages.
 pub const SEGMENTS: &str = "manifest/segments";
 
-/// Bytes of a slot: a group takes less, whatever its numbers are.
+/// Bytes of a slot. Even a group with the largest possible values is shorter.
 pub(crate) const SLOT_BYTES: u64 = 64 << 10;
 
-/// A longer table goes to pages.
+/// A table with more segments than this is stored in pages.
 const SHORT: usize = 1024;
 
 /// Where a group of segments is.
@@ -45,15 +46,15 @@ pub struct SegmentPage {
     checksum: u128,
 }
 
-/// The pages of a table, by group; none of a short one.
+/// The pages of a table by group. A short table has none.
 pub type SegmentPages = BTreeMap<u32, SegmentPage>;
 
-/// The table of a kept manifest.
+/// The table of a retained manifest.
 #[derive(Debug)]
 pub struct SegmentTable {
-    /// Where it is.
+    /// Its pages.
     pub pages: SegmentPages,
-    /// What it says.
+    /// Its content.
     pub map: SegmentMap,
 }
 
@@ -70,8 +71,8 @@ impl SegmentPage {
     }
 }
 
-/// Makes the groups durable that differ from those of the last of the `kept` tables, or lie in `unread` slots. A short table needs no
-/// pages.
+/// Durably writes the groups that differ from the last of the `kept` tables, or whose slots are
+/// `unread`. A short table needs no pages.
 ///
 /// # Errors
 /// When the device fails.
@@ -117,7 +118,8 @@ pub fn store<'a>(
     Ok(pages)
 }
 
-/// Reads the pages of a table, and the slots that do not give back what was written there: with any of these the table is wrong.
+/// Reads the pages of a table. Also returns the corrupt slots; if there are any, the table is
+/// incomplete.
 ///
 /// # Errors
 /// When the device fails.
@@ -143,7 +145,7 @@ pub fn load(
     Ok((segments.into_iter().collect(), unread))
 }
 
-/// Appends a table, or the pages that it is in.
+/// Appends the references to a table's pages, or the table itself if it has none.
 pub fn encode(map: &SegmentMap, pages: &SegmentPages, out: &mut Writer) {
     out.varint(pages.len() as u64);
     for (group, page) in pages {
@@ -173,10 +175,10 @@ fn encode_group<'a>(
     }
 }
 
-/// The inverse of [`encode`]; a table in pages is empty, to be read by [`load`].
+/// The inverse of [`encode`]. A table in pages is returned empty, and [`load`] reads it.
 ///
 /// # Errors
-/// [`CodecError`] when the bytes are not such a form.
+/// [`CodecError`] if the bytes are malformed.
 pub fn decode(input: &mut Reader<'_>) -> Result<(SegmentMap, SegmentPages), CodecError> {
     let count = input.narrow::<usize>()?;
     let mut pages = SegmentPages::new();
@@ -205,11 +207,11 @@ fn decode_segments(input: &mut Reader<'_>) -> Result<Vec<(u32, SegmentUse)>, Cod
     })
 }
 
-/// As manifests have them whose position is not ordered: number, live shards, live bytes, last batch. The files tell their
-/// lengths.
+/// Decodes the table of a manifest before `HFMANIF7`: number, live shards, live bytes and last
+/// batch. The lengths are left at 0, to be read from the files.
 ///
 /// # Errors
-/// [`CodecError`] when the bytes are not such a form.
+/// [`CodecError`] if the bytes are malformed.
 pub(crate) fn decode_unordered(input: &mut Reader<'_>) -> Result<SegmentMap, CodecError> {
     let segments = decode_with(input, |input| {
         let (id, live_shards, live_bytes) = (input.narrow()?, input.varint()?, input.varint()?);
@@ -250,8 +252,9 @@ mod tests {
         SegmentTable { pages, map: map.clone() }
     }
 
-    /// Goal: what a manifest writes of a long table grows with what changed, and what the one before names stays as it was; a
-    /// short table needs no file. Method: five thousand segments in five groups, of which one changes each time; then rot.
+    /// Goal: only the changed pages of a long table are written, the previous manifest's pages stay
+    /// intact, and a short table needs no file. Method: 5,000 segments in five groups, of which one
+    /// changes each time; then a page is corrupted.
     #[test]
     fn of_a_long_table_the_changes_are_written() {
         let disk = SimDisk::new(1 << 30);

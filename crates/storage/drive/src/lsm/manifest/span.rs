@@ -1,4 +1,4 @@
-//! [`SlotSpan`]: something that lies in slots of a file, a part in each, with a checksum over all.
+//! [`SlotSpan`]: bytes that are stored in fixed-size slots of a file, with one checksum over all.
 
 use holdfast_types::DriveId;
 use xxhash_rust::xxh3::Xxh3;
@@ -8,19 +8,19 @@ use crate::{
     volume::read::Medium,
 };
 
-/// Bytes in slots.
+/// The location and checksum of a page or patch.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotSpan<'a> {
-    /// Where, one part in each.
+    /// The slots that hold its parts, in order.
     pub slots: &'a [u32],
-    /// Their length.
+    /// Its total length.
     pub bytes: u32,
     /// XXH3-128 over drive and bytes.
     pub checksum: u128,
 }
 
 impl SlotSpan<'_> {
-    /// What lies there; `None` when that is not what was written.
+    /// Reads the bytes; `None` if they are corrupt.
     ///
     /// # Errors
     /// When the device fails.

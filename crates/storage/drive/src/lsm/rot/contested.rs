@@ -1,4 +1,4 @@
-//! [`Contested`]: claims to blocks that replay over rot cannot decide at once.
+//! [`Contested`]: volume blocks that two shards seem to own after a replay past corrupt ranges.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,10 @@ use crate::{
     volume::blocks::RecordedBlocks,
 };
 
-/// Blocks that seemed taken when replay met a record that takes them: rot hid from it what gave them
-/// back. Whoever took them last has them; nobody else's place with such a block is one any more. Nor is
-/// one in a volume that was given back since, which no block of was taken then.
+/// Blocks that were still marked as allocated when a replayed record allocated them, because
+/// corruption kept the replay from releasing them. The last operation to allocate a block owns it,
+/// and any other location with that block is invalid. So is a location in a volume that has been
+/// removed, because a volume is removed only when it is empty.
 #[derive(Clone, Default, Debug)]
 pub struct Contested {
     taken: Vec<(Extent, OperationId)>,
@@ -19,7 +20,7 @@ pub struct Contested {
 }
 
 impl Contested {
-    /// Takes note of a place that comes, before its blocks are taken.
+    /// Notes the conflicts of a new location. Call it before its blocks are marked as allocated.
     pub fn note(&mut self, operation: OperationId, place: &Place, recorded: &RecordedBlocks) {
         let Place::Extents { extents, .. } = place else { return };
         for extent in extents {
@@ -29,12 +30,12 @@ impl Contested {
         }
     }
 
-    /// Takes note of a volume that is not there any more.
+    /// Notes that a volume has been removed.
     pub fn gone(&mut self, volume: u32) {
         self.gone.insert(volume);
     }
 
-    /// The volumes that are not there any more.
+    /// The volumes that have been removed.
     pub(crate) fn volumes_gone(&self) -> impl Iterator<Item = u32> {
         self.gone.iter().copied()
     }
@@ -45,7 +46,7 @@ impl Contested {
         self.taken.is_empty() && self.gone.is_empty()
     }
 
-    /// Whether a block of the operation's place was taken by another one since, or went with its volume.
+    /// Whether a block of this location now belongs to another operation, or to a removed volume.
     #[must_use]
     pub fn voids(&self, operation: OperationId, place: &Place) -> bool {
         let Place::Extents { extents, .. } = place else { return false };
@@ -54,7 +55,7 @@ impl Contested {
         extents.iter().any(|extent| is_gone(extent) || other(extent))
     }
 
-    /// Who took a block of the extent last.
+    /// The last operation that allocated a contested block of the extent.
     fn last(&self, extent: &Extent) -> Option<OperationId> {
         let meets = |other: &Extent| {
             other.volume == extent.volume

@@ -1,27 +1,29 @@
-//! [`RotRanges`]: keys of which a rotten run block hid what the drive knew.
+//! [`RotRanges`]: the key ranges that a drive has lost to corrupt blocks of its sorted runs.
 //!
-//! A drive that meets rot in a run logs the range of keys between the block's fences. From then on the
-//! block itself is not needed: nothing is answered for keys of the range, whatever other layers hold of
-//! them (INV-RUN-1), merges leave the block out, and replay goes on over it. Then it is filled again:
+//! A drive that finds a corrupt block logs the range between that block's separator and the next.
+//! From then on it does not need the block: requests for keys of the range fail, whatever other
+//! layers contain (INV-RUN-1), merges leave the block out, and replay continues past it. The range
+//! then goes through three states:
 //!
-//! ```text
-//!            Fill: floor, void below                Filled: nothing is missing      no run holds
-//! (met) -> Hidden ----------------> Open ----------------------------> Filled ------------------> (gone)
-//!     silent       accepts, says what it has,      counts, and still passes by   what is void
-//!                  counts as unknown               what is void
-//!            ^------- rot in what was written since --|---------------|
-//! ```
+//! | State | Entered by | Behaviour of a range of registers |
+//! |---|---|---|
+//! | Hidden | A `Rot` record | Serves nothing. |
+//! | Open | A `Fill` record | Accepts writes and serves reads, but does not count in quorums. |
+//! | Filled | A `Filled` record | Counts again, and still skips void items. |
 //!
-//! *Void* is every item of an open or filled range that runs or index took from below the log position
-//! since which it is open: it may be outdated by what the rotten block held (INV-FILL-1).
+//! Opening a range makes its items from earlier log positions *void*, because the corrupt block may
+//! have replaced them (INV-FILL-1). A `Healed` record removes the range once no void item is left.
+//! If a block with newer items becomes corrupt, its part of the range is hidden again.
 //!
-//! Ranges of places and pending items need no other drive: what they held follows from the registers (INV-FILL-2).
-//! `Recount` opens them, they stay silent while every register is asked what it names there, and are filled
-//! when all were.
+//! Ranges of shard locations and pending items need no other drive, because their content follows
+//! from the registers (INV-FILL-2). A `Recount` record opens them, and they are filled once the
+//! recount has visited every register. A range is *silent* while it serves nothing: when it is
+//! hidden, and during its recount.
 //!
-//! A drive voids only what is not newer than the corrupt block, after it has copied the older items
-//! that are provably current (INV-FILL-3). Below cluster level 5, a drive of a larger set voids the
-//! whole range with `Fill` or `Recount` instead, as the previous release does.
+//! Normally a drive first copies the older items that are provably current, and then opens the
+//! range *with its intact keys*, which voids only what is not newer than the corrupt block
+//! (INV-FILL-3). Below cluster level 5, a drive that is not alone in its set voids the whole range
+//! with `Fill` or `Recount` instead, as the previous release does.
 
 mod contested;
 
@@ -42,7 +44,8 @@ pub use holdfast_drive_api::rot::{RotRange, RotStanding};
 
 use crate::lsm::runs::{RottenRange, RunId};
 
-/// Ranges that one more may come to: it is cut where kinds of records meet, and cuts one it meets in two.
+/// The ranges that one new range may add. It is cut at the borders between kinds of records, and
+/// may split an existing range in two.
 const PIECES_MAX: usize = 4;
 
 impl From<&RottenRange> for RotRange {
@@ -90,7 +93,7 @@ fn hidden_again(known: &RotRange, block: &RotRange) -> RotRange {
     }
 }
 
-/// All ranges of a drive, in key order; none meets another.
+/// The corrupt ranges of a drive, in key order. They do not overlap.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RotRanges {
     ranges: Vec<RotRange>,
@@ -99,14 +102,14 @@ pub struct RotRanges {
 }
 
 impl RotRanges {
-    /// The ranges, which do not meet, in any order.
+    /// The ranges may be in any order, but must not overlap.
     #[must_use]
     pub fn new(mut ranges: Vec<RotRange>) -> Self {
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         Self { ranges, unproven: BTreeMap::new() }
     }
 
-    /// The ranges as an earlier release has recorded them, whose merges drop corrupt blocks.
+    /// Marks the hidden ranges as recorded by an earlier release, whose merges drop corrupt blocks.
     #[must_use]
     pub(crate) fn inherited(mut self) -> Self {
         let hidden = self.ranges.iter().filter(|range| range.is_hidden());
@@ -177,21 +180,22 @@ impl RotRanges {
         self.ranges.is_empty()
     }
 
-    /// Whether one more may be put on record.
+    /// Whether there is capacity to record one more range.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.ranges.len() + PIECES_MAX <= RANGES_MAX
     }
 
-    /// Whether `range` may be put on record. The ranges that it spans cut it into pieces.
+    /// Whether there is capacity to record `range`, which the ranges that it spans cut into pieces.
     pub(crate) fn has_room_for(&self, range: &RotRange) -> bool {
         let mut after = self.clone();
         after.add(range.clone());
         self.has_room() && after.ranges.len() <= RANGES_MAX
     }
 
-    /// Hides a range. What is hidden already is raised to what this one knew; what is open or filled stays
-    /// so, if all that this block held of it is void.
+    /// Hides a range. A hidden range that overlaps it takes on the higher log position, ballot and
+    /// epoch. An open or filled one keeps its state if everything that the block held of it is
+    /// void.
     pub fn add(&mut self, range: RotRange) {
         let mut left = RotRange { standing: RotStanding::Hidden, ..range.clone() }.by_kind();
         let mut ranges = Vec::with_capacity(self.ranges.len() + PIECES_MAX);
@@ -201,7 +205,7 @@ impl RotRanges {
                 continue;
             }
             if let Some(since) = known.standing.since().filter(|since| *since <= range.upto) {
-                // It may have held what was written since.
+                // The block may have held items that were written after the range was opened.
                 ranges.extend(known.without(&range));
                 if known.start.first() >= Some(&REPAIR_SPACE) {
                     continue;
@@ -225,8 +229,8 @@ impl RotRanges {
         self.ranges = Self::new(ranges).ranges;
     }
 
-    /// Whether nothing new would come of adding a range: all its keys are hidden by what was as high and as
-    /// late, or all it held is void.
+    /// Whether adding `range` would change nothing. Each of its keys is then either hidden with a
+    /// ballot and log position at least as high, or void up to the range's position.
     #[must_use]
     pub fn knows(&self, range: &RotRange) -> bool {
         let end = range.behind();
@@ -236,19 +240,19 @@ impl RotRanges {
         })
     }
 
-    /// The silent range of `key`.
+    /// The silent range that contains `key`, if any.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> Option<&RotRange> {
         self.ranges.iter().find(|range| range.is_silent() && range.holds(key))
     }
 
-    /// Whether a range hides `key`, and it is not being counted anew either.
+    /// Whether `key` is in a hidden range. A range that is being recounted is not hidden.
     #[must_use]
     pub fn hides(&self, key: &[u8]) -> bool {
         self.ranges.iter().any(|range| range.is_hidden() && range.holds(key))
     }
 
-    /// Whether `key` lies in a range that is being counted anew.
+    /// Whether `key` is in a range that is being recounted.
     #[must_use]
     pub(crate) fn counts_anew(&self, key: &[u8]) -> bool {
         self.ranges.iter().any(|range| range.is_counted_anew() && range.holds(key))
@@ -260,7 +264,7 @@ impl RotRanges {
         self.ranges.iter().find(|range| range.is_silent() && range.meets(start, end))
     }
 
-    /// As [`Self::first_in`], of those that are open, too.
+    /// As [`Self::first_in`], but also considers open ranges of registers.
     #[must_use]
     pub(crate) fn first_unfilled_in(&self, start: &[u8], end: Option<&[u8]>) -> Option<&RotRange> {
         self.ranges.iter().find(|range| range.is_unfilled() && range.meets(start, end))
@@ -278,13 +282,13 @@ impl RotRanges {
         met.map(|range| Gap { first: range.start.clone(), end: range.behind() })
     }
 
-    /// Whether any range, however it stands, has keys from `start` (inclusive) to `end` (exclusive).
+    /// Whether a range in any state has keys from `start` (inclusive) to `end` (exclusive).
     #[must_use]
     pub fn touches(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         self.ranges.iter().any(|range| range.meets(start, end))
     }
 
-    /// Whether what was known of a key up to a log position is void.
+    /// Whether the items of `key` up to log position `upto` are void.
     #[must_use]
     pub fn voids(&self, key: &[u8], upto: Lsn) -> bool {
         self.ranges
@@ -292,14 +296,13 @@ impl RotRanges {
             .any(|range| range.standing.since().is_some_and(|s| s > upto) && range.holds(key))
     }
 
-    /// Whether what was known up to a log position of all keys from `start` (inclusive) to `end`
-    /// (exclusive) is void.
+    /// As [`Self::voids`], for all keys from `start` (inclusive) to `end` (exclusive).
     #[must_use]
     pub(crate) fn voids_all(&self, start: &[u8], end: Option<&[u8]>, upto: Lsn) -> bool {
         self.are_all(start, end, |range| range.standing.since().is_some_and(|s| s > upto))
     }
 
-    /// Whether all keys from `start` (inclusive) to `end` (exclusive) lie in ranges that are `right`.
+    /// Whether ranges that satisfy `right` cover all keys from `start` up to, not including, `end`.
     fn are_all(&self, start: &[u8], end: Option<&[u8]>, right: impl Fn(&RotRange) -> bool) -> bool {
         let mut at = start;
         for range in &self.ranges {
@@ -319,7 +322,7 @@ impl RotRanges {
         end.is_some_and(|end| at >= end)
     }
 
-    /// The hidden ranges of registers that were recorded under an older epoch: what `Fill` opens.
+    /// The ranges that `Fill` opens: hidden ranges of registers, recorded under an older epoch.
     pub(crate) fn to_open(&self, epoch: SetEpoch) -> impl Iterator<Item = &RotRange> {
         let opens = move |range: &&RotRange| {
             range.is_hidden() && range.is_of_registers() && range.epoch < epoch
@@ -327,18 +330,18 @@ impl RotRanges {
         self.ranges.iter().filter(opens)
     }
 
-    /// Opens what [`Self::to_open`] names; returns it as it is now.
+    /// Opens the ranges of [`Self::to_open`], and returns them in their new state.
     pub fn open(&mut self, epoch: SetEpoch, since: Lsn) -> Vec<RotRange> {
         let names: Vec<Bytes> = self.to_open(epoch).map(|range| range.start.clone()).collect();
         self.open_named(&names, since)
     }
 
-    /// The ranges of places and pending items that are hidden, or whose count was begun and not ended.
+    /// The ranges of shard locations and pending items that are hidden or not yet fully recounted.
     pub(crate) fn to_recount(&self) -> impl Iterator<Item = &RotRange> {
         self.ranges.iter().filter(|range| range.is_silent() && !range.is_of_registers())
     }
 
-    /// Begins to count what [`Self::to_recount`] names; returns it as it is now.
+    /// Opens the ranges of [`Self::to_recount`], and returns them in their new state.
     pub(crate) fn recount(&mut self, since: Lsn) -> Vec<RotRange> {
         let names: Vec<Bytes> = self.to_recount().map(|range| range.start.clone()).collect();
         self.open_named(&names, since)
@@ -355,8 +358,9 @@ impl RotRanges {
             .collect()
     }
 
-    /// The open ranges that lie in those named, and stand as these do, are filled. A hidden range
-    /// is opened with its intact keys if it is named in exactly that state.
+    /// Marks an open range as filled if it is within a `named` range that was opened at the same
+    /// position. A hidden range is opened with its intact keys if it is named in exactly that
+    /// state.
     pub fn fill(&mut self, named: &[RotRange]) {
         for range in &mut self.ranges {
             let kept = with_intact_keys(range);
@@ -372,7 +376,7 @@ impl RotRanges {
         }
     }
 
-    /// Filled ranges that are named go: nothing of them is left that is void.
+    /// Removes the filled ranges within the `named` ones, once no void item of them is left.
     pub fn forget(&mut self, named: &[RotRange]) {
         let is_named = |range: &RotRange| {
             named.iter().any(|n| n.standing == range.standing && range.is_within(n))

@@ -7,17 +7,17 @@ use parking_lot::Mutex;
 
 use super::RunId;
 
-/// What a block costs beside its bytes: map and queue entries.
+/// The memory of a block's map and queue entries.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
-/// A part of the cache has at least this, so that it holds many blocks of any usual length.
+/// The smallest part of the cache, so that each holds many blocks of any usual length.
 const PART_BYTES_MIN: usize = 4 << 20;
 
-/// Parts, each with a lock of its own: of a large cache many threads ask at once.
+/// The most parts. Each has its own lock, because many threads use a large cache at once.
 const PARTS_MAX: usize = 64;
 
-/// A cache that gives blocks a second chance: one asked for since it came is passed over once when
-/// room is needed.
+/// A FIFO cache with a second chance: a block that was read since it was queued is queued again
+/// instead of being evicted.
 #[derive(Debug)]
 pub struct BlockCache {
     parts: Vec<Mutex<CacheShard>>,
@@ -26,9 +26,9 @@ pub struct BlockCache {
 
 #[derive(Debug, Default)]
 struct CacheShard {
-    /// By run, so that one that is gone goes at once however many blocks it has here.
+    /// Grouped by run, so that all blocks of a removed run can be dropped in one step.
     runs: HashMap<RunId, CachedBlocks>,
-    /// What comes first goes first. Blocks of runs that are gone are passed over.
+    /// The eviction order. Entries of removed runs stay here, and are skipped.
     queue: VecDeque<(RunId, u64)>,
     bytes: usize,
 }
@@ -54,12 +54,12 @@ impl BlockCache {
         Self { parts, part_bytes_max: budget_bytes / count }
     }
 
-    /// Neighbours lie in different parts.
+    /// Consecutive blocks go to different parts.
     fn part(&self, run: RunId, block: u64) -> &Mutex<CacheShard> {
         &self.parts[(run.0.wrapping_add(block) % self.parts.len() as u64) as usize]
     }
 
-    /// The block, when it is there.
+    /// The block, if it is cached.
     #[must_use]
     pub fn get(&self, run: RunId, block: u64) -> Option<Bytes> {
         let mut part = self.part(run, block).lock();
@@ -68,7 +68,7 @@ impl BlockCache {
         Some(slot.block.clone())
     }
 
-    /// Adds a verified block; what is oldest and was not asked for goes.
+    /// Adds a verified block, and evicts others as needed. A very large block is not cached.
     pub fn put(&self, run: RunId, block: u64, bytes: Bytes) {
         let cost = bytes.len() + ENTRY_OVERHEAD_BYTES;
         if cost > self.part_bytes_max / 2 {
@@ -87,7 +87,7 @@ impl BlockCache {
         blocks.held.insert(block, CachedBlock { block: bytes, asked: false });
     }
 
-    /// Drops the blocks of a run that is gone.
+    /// Drops the blocks of a removed run.
     pub fn forget(&self, run: RunId) {
         for part in &self.parts {
             let gone = {
@@ -96,7 +96,7 @@ impl BlockCache {
                 part.bytes -= gone.as_ref().map_or(0, |blocks| blocks.bytes);
                 gone
             };
-            // A gigabyte of blocks takes its time to go: nobody waits for that.
+            // Freeing a gigabyte of blocks is slow, so it happens outside the lock.
             drop(gone);
         }
     }

@@ -1,8 +1,10 @@
-//! Fence keys: where each block of a run lies, and a key that parts it from the block before.
+//! The separators of a run: for each block, its position in the file and a key that separates it
+//! from the previous block.
 //!
-//! In memory for as long as the run is open, one a block, and there are millions of blocks: a fence is as short
-//! as it can be ([`fence_key`]), and of its key only what it does not share with the fence before is kept, so that
-//! long keys cost little more than short ones. Every [`GROUP`]th is whole, for the search.
+//! They stay in memory while the run is open, and there can be millions. Each is therefore as short
+//! as possible ([`fence_key`]), and is stored without the prefix that it shares with the previous
+//! one, so that long keys cost little more than short ones. The first of every [`GROUP`] is stored
+//! in full, for the binary search.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -12,29 +14,31 @@ use holdfast_types::{
 
 use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX, shared_bytes};
 
-/// Fence keys of which the first is whole: a search goes over half of them, some tenths of a microsecond.
+/// Separators per group. A search scans half a group on average, in some tenths of a microsecond.
 const GROUP: usize = 16;
 
-/// No fence is longer in the file.
+/// The longest encoded separator in the file.
 pub(super) const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 
-/// What a fence takes in memory, unless names are long and unlike each other.
+/// The memory of one separator, unless names are long and dissimilar.
 const USUAL_FENCE_BYTES: usize = 24;
 
-/// Fence keys that room is made for on a footer's word: those of 130 GB. More find room as they come.
+/// The most separators that are preallocated from a footer's count, enough for a run of 130 GB. The
+/// buffers grow for more.
 const EXPECTED_MAX: u64 = 1 << 24;
 
-/// Keyspace and bucket, with which a register's key begins.
+/// Bytes of keyspace and bucket at the start of a register's key.
 const SCOPE_BYTES: usize = 17;
 
-/// What a register's name ends with.
+/// The terminator of a register's name.
 const NAME_END: [u8; 2] = [0, 1];
 
-/// A version, with which a register's key ends.
+/// Bytes of the version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
 
-/// A key above `last`, the last of a block, and not above `first`, the first of the next one. Of registers it is
-/// the key of a name as short as can be: where rot makes it the edge of a range, it reads as a key.
+/// A separator above `last`, the last key of a block, and at most `first`, the first key of the
+/// next. Between registers it is the encoded key of the shortest suitable name, so that it still
+/// parses as a key if it becomes the bound of a corrupt range.
 #[must_use]
 pub(crate) fn fence_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     let is_register = first.first().is_some_and(|kind| Keyspace::try_from(*kind).is_ok());
@@ -52,7 +56,7 @@ pub(crate) fn fence_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     [&first[..name], &NAME_END].concat()
 }
 
-/// Where a block lies.
+/// The position of a block in its file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BlockAt {
     /// Offset in the file.
@@ -72,17 +76,17 @@ pub(crate) trait FenceIndex: Send + Sync {
     /// Where a block is stored; `None` after the last.
     fn place(&self, block: usize) -> Option<BlockAt>;
 
-    /// The key of a block's fence; `None` after the last.
+    /// The separator of a block; `None` after the last.
     fn key(&self, block: usize) -> Option<Bytes>;
 
-    /// Blocks whose fence is not above `key`: the last of them holds `key`, if any does.
+    /// The number of blocks whose separator is at most `key`. Only the last of them can hold `key`.
     fn upto(&self, key: &[u8]) -> usize;
 
     /// Bytes in memory.
     fn memory_bytes(&self) -> usize;
 }
 
-/// Collects fences that are rebuilt from a run's blocks.
+/// Collects separators that are rebuilt from a run's blocks.
 pub(crate) trait FenceStore {
     /// Adds the next block, which adjoins the last.
     fn push(&mut self, len: u32, key: &[u8]);
@@ -91,19 +95,19 @@ pub(crate) trait FenceStore {
     fn finish(self: Box<Self>) -> Box<dyn FenceIndex>;
 }
 
-/// The fences of a run, in memory.
+/// The separators of a run, in memory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FenceKeys {
     groups: Vec<FenceGroup>,
-    /// Of each fence: length of its block varint; bytes that its key shares with the one before varint, 0 for the
-    /// first of a group; the rest of the key blob.
+    /// For each separator: the block's length (varint), the length of the prefix shared with the
+    /// previous separator (varint, 0 for the first of a group), and the rest of the key (blob).
     bytes: Vec<u8>,
     blocks: usize,
     /// Where the blocks end in the file.
     end: u64,
 }
 
-/// Where the first block of a group lies, and where its fences begin.
+/// The file offset of a group's first block, and the index of its first separator in `bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct FenceGroup {
     offset: u64,
@@ -111,7 +115,8 @@ struct FenceGroup {
 }
 
 impl FenceKeys {
-    /// Adds the next block, which adjoins the last. Keys rise; this one has `shared` bytes of the one before, and no more.
+    /// Adds the next block, which adjoins the last. `key` must be above the previous separator, and
+    /// `shared` must be the full length of their common prefix.
     #[inline]
     fn push(&mut self, len: u32, key: &[u8], mut shared: usize) {
         if self.blocks.is_multiple_of(GROUP) {
@@ -127,7 +132,7 @@ impl FenceKeys {
         self.blocks += 1;
     }
 
-    /// The fences from a block on; before the end there is one.
+    /// A cursor whose next `advance` moves to the separator of `block`.
     fn walk(&self, block: usize) -> FenceCursor<'_> {
         let number = block / GROUP;
         let group = self.groups.get(number);
@@ -143,7 +148,7 @@ impl FenceKeys {
         walk
     }
 
-    /// Gives back the room for more.
+    /// Frees unused capacity.
     fn shrink(&mut self) {
         self.bytes.shrink_to_fit();
         self.groups.shrink_to_fit();
@@ -179,8 +184,8 @@ impl FenceIndex for FenceKeys {
         let Some(number) = groups.checked_sub(1) else { return 0 };
         let mut input = Reader::new(&self.bytes[self.groups[number].begin as usize..]);
         let (mut count, mut common) = (number * GROUP, 0);
-        // Keys are not put together on the way: what one shares with the one before, which is not above `key`, mostly
-        // tells where it stands, for they share all they can (see `BlockItems::seek`).
+        // No key is built on the way. As in `BlockItems::seek`, the length of the prefix that a
+        // separator shares with the previous one usually decides the comparison with `key`.
         while count < self.blocks.min((number + 1) * GROUP) {
             let (_, shared, tail) = read_kept(&mut input);
             if shared < common {
@@ -204,26 +209,26 @@ impl FenceIndex for FenceKeys {
     }
 }
 
-/// Why bytes in memory can be read: this module wrote them.
+/// The panic message for malformed bytes in memory, which only this module writes.
 const SOUND: &str = "fences in memory are what was pushed";
 
-/// Length of the block, bytes shared, the rest of the key.
+/// Reads the block's length, the shared length and the rest of the key from memory.
 fn read_kept<'a>(input: &mut Reader<'a>) -> (u32, usize, &'a [u8]) {
     let len = input.narrow().expect(SOUND);
     (len, input.narrow().expect(SOUND), input.blob().expect(SOUND))
 }
 
-/// Goes over fences in order.
+/// Iterates over separators in order.
 struct FenceCursor<'a> {
     input: Reader<'a>,
-    /// The block passed last.
+    /// The current block.
     at: BlockAt,
-    /// Its fence's key.
+    /// Its separator.
     key: Vec<u8>,
 }
 
 impl FenceCursor<'_> {
-    /// Goes to the next fence; `false` at the end.
+    /// Moves to the next separator. Returns `false` at the end.
     fn advance(&mut self) -> bool {
         if self.input.remaining() == 0 {
             return false;
@@ -236,11 +241,11 @@ impl FenceCursor<'_> {
     }
 }
 
-/// Fence keys of a run that is written.
+/// The separators of a run that is being written.
 #[derive(Debug, Default)]
 pub(crate) struct FencesWriter {
     fences: FenceKeys,
-    /// The key of the last fence.
+    /// The last separator.
     last: Vec<u8>,
     /// The highest ballot of each block.
     highest: Vec<Ballot>,
@@ -254,12 +259,12 @@ impl FencesWriter {
         self.highest.push(highest);
     }
 
-    /// What was pushed.
+    /// The separators so far.
     pub(super) const fn fences(&self) -> &FenceKeys {
         &self.fences
     }
 
-    /// The fences, as a reader keeps them.
+    /// The separators in the form that a reader keeps.
     pub(super) fn into_keys(mut self) -> FenceKeys {
         self.fences.shrink();
         self.fences
@@ -271,10 +276,11 @@ impl FencesWriter {
         self.highest.len() as u64
     }
 
-    /// Hands out the form of the file, without its checksum, in pieces of a fence; `last` is the last key of the run.
+    /// Passes the encoded section to `out`, one separator at a time and without the checksum.
+    /// `last` is the run's last key.
     ///
     /// # Errors
-    /// The first of `out`.
+    /// The first error of `out`.
     pub fn write<E>(
         &self,
         last: &[u8],
@@ -306,22 +312,23 @@ impl FenceStore for FencesWriter {
     }
 }
 
-/// Reads the form of the file, in pieces of any length.
+/// Parses the separators of a file from pieces of any length.
 #[derive(Debug)]
 pub(crate) struct FencesReader {
     fences: FenceKeys,
     count: u64,
-    /// The key of the last fence.
+    /// The last separator.
     last: Vec<u8>,
-    /// The beginning of what is not whole yet.
+    /// The start of a separator that the next piece completes.
     rest: Vec<u8>,
 }
 
 impl FencesReader {
-    /// Of a run of `count` blocks.
+    /// A reader for a run of `count` blocks.
     #[must_use]
     pub fn new(count: u64) -> Self {
-        // Memory that is not written to costs nothing, and to move millions of fences does.
+        // Preallocating is free until the memory is written, while growing copies millions of
+        // separators.
         let expected = count.min(EXPECTED_MAX) as usize;
         let groups = Vec::with_capacity(expected.div_ceil(GROUP));
         let bytes = Vec::with_capacity(expected * USUAL_FENCE_BYTES);
@@ -332,10 +339,11 @@ impl FencesReader {
     /// Takes the next piece.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not fences of adjoining blocks by rising key.
+    /// [`CodecError`] unless the blocks adjoin and their separators ascend.
     pub fn take(&mut self, piece: &[u8]) -> Result<(), CodecError> {
         let mut rest = std::mem::take(&mut self.rest);
-        // What was left is made whole by the beginning of the piece. The others are read where they lie.
+        // Only the start of the piece is copied, to complete `rest`. The remainder is parsed in
+        // place.
         let (head, tail) = piece.split_at(piece.len().min(FENCE_BYTES_MAX));
         rest.extend_from_slice(head);
         let mut left = self.take_whole(&rest)?;
@@ -346,7 +354,7 @@ impl FencesReader {
         Ok(())
     }
 
-    /// Takes the fences that are whole; what is left is no longer than one.
+    /// Parses the complete separators, and returns the rest, which is at most as long as one.
     fn take_whole<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
         let (mut input, mut last) = (Reader::new(bytes), &self.last[..]);
         while (self.fences.blocks as u64) < self.count {
@@ -364,10 +372,10 @@ impl FencesReader {
         Ok(&bytes[bytes.len() - input.remaining()..])
     }
 
-    /// The fences, when they were whole and their blocks end at `end`.
+    /// Returns the separators.
     ///
     /// # Errors
-    /// [`CodecError`].
+    /// [`CodecError`] if they are incomplete, or their blocks do not end at `end`.
     pub fn finish(mut self, end: u64) -> Result<FenceKeys, CodecError> {
         let mut input = Reader::new(&self.rest);
         input.blob()?;
@@ -380,7 +388,7 @@ impl FencesReader {
     }
 }
 
-/// Reads the fence behind that of key `last`, and adds it; returns its key.
+/// Reads and adds the separator that follows `last`, and returns its key.
 #[inline]
 fn take_fence<'a>(
     input: &mut Reader<'a>,
@@ -397,7 +405,7 @@ fn take_fence<'a>(
     Ok(key)
 }
 
-/// Reads one fence in the form of the file.
+/// Reads one separator as the file encodes it.
 #[inline]
 pub(super) fn read_fence<'a>(input: &mut Reader<'a>) -> Result<(BlockAt, &'a [u8]), CodecError> {
     let offset = input.varint()?;

@@ -1,15 +1,15 @@
-//! A blocked Bloom filter over what keys begin with: a look-up of a key that a run does not hold
+//! A blocked Bloom filter over a run's keys. A lookup of a key that the run does not hold usually
 //! costs one cache line instead of a block.
 //!
-//! Register keys are filtered without their version (the last 16 bytes), for drives look up all the
-//! versions of a key at once; everything else is filtered whole.
+//! Register keys are hashed without their version (the last 16 bytes), because a drive looks up all
+//! versions of a key at once. Other keys are hashed whole.
 
 use holdfast_types::Keyspace;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::device::{DiskFile, salvage::LOST};
 
-/// Bits a key: about 1 % of absent keys pass.
+/// Bits per key. About 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;
 
 /// A precise filter is this many times larger: a few in a million absent keys pass.
@@ -18,17 +18,17 @@ const PRECISE_FACTOR: u64 = 5;
 /// A filter is not enlarged beyond 1 MiB. The blocks of a larger run span fewer keys of other runs.
 const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
 
-/// Bytes of a line; all bits of a key lie in one.
+/// Bytes of a line. All bits of a key are in one line.
 const LINE_BYTES: u64 = 64;
 
-/// Bits set a key: 9 bits of a 64-bit hash choose each.
+/// The bits that each key sets. Each is chosen by 9 bits of a 64-bit hash.
 const PROBES: u32 = 6;
 
 /// Bytes of a version at the end of a register key.
 const VERSION_BYTES: usize = 16;
 
-/// Keyspace, bucket and the terminator of an empty name: no register key is shorter without its
-/// version.
+/// The shortest register key without its version: keyspace, bucket and the terminator of an empty
+/// name.
 const REGISTER_PREFIX_BYTES_MIN: usize = 1 + 16 + 2;
 
 /// The part of a key that is filtered.
@@ -41,14 +41,14 @@ pub(crate) fn filtered_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// What filters are asked for: made once of a key, for the filters of all runs.
+/// The hash of a key, which is computed once and tested against the filters of all runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Probe {
     hash: u64,
 }
 
 impl Probe {
-    /// Of the keys that begin with `part`, a [`filtered_part`].
+    /// The probe for all keys whose [`filtered_part`] is `part`.
     #[must_use]
     pub fn of(part: &[u8]) -> Self {
         Self { hash: xxh3_64(part) }
@@ -80,7 +80,7 @@ pub(crate) struct FilterBuilder {
 }
 
 impl FilterBuilder {
-    /// A filter for at most `keys` keys (more only make it less exact).
+    /// A filter for up to `keys` keys. Adding more only raises the rate of false positives.
     #[must_use]
     pub(crate) fn for_keys(keys: u64) -> Self {
         let lines = (keys * BITS_PER_KEY).div_ceil(LINE_BYTES * 8).max(1);
@@ -112,14 +112,14 @@ impl FilterBuilder {
 }
 
 impl Filter {
-    /// A filter from its bytes; `None` when they are no whole lines.
+    /// A filter from its bytes; `None` unless they are one or more whole lines.
     #[must_use]
     pub fn from_bytes(lines: Vec<u8>) -> Option<Self> {
         let whole = !lines.is_empty() && (lines.len() as u64).is_multiple_of(LINE_BYTES);
         whole.then_some(Self { lines })
     }
 
-    /// Whether keys that a probe was made of may be there.
+    /// Whether the run may hold a key with this probe.
     #[must_use]
     pub(crate) fn may_hold(&self, probe: Probe) -> bool {
         let line = line_of(probe.hash, self.lines.len());
@@ -133,13 +133,13 @@ impl Filter {
     }
 }
 
-/// Where the line of a hash begins: chosen by the upper half.
+/// The offset of a hash's line, which its upper half selects.
 fn line_of(hash: u64, bytes: usize) -> usize {
     let lines = bytes as u64 / LINE_BYTES;
     ((((hash >> 32) * lines) >> 32) * LINE_BYTES) as usize
 }
 
-/// The bits within the line: chosen by the lower half, spread to 64 bits.
+/// The bits within the line. The hash's lower half, spread to 64 bits, selects them.
 fn bits_of(hash: u64) -> impl Iterator<Item = usize> {
     let spread = (hash & 0xffff_ffff).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (0..PROBES).map(move |probe| ((spread >> (64 - 9 * (probe + 1))) & 511) as usize)

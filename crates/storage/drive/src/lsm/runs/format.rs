@@ -1,19 +1,19 @@
-//! The bytes of a run (docs/internals/format/index.md).
+//! The encoding of a run (docs/internals/format/index.md).
 //!
 //! ```text
-//! file   | block 0 | block 1 | ... | fences | filter | copies, on a single drive | footer 160 |
+//! file   | block 0 | block 1 | ... | separators | filter | copies, on a single drive | footer 160
 //! block  | item ... | checksum 16 |
 //! item   | shared varint | rest blob | lsn varint | form u8: 1 value, 2 removed
 //!          | (form 1:) highest ballot 28 | value blob
-//! fences | for each block: offset varint, length varint, fence blob, highest ballot 28 |
-//!          last key blob | checksum 16
+//! separators | for each block: offset varint, length varint, separator blob, highest ballot 28
+//!          | last key blob | checksum 16
 //! footer | magic 8 | drive 16 | run u64 | items u64 | removals u64 | blocks u64 | lsn min u64
-//!          | lsn max u64 | fences offset u64, length u64 | filter offset u64, length u64
+//!          | lsn max u64 | separators offset u64, length u64 | filter offset u64, length u64
 //!          | highest ballot 28 | zeros | checksum 16
 //! ```
 //!
-//! `shared` bytes of a key are those of the item before it in the block. Every checksum is XXH3-128,
-//! seeded by drive, run and place ([`RunSalt`]), so that another run's bytes never verify.
+//! The first `shared` bytes of a key are those of the previous item in the block. Every checksum is
+//! XXH3-128, salted with the drive, run and part ([`RunSalt`]), so misplaced bytes never verify.
 
 use std::ops::Range;
 
@@ -28,13 +28,13 @@ use crate::lsm::checkpoint::VALUE_BYTES_MAX;
 
 use super::{RunContent, RunId, RunItem};
 
-/// The longest key: an escaped part name of 1,024 zero bytes, twice over, and its frame.
+/// The longest key. It suffices for an upload part whose name has 1,024 zero bytes, escaped twice.
 pub const KEY_BYTES_MAX: usize = 8 << 10;
 
-/// No block is closed later than this.
+/// The upper limit on the size at which a block is closed.
 pub(crate) const BLOCK_BYTES_TARGET_MAX: usize = 1 << 20;
 
-/// No block is longer: one item of the greatest length behind a block that was just not closed.
+/// The longest block: one that was almost full, plus one item of the maximum length.
 pub const BLOCK_BYTES_MAX: usize = BLOCK_BYTES_TARGET_MAX + VALUE_BYTES_MAX + KEY_BYTES_MAX + 128;
 
 /// Bytes of the footer.
@@ -47,12 +47,12 @@ const MAGIC: [u8; 8] = *b"HFRUN001";
 const FORM_VALUE: u8 = 1;
 const FORM_REMOVED: u8 = 2;
 
-/// The place that is not a block, for the checksum of fences, filter and footer.
+/// The part of a run that a checksum covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RunPart {
-    /// A data block.
+    /// The data block with this number.
     Block(u64),
-    /// The fences.
+    /// The separators.
     FenceKeys,
     /// The filter.
     Filter,
@@ -60,7 +60,7 @@ pub enum RunPart {
     Footer,
 }
 
-/// What goes into the checksums of one run's parts, so that those of another never verify.
+/// The salt of one run's checksums, which keeps the bytes of another run from verifying.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RunSalt {
     /// The drive.
@@ -70,7 +70,7 @@ pub(crate) struct RunSalt {
 }
 
 impl RunSalt {
-    /// Begins the checksum of a part that is not in memory at once.
+    /// Starts the checksum of a part that is processed in pieces.
     #[must_use]
     pub fn begin(self, place: RunPart) -> PartChecksum {
         let (kind, number) = match place {
@@ -99,7 +99,7 @@ impl RunSalt {
         bytes.extend_from_slice(&sum);
     }
 
-    /// The bytes without their checksum, when it is right.
+    /// Verifies the checksum at the end of `bytes`, and returns them without it.
     #[must_use]
     pub fn open(self, place: RunPart, bytes: &[u8]) -> Option<&[u8]> {
         let (body, sum) = bytes.split_at_checked(bytes.len().checked_sub(CHECKSUM_BYTES)?)?;
@@ -107,25 +107,26 @@ impl RunSalt {
     }
 }
 
-/// The checksum of a part, as far as it was seen.
+/// The running checksum of a part.
 pub struct PartChecksum {
     hash: Xxh3,
 }
 
 impl PartChecksum {
-    /// Takes in what follows.
+    /// Adds the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
     }
 
-    /// The checksum of all that was taken in.
+    /// The checksum of the pieces so far.
     #[must_use]
     pub fn checksum(&self) -> [u8; CHECKSUM_BYTES] {
         self.hash.digest128().to_be_bytes()
     }
 }
 
-/// How many bytes two keys begin alike with. By words first: keys of one bucket share 17 and more.
+/// The length of two keys' common prefix. It compares 8-byte words first, because the keys of one
+/// bucket share at least 17 bytes.
 #[inline]
 pub(super) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
     let words = one.as_chunks::<8>().0.iter().zip(two.as_chunks::<8>().0);
@@ -133,7 +134,7 @@ pub(super) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
     whole + one[whole..].iter().zip(&two[whole..]).take_while(|(a, b)| a == b).count()
 }
 
-/// Appends one item to a block; `before` is the key of the item before it, empty at the beginning.
+/// Appends one item to a block. `before` is the previous item's key, or empty for the first item.
 pub(crate) fn push_item(out: &mut Writer, before: &[u8], item: &RunItem) {
     let shared = shared_bytes(before, &item.key);
     out.varint(shared as u64);
@@ -158,7 +159,7 @@ pub(crate) struct BlockItems {
 }
 
 impl BlockItems {
-    /// The items of `block`, its checksum taken off.
+    /// The items of `block`, which must not include its checksum.
     #[must_use]
     pub const fn new(block: Bytes) -> Self {
         Self { block, at: 0, key: Vec::new() }
@@ -169,7 +170,7 @@ impl BlockItems {
         self.at
     }
 
-    /// Goes to the next item, whose key is in `self.key` then; `None` at the end.
+    /// Moves to the next item, and leaves its key in `self.key`. Returns `None` at the end.
     fn advance(&mut self) -> Result<Option<Passed>, CodecError> {
         let rest = &self.block[self.at..];
         if rest.is_empty() {
@@ -188,7 +189,7 @@ impl BlockItems {
         Ok(Some(passed))
     }
 
-    /// What the item holds that was passed.
+    /// The content of a parsed item.
     fn content(&self, passed: &Passed) -> RunContent {
         match &passed.value {
             Some((highest, at)) => {
@@ -198,11 +199,13 @@ impl BlockItems {
         }
     }
 
-    /// Goes from the beginning to the first item whose key is not below `start`; `None` when all are.
+    /// Moves from the start of the block to the first item whose key is at least `start`, if any.
     ///
-    /// Copies and counts no references: a look-up passes by most of a block. Nor are keys put together on the way. What an
-    /// item shares with the one before it, which is below `start`, mostly tells by itself where it stands: as it shares more
-    /// than that one has in common with `start`, it is below, too; as it shares less, it is above. For items share all they can.
+    /// A lookup skips most of a block, so this copies nothing, clones no `Bytes` and builds no key
+    /// on the way. The previous key is below `start` and has `common` bytes in common with it, and
+    /// each item stores the longest prefix that it shares with that key. An item that shares more
+    /// than `common` is therefore below `start` too, and one that shares less is above. Only a tie
+    /// needs a comparison.
     fn seek(&mut self, start: &[u8]) -> Result<Option<Passed>, CodecError> {
         let mut input = Reader::new(&self.block);
         let (mut common, mut before) = (0, 0);
@@ -233,10 +236,10 @@ impl BlockItems {
         Ok(None)
     }
 
-    /// Reads the next item whole whose key is not below `start`; passes by those before it.
+    /// Returns the next item. Only the first call skips the items whose keys are below `start`.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not items in rising order.
+    /// [`CodecError`] if the items are malformed or not in ascending order.
     pub(crate) fn next_from(&mut self, start: &[u8]) -> Result<Option<RunItem>, CodecError> {
         let passed = if self.at == 0 { self.seek(start)? } else { self.advance()? };
         Ok(passed.map(|passed| {
@@ -246,7 +249,7 @@ impl BlockItems {
     }
 }
 
-/// What follows the key of an item in a block of `len` bytes, of which `input` is the rest.
+/// Parses the fields after an item's key. `input` is the rest of a block of `len` bytes.
 #[inline]
 fn passed(len: usize, input: &mut Reader<'_>) -> Result<Passed, CodecError> {
     let lsn = Lsn(input.varint()?);
@@ -263,15 +266,15 @@ fn passed(len: usize, input: &mut Reader<'_>) -> Result<Passed, CodecError> {
     Ok(Passed { lsn, value })
 }
 
-/// An item of a block that was passed: where what it holds lies.
+/// The fields of an item after its key, with the value left in the block.
 struct Passed {
-    /// Where its record stands.
+    /// The item's log position.
     lsn: Lsn,
-    /// Highest ballot and place in the block; `None` when the key was removed.
+    /// The highest ballot and the value's range in the block; `None` for a removal.
     value: Option<(Ballot, Range<usize>)>,
 }
 
-/// The end of a run file, from which it is opened.
+/// The end of a run file, which locates its other parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Footer {
     /// Items, removals included.
@@ -284,16 +287,16 @@ pub(crate) struct Footer {
     pub lsn_min: Lsn,
     /// Highest log position.
     pub lsn_max: Lsn,
-    /// Where the fences begin, and their length with checksum.
+    /// The offset of the separators, and their length including the checksum.
     pub fences: (u64, u64),
-    /// Where the filter begins, and its length with checksum.
+    /// The offset of the filter, and its length including the checksum.
     pub filter: (u64, u64),
     /// Highest ballot.
     pub highest: Ballot,
 }
 
 impl Footer {
-    /// The sealed form: [`FOOTER_BYTES`].
+    /// Encodes the footer with its checksum, in [`FOOTER_BYTES`] bytes.
     #[must_use]
     pub fn to_bytes(&self, seal: RunSalt) -> Vec<u8> {
         let mut out = Writer::with_capacity(FOOTER_BYTES);

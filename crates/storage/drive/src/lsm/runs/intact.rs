@@ -46,7 +46,8 @@ impl RunSet {
         std::iter::from_fn(move || items.next_item().transpose())
     }
 
-    /// The merge has read past the item's key in every run, so the damaged runs are known.
+    /// Returns an item of [`Self::readable_items`] if it is provably current. That iteration has
+    /// read past the item's key in every run, so the damaged runs are known by now.
     pub(crate) fn confirm(&self, item: RunItem) -> Result<Option<RunItem>, RunError> {
         let probe = Probe::of(filtered_part(&item.key));
         if self.runs().iter().all(|run| run.is_whole() || !run.may_hold(probe)) {

@@ -1,5 +1,5 @@
-//! A run as its medium holds it: what was written is read back, past all caches. For the scrub, and for runs that were just
-//! written, before anything goes that they replace.
+//! Verifies a run by reading it from the medium, past all caches. The scrub does this, and so does
+//! the writer of a new run before anything that the run replaces is deleted (INV-RUN-2).
 
 use crate::device::{DiskError, DiskErrorKind, salvage::tried};
 
@@ -10,22 +10,22 @@ use super::{
     section::read_section,
 };
 
-/// What became of some blocks.
+/// The result of verifying consecutive blocks.
 #[derive(Debug, Default)]
 pub struct VerifiedBlocks {
-    /// The block behind them.
+    /// The number of the first block after them.
     pub next: usize,
-    /// Bytes that are what was written.
+    /// The total length of the intact blocks.
     pub bytes: u64,
-    /// Those that are not.
+    /// The key ranges of the corrupt blocks.
     pub rotten: Vec<RottenRange>,
-    /// Why others could not be read.
+    /// The errors of the blocks that could not be read.
     pub failed: Vec<DiskError>,
 }
 
 impl Run {
-    /// Reads blocks from number `from` on, as many as are read at once, and verifies each. Behind the last there are
-    /// none.
+    /// Verifies as many blocks from number `from` on as fit into one read. The result is empty if
+    /// `from` is past the last block.
     #[must_use]
     pub(crate) fn verify_blocks(&self, from: usize) -> VerifiedBlocks {
         let mut found = VerifiedBlocks { next: from, ..VerifiedBlocks::default() };
@@ -47,7 +47,8 @@ impl Run {
             let within = (at.offset - start) as usize;
             let end = within + at.len as usize;
             let block = &mut bytes[within..end];
-            // What cannot be read hides its own blocks alone.
+            // Blocks that the long read did not reach are read singly, so an error affects no
+            // others.
             let read = if end <= tried { Ok(()) } else { body.file.read_medium(at.offset, block) };
             self.judge(&mut found, at, block, read);
         }
@@ -76,8 +77,9 @@ impl Run {
         }
     }
 
-    /// Reads what is not a block, fences, filter and footer, from the medium; its length when all of it is whole. In
-    /// memory it is whole, or the run would refuse.
+    /// Verifies the frame and the second copies on the medium. Returns their length if all are
+    /// intact, and otherwise `None`. An open run keeps working either way, from its frame in
+    /// memory.
     ///
     /// # Errors
     /// When the device fails.
@@ -105,10 +107,11 @@ impl Run {
         Ok(self.verify_spare()?.then_some(frame))
     }
 
-    /// Reads all of it back: for a run that was just written, whose medium is to be trusted before anything else goes.
+    /// Verifies the whole run. A new run must pass this before anything that it replaces is
+    /// deleted.
     ///
     /// # Errors
-    /// [`RunError::Unsound`] when it is not what was written, or cannot be read.
+    /// [`RunError::Unsound`] if the run is corrupt or cannot be read.
     pub fn verify(&self) -> Result<(), RunError> {
         let mut block = 0;
         while block < self.block_count() {
@@ -117,7 +120,8 @@ impl Run {
         self.verify_end()
     }
 
-    /// As [`Self::verify`], of some blocks from `block` on; the one behind them, and the bytes they have.
+    /// As [`Self::verify`], for some blocks from `block` on. Returns the next block and the bytes
+    /// read.
     ///
     /// # Errors
     /// As [`Self::verify`].
@@ -133,7 +137,7 @@ impl Run {
         }
     }
 
-    /// As [`Self::verify`], of what is behind the blocks.
+    /// As [`Self::verify`], for everything after the blocks.
     ///
     /// # Errors
     /// As [`Self::verify`].

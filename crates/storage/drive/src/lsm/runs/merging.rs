@@ -1,13 +1,13 @@
-//! [`Merging`]: a merge of runs in steps of bounded size.
+//! [`Merging`]: a merge of runs in steps of limited size.
 //!
 //! ```text
-//! Planned -> Writing (items of the inputs in order, a step at a time) -> Reading back -> Whole: a manifest may name it
-//!    any error: the file is removed, the inputs are as they were
+//! Planned -> Writing the merged items -> Reading the run back -> Whole: ready for a manifest
+//! on any error, the new file is removed and the inputs are unchanged
 //! ```
 //!
-//! A merge of hundreds of gigabytes takes hours. Between its steps others have their turn on the I/O threads, and nothing of the
-//! drive waits for it; a restart begins it anew. Nothing that was only just written is trusted: a run counts once it
-//! was read back from its medium (INV-RUN-2).
+//! A merge of hundreds of gigabytes takes hours. Other jobs use the I/O threads between its steps,
+//! and the drive never waits for it. After a restart it starts over. The new run is used only after
+//! it has been read back from the medium (INV-RUN-2).
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use super::{
     removals::RemovalSieve,
 };
 
-/// What an item costs a step beside key and value.
+/// The bytes that a step counts for each item in addition to its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 48;
 
-/// A merge under way.
+/// A merge in progress.
 pub struct Merging {
     env: Arc<RunEnv>,
     inputs: Vec<Arc<Run>>,
@@ -30,14 +30,14 @@ pub struct Merging {
 enum Stage {
     Planned(Box<MergeIter>),
     Writing(Box<(MergeIter, RunWriter, RemovalSieve)>),
-    /// From this block on it is still to be read back.
+    /// The run is being read back, and this block is next.
     Reading(Arc<Run>, usize),
-    /// Nothing when nothing was left.
+    /// The merge is complete. There is no run if no item was left.
     Whole(Option<Arc<Run>>),
 }
 
 impl Merging {
-    /// A merge of `inputs` into run `id`; `items` goes over them. Nothing is done yet.
+    /// Plans a merge of `inputs` into run `id`, without any I/O. `items` iterates over the inputs.
     pub(crate) fn new(
         env: Arc<RunEnv>,
         inputs: Vec<Arc<Run>>,
@@ -60,7 +60,7 @@ impl Merging {
         &self.inputs
     }
 
-    /// What came of it, once it is whole.
+    /// The new run, once the merge is complete and if any item was left.
     #[must_use]
     pub fn merged(&self) -> Option<&Arc<Run>> {
         match &self.stage {
@@ -69,13 +69,13 @@ impl Merging {
         }
     }
 
-    /// Does the next step. Blocks. `true` when the merge is whole.
+    /// Does the next step, with blocking I/O. Returns `true` once the merge is complete.
     ///
     /// `set` is the drive's current one. A merge does not keep the older runs between its steps,
     /// because their files could not be removed then.
     ///
     /// # Errors
-    /// [`RunError`]: what was written is removed, and the inputs are as they were.
+    /// [`RunError`]. The new file is removed, and the inputs are unchanged.
     pub fn step(&mut self, set: &RunSet) -> Result<bool, RunError> {
         let mut left = self.env.sizes.step_bytes;
         while left > 0 && !matches!(self.stage, Stage::Whole(_)) {
@@ -87,7 +87,7 @@ impl Merging {
         Ok(matches!(self.stage, Stage::Whole(_)))
     }
 
-    /// Goes on until the stage changes, or nothing is left of the step's bytes.
+    /// Works until the stage changes, or the step's `left` bytes are used up.
     fn advance(&self, stage: Stage, set: &RunSet, left: &mut u64) -> Result<Stage, RunError> {
         match stage {
             Stage::Planned(items) => {
@@ -158,7 +158,7 @@ fn cost_of(item: &RunItem) -> u64 {
 }
 
 impl RunEnv {
-    /// Removes a run that nobody may name, as far as the device lets us: the next open sweeps what is left.
+    /// Removes a run that no manifest refers to. If that fails, the next open removes the file.
     pub(crate) fn discard(&self, id: RunId) {
         self.cache.forget(id);
         match self.disk.remove(&id.path()) {

@@ -1,36 +1,37 @@
-//! Runs: immutable sorted files that, with the log's tail, are the state of a drive
+//! Sorted runs: the immutable files that, with the log's tail, are the state of a drive
 //! (docs/internals/drive.md).
 //!
-//! Owns the run format (docs/internals/format/index.md), its writer, its readers and the merge of
-//! runs. Never changes a run once it is written, and never answers from a block that fails its
-//! checksum: rot is reported as the range of keys between the block's fences
-//! ([`RunError::Rotten`]).
+//! This module owns their format (docs/internals/format/index.md), and writes, reads and merges
+//! them. A run consists of blocks of items and a *frame*: the separators, the Bloom filter and the
+//! footer. A *separator* is the key at which a block begins. A block that fails its checksum is
+//! never used. The keys from its separator to the next are reported as [`RunError::Rotten`] instead
+//! (INV-RUN-1).
 //!
 //! ```text
-//! memtable -> RunWriter -> file, fsync, folder fsync -> manifest names it -> RunSet answers
-//!            MergeIter over a window of runs -> RunWriter -> manifest swaps them -> old files go
+//! flush  memtable -> RunWriter -> sync, read back -> RunSet and manifest gain the run
+//! merge  MergeIter over adjoining runs -> RunWriter -> they are swapped -> old files are removed
 //! ```
 //!
-//! | module | holds |
+//! | Module | Content |
 //! |---|---|
-//! | [`format`](mod@format) | bytes of blocks and footer |
-//! | [`fences`] | where blocks lie and which keys part them, in the file and in memory |
-//! | [`section`] | fences and filter read piece by piece, however long |
-//! | [`filter`] | the filter that spares a look into runs that do not hold a key |
-//! | [`cache`] | blocks in memory, within a byte budget |
-//! | [`writer`] | [`RunWriter`]: a run from items in key order |
-//! | [`reader`] | [`Run`], one open run: get and cursor |
-//! | `paged` | fences that stay in the file, for a salvage |
-//! | `reframe` | fences and filter rebuilt from the blocks |
-//! | `spare` | the second copy of the fences and of the blocks with cluster records |
-//! | `decoded` | long values of those blocks, decoded |
-//! | [`medium`] | a run read back past all caches: by the scrub, and before anything goes that it replaces |
-//! | [`set`] | [`RunSet`]: the runs of a drive, newest first, as one ordered map |
-//! | `intact` | the current items of a corrupt range |
-//! | [`merging`] | [`Merging`]: a merge in steps of bounded size |
-//! | [`store`] | [`RunStore`]: the files: write, merge, swap, remove |
-//! | [`plan`] | which runs to merge, a pure function |
-//! | `removals` | which removals a merge drops, and merges for their sake |
+//! | `format` | The encoding of blocks and the footer |
+//! | `fences` | The separators and offsets of the blocks, in the file and in memory |
+//! | `section` | Reading separators and filters of any length in pieces |
+//! | `filter` | The Bloom filter, which saves lookups in runs that do not hold a key |
+//! | `cache` | The block cache |
+//! | `writer` | [`RunWriter`], which writes a run from items in key order |
+//! | `reader` | [`Run`], one open run, with lookups and cursors |
+//! | `paged` | Separators that stay in the file, for a salvage |
+//! | `reframe` | Rebuilding the separators and the filter from the blocks |
+//! | `spare` | The second copy of the separators and of the blocks with cluster records |
+//! | `decoded` | A cache of long values in decoded form |
+//! | `medium` | Verifying a run on the medium, for the scrub and after writing it |
+//! | [`set`] | [`RunSet`], the runs of a drive as one ordered map |
+//! | `intact` | The current items of a corrupt range |
+//! | `merging` | [`Merging`], a merge in steps of limited size |
+//! | `store` | [`RunStore`], which writes, merges, swaps and removes the files |
+//! | `plan` | Choosing the runs to merge |
+//! | `removals` | Dropping removals, and the merges that are started for that |
 
 pub(crate) mod cache;
 mod decoded;
@@ -70,21 +71,24 @@ pub use writer::RunWriter;
 
 use crate::device::{Disk, DiskError, discard};
 
-/// Sizes that runs are written, merged and read by. With tiny ones a tiny drive behaves as a huge one.
+/// The sizes for writing, merging and reading runs. Tests use tiny ones, so that a small drive
+/// behaves like a huge one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunSizes {
-    /// A block is closed when it has reached this. A look-up reads, verifies and walks one: at 32 KiB it cost twice
-    /// as much.
+    /// A block is closed once it reaches this size. A lookup reads, verifies and searches one
+    /// block, and would cost twice as much at 32 KiB.
     pub block_bytes: usize,
-    /// Bytes written or read at once: few calls, bounded memory.
+    /// Bytes written or read at once, which balances system calls against memory.
     pub io_bytes: usize,
-    /// Bytes of one step of a merge. What is written is synced as often, so that the log, whose syncs wait behind it,
-    /// waits some tenths of a second on the slowest devices.
+    /// Bytes of one step of a merge, and the interval at which a run's writer syncs. The log's
+    /// syncs queue behind that sync, and so wait only some tenths of a second on the slowest
+    /// devices.
     pub step_bytes: u64,
-    /// Runs of one tier that are merged into one: each item is written about log(items) times, to this base.
+    /// The number of runs of one tier that are merged into one. Each item is rewritten about
+    /// log(items) times, with this as the base.
     pub fan_in: usize,
-    /// Whether runs store their fences and the blocks with cluster records twice, and have larger
-    /// filters.
+    /// Whether runs store their separators and the blocks with cluster records twice, and have
+    /// larger filters.
     pub has_spares: bool,
 }
 
@@ -102,42 +106,42 @@ impl Default for RunSizes {
 
 /// What the runs of one drive share.
 pub struct RunEnv {
-    /// Its device.
+    /// The drive's storage.
     pub disk: Arc<dyn Disk>,
     /// The drive.
     pub drive: DriveId,
-    /// Their blocks in memory.
+    /// The block cache.
     pub cache: BlockCache,
     /// Sizes.
     pub sizes: RunSizes,
 }
 
-/// The folder of a drive's runs.
+/// The directory of a drive's runs.
 pub(crate) const RUNS_FOLDER: &str = "runs";
 
-/// A run of one drive; numbers rise and are never used twice.
+/// The number of a run. Numbers increase, and a drive never uses one twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct RunId(pub u64);
 
 impl RunId {
-    /// Where the run lies on its drive.
+    /// The run's path within the drive's directory.
     #[must_use]
     pub fn path(self) -> String {
         format!("{RUNS_FOLDER}/{:016x}.run", self.0)
     }
 }
 
-/// What a run says about a key.
+/// What a run stores for a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RunContent {
-    /// It is held.
+    /// The key has a value.
     Value {
-        /// The highest ballot in the value; a rotten block refuses up to the highest of its values.
+        /// The highest ballot in the value. A corrupt range reports the maximum over its run.
         highest: Ballot,
         /// The value.
         bytes: Bytes,
     },
-    /// It was removed, whatever older runs say.
+    /// A removal, which hides the key's values in older runs.
     Removed,
 }
 
@@ -148,7 +152,7 @@ pub struct RunItem {
     pub key: Bytes,
     /// The log position of the last change.
     pub lsn: Lsn,
-    /// What it was changed to.
+    /// The value or removal.
     pub content: RunContent,
 }
 
@@ -163,7 +167,8 @@ impl RunItem {
     }
 }
 
-/// What the manifest knows of a run: enough to refuse for its whole range when the file is lost.
+/// What the manifest stores about a run. It is enough to report the run's whole key range as
+/// corrupt if the file is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RunMeta {
     /// Its number.
@@ -174,9 +179,9 @@ pub struct RunMeta {
     pub removals: u64,
     /// Bytes of the file.
     pub bytes: u64,
-    /// The log positions of its items lie between this one
+    /// The lowest log position of its items.
     pub lsn_min: Lsn,
-    /// and this one.
+    /// The highest log position of its items.
     pub lsn_max: Lsn,
     /// Its first key.
     pub first: Bytes,
@@ -186,53 +191,54 @@ pub struct RunMeta {
     pub highest: Ballot,
 }
 
-/// Keys a drive cannot answer for, because the block that held them is rotten.
+/// The keys that a drive cannot look up because a block is corrupt, or a run is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RottenRange {
     /// The run.
     pub run: RunId,
-    /// First key that may be affected.
+    /// The first key that may be affected.
     pub start: Bytes,
-    /// First key that is not, `None` when all that follow are.
+    /// The first key after the range; `None` if the range has no end.
     pub end: Option<Bytes>,
     /// No ballot that the block held is higher.
     pub highest: Ballot,
-    /// What it held came at log positions up to here.
+    /// No item of the block had a higher log position.
     pub upto: Lsn,
 }
 
-/// Whether a look-up may wait for the device.
+/// Whether a lookup may wait for the device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadMode {
-    /// It may: on I/O threads, and before a drive serves.
+    /// It may. For I/O threads, and for use before a drive serves.
     Waits,
-    /// Only what is in memory answers; the rest is [`RunError::NotInMemory`]. For the thread that
-    /// drives share (INV-ACTOR-1).
+    /// It uses only what is in memory, and otherwise returns [`RunError::NotInMemory`]. For threads
+    /// that several drives share (INV-ACTOR-1).
     InMemory,
 }
 
-/// Why a run does not answer.
+/// Why a run cannot be read or written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RunError {
     /// The device failed.
     #[error("sorted run I/O failed: {0}")]
     Disk(#[from] DiskError),
-    /// Bytes are not what was written: nothing is known of the keys of this range.
+    /// A block is corrupt, so nothing is known about the keys of this range.
     #[error("cannot read run {run}: a key range is corrupt", run = .0.run.0)]
     Rotten(RottenRange),
-    /// Nothing is wrong, but the answer has to be read from the device, and the look-up was not to
-    /// wait for it.
+    /// Not a failure: the block must be read from the device, and the mode is
+    /// [`ReadMode::InMemory`].
     #[error("read run: it is not in memory")]
     NotInMemory,
-    /// What was just written does not read back: it is not used, and what it was to replace stays.
+    /// A new run differs on the medium from what was written. It is not used, and whatever it would
+    /// have replaced is kept.
     #[error("cannot write run {run}: {cause}; the data it would replace is kept", run = .run.0)]
     Unsound {
         /// The run.
         run: RunId,
-        /// What was found.
+        /// What the verification found.
         cause: String,
     },
-    /// Items came out of order, or are beyond a limit: a defect of the caller.
+    /// Items are out of order or exceed a limit, which is a bug in the caller.
     #[error("cannot write run: {what}")]
     Unwritable {
         /// What was wrong.
@@ -240,7 +246,8 @@ pub enum RunError {
     },
 }
 
-/// Removes run files that no manifest names: what crashed writers and finished merges left.
+/// Removes the run files that no manifest refers to, such as those left by crashed writers and
+/// finished merges. Returns their numbers.
 ///
 /// # Errors
 /// When the device fails.

@@ -1,5 +1,5 @@
-//! The fences of a run, read from its file for each lookup. A salvage opens the
-//! drives of a whole cluster on one machine, so it cannot keep them in memory as a node does.
+//! The separators of a run, read from its file for each lookup. A salvage opens the drives of a
+//! whole cluster on one machine, so it cannot keep them in memory as a node does.
 
 use std::sync::{
     Arc,
@@ -20,10 +20,10 @@ use super::{
 /// A longer run gets longer pages. Each page takes about 100 bytes of memory.
 const PAGES_MAX: usize = 8_192;
 
-/// About one sector of fences.
+/// About one sector of separators.
 const PAGE_FENCES_MIN: usize = 64;
 
-/// The first fence of each page, and where the others are.
+/// The first separator of each page, and the offsets of the others in the file.
 pub(super) struct PagedFences {
     file: Arc<dyn DiskFile>,
     pages: Vec<FencePage>,
@@ -33,7 +33,7 @@ pub(super) struct PagedFences {
     /// The bytes after the last complete page, and their offset in the file.
     rest: Vec<u8>,
     rest_offset: u64,
-    /// The key of the last fence in `pages`, and where its block ends.
+    /// The last separator in `pages`, and where its block ends.
     last_key: Vec<u8>,
     last_end: u64,
 }
@@ -49,7 +49,7 @@ struct FencePage {
 }
 
 impl PagedFences {
-    /// Starts to read the fences that are stored at `offset`.
+    /// Starts to read the separators that are stored at `offset`.
     pub(super) fn new(file: Arc<dyn DiskFile>, footer: &Footer, offset: u64) -> Self {
         let blocks = footer.blocks as usize;
         Self {

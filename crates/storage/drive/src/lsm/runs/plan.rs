@@ -1,21 +1,24 @@
-//! Which runs to merge: by size tiers. And when: not all drives of a set at one moment.
+//! Chooses the runs to merge by size tier, and staggers the merges of a set's drives. A *window* is
+//! a range of adjoining runs.
 
 use std::ops::Range;
 
 use holdfast_types::DriveId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A run belongs to the window when it is at most this many times what the newer ones of the window
-/// have together.
+/// A run joins a window if it is at most this many times as large as the window's newer runs
+/// together.
 const TIER_RATIO: u64 = 2;
 
-/// More runs than this make every look-up dear: the cheapest window is merged whatever the tiers.
+/// More runs than this make every lookup slow, so the smallest window is merged regardless of
+/// tiers.
 pub const RUNS_MAX: usize = 24;
 
-/// Chooses a window of adjoining runs to merge, `fan_in` of one tier or more; `sizes` are bytes, newest first. `None` when
-/// nothing is worth merging, or `may_begin` refuses the bytes of all that is. The window has at least two runs.
+/// Chooses a window of at least `fan_in` runs, and at least two. `sizes` are in bytes, newest
+/// first. Returns `None` if no window is worth merging, or if `may_begin` refuses the bytes of
+/// each.
 ///
-/// Windows adjoin because a merged run takes the place of its inputs in age.
+/// The runs must adjoin, because the merged run takes their position in the order of age.
 #[must_use]
 pub(crate) fn plan_merge(
     sizes: &[u64],
@@ -36,7 +39,7 @@ pub(crate) fn plan_merge(
     cheapest.filter(|window| may_begin(bytes(window)))
 }
 
-/// The longest window from `start` towards older runs in which each run fits the ones before it.
+/// The longest window from `start` towards older runs in which each run is within [`TIER_RATIO`].
 fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
     let mut sum = sizes[start];
     let mut end = start + 1;
@@ -47,16 +50,18 @@ fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
     start..end
 }
 
-/// Whether a merge of so many bytes may begin beside those under way: one of each size class, so that a large one, which
-/// takes hours, keeps no small ones waiting, and there are few.
+/// Whether a merge of `bytes` may start while the merges `under_way` run. Their sizes must differ
+/// by a factor of two. A large merge, which takes hours, then delays no small ones, and few run at
+/// once.
 #[must_use]
 pub(crate) fn may_begin_beside(under_way: &[u64], bytes: u64) -> bool {
     under_way.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
 }
 
-/// The part of a bound that a drive keeps to, half of it to all, drawn from its identity. All drives of a set write the same
-/// records; with equal runs they would merge them at one moment. Runs that differ in size come to their merges
-/// at times that lie as far apart as the merges are large.
+/// The drive's own value for a checkpoint limit: between half of `bound` and all of it, derived
+/// from the drive's ID. All drives of a set write the same records, so with equal limits they would
+/// all merge at once. With different run sizes, their merges drift further apart the larger they
+/// are.
 #[must_use]
 pub(crate) fn share_of(drive: DriveId, bound: u64) -> u64 {
     let draw = u128::from(xxh3_64(&drive.to_bytes()));

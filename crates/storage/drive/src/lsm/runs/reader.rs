@@ -24,14 +24,14 @@ use super::{
     spare::SpareCopy,
 };
 
-/// An open run. Answers from verified blocks only; a run whose blocks cannot be located answers
-/// [`RunError::Rotten`] for the whole range that the manifest knows of it.
+/// An open run. It returns items only from verified blocks. If its blocks cannot be located, it
+/// returns [`RunError::Rotten`] for the whole key range that the manifest has for it.
 pub struct Run {
     pub(crate) meta: RunMeta,
     pub(crate) seal: RunSalt,
     pub(crate) body: Option<RunFile>,
     pub(crate) env: Arc<RunEnv>,
-    /// Rot that was met, each range once.
+    /// The corrupt ranges that reads have found, each once.
     rotten: Mutex<Vec<RottenRange>>,
     /// Whether it keeps nothing in memory that grows with its length, not even `rotten`.
     is_paged: bool,
@@ -52,7 +52,7 @@ pub(crate) struct RunFile {
     pub fences: Box<dyn FenceIndex>,
     filter: Option<RunFilter>,
     pub spare: Option<SpareCopy>,
-    /// Whether the fences, the filter, the footer or one of two copies are corrupt on the medium.
+    /// Whether the frame, or one of two copies of a block, is corrupt on the medium.
     has_corrupt_frame: AtomicBool,
 }
 
@@ -62,8 +62,9 @@ enum RunFilter {
 }
 
 impl Run {
-    /// Opens the run that the manifest describes as `meta`. A corrupt footer or corrupt fences are
-    /// rebuilt from the blocks. A missing file is still a run: it refuses for its whole range.
+    /// Opens the run that the manifest describes as `meta`. If the footer or the separators are
+    /// corrupt, they are rebuilt from the blocks. A missing file still opens, as a run whose whole
+    /// range is corrupt.
     ///
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
@@ -71,8 +72,8 @@ impl Run {
         Self::open_with(env, meta, None)
     }
 
-    /// As [`Self::open`], but intact fences and the filter stay in the file, and rebuilt fences go
-    /// to `store`. Every lookup blocks, and the caller keeps track of corrupt ranges.
+    /// As [`Self::open`], but intact separators and the filter stay in the file, and rebuilt
+    /// separators go to `store`. Every lookup blocks, and the caller keeps track of corrupt ranges.
     pub(crate) fn open_paged(
         env: Arc<RunEnv>,
         meta: RunMeta,
@@ -100,7 +101,7 @@ impl Run {
         Ok(run)
     }
 
-    /// What the manifest knows of it.
+    /// What the manifest stores about the run.
     #[must_use]
     pub const fn meta(&self) -> &RunMeta {
         &self.meta
@@ -117,26 +118,27 @@ impl Run {
         self.body.as_ref().is_some_and(|body| body.has_corrupt_frame.load(Ordering::Relaxed))
     }
 
-    /// Has the run written again while its fences are still in memory.
+    /// Has the run rewritten while its separators are still in memory.
     pub(crate) fn note_corrupt_frame(&self) {
         if let Some(body) = &self.body {
             body.has_corrupt_frame.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether its fences could be read or rebuilt.
+    /// Whether its separators could be read or rebuilt.
     #[must_use]
     pub const fn is_readable(&self) -> bool {
         self.body.is_some()
     }
 
-    /// Whether all that was read of it so far was whole.
+    /// Whether no read has found a corrupt range in it so far.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.rotten.lock().is_empty()
     }
 
-    /// Whether it can be merged: all rot met in it so far is in `known`, so that it may go.
+    /// Whether all corrupt ranges found in it are recorded in `known`, so that a merge may skip
+    /// them.
     #[must_use]
     pub(crate) fn can_merge(&self, known: &RotRanges) -> bool {
         self.rotten.lock().iter().all(|met| known.knows(&met.into()))
@@ -150,7 +152,7 @@ impl Run {
         met
     }
 
-    /// Bytes of fences and filter in memory.
+    /// The memory of its separators and filter, in bytes.
     #[must_use]
     pub fn resident_bytes(&self) -> usize {
         let Some(body) = &self.body else { return 0 };
@@ -161,7 +163,7 @@ impl Run {
         body.fences.memory_bytes() + filter
     }
 
-    /// Whether keys that `probe` was made of may be held.
+    /// Whether the run may hold a key with this probe. Without a filter, it may hold any.
     #[must_use]
     pub(crate) fn may_hold(&self, probe: Probe) -> bool {
         self.body.as_ref().is_none_or(|body| match &body.filter {
@@ -171,7 +173,7 @@ impl Run {
         })
     }
 
-    /// What the run says about `key`, whose filtered part `probe` is made of; `None` when nothing.
+    /// The run's item for `key`, if it has one. `probe` must be that of the key's filtered part.
     ///
     /// # Errors
     /// [`RunError`].
@@ -194,7 +196,7 @@ impl Run {
         Ok(item.filter(|item| item.key == key))
     }
 
-    /// Blocks it has; 0 when its frame cannot be read.
+    /// The number of blocks; 0 if they cannot be located.
     #[must_use]
     pub fn block_count(&self) -> usize {
         self.body.as_ref().map_or(0, |body| body.fences.blocks())
@@ -239,7 +241,7 @@ impl Run {
         Ok(block)
     }
 
-    /// The keys between the fences of block `number`, which is rotten.
+    /// Notes that block `number` is corrupt. Returns the keys from its separator up to the next.
     pub(crate) fn range_of(&self, number: usize) -> RottenRange {
         let Some(body) = &self.body else { return self.whole_range() };
         let next = body.fences.key(number + 1);
@@ -252,7 +254,7 @@ impl Run {
         })
     }
 
-    /// A key not above the first of block `number`, and above all before it.
+    /// The separator of block `number`: at most its first key, and above all keys before the block.
     fn fence(&self, number: usize) -> Bytes {
         let fence = self.body.as_ref().and_then(|body| body.fences.key(number));
         fence.unwrap_or_else(|| self.meta.first.clone())
@@ -312,8 +314,9 @@ fn open_body(
     }))
 }
 
-/// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
-/// done without. Nothing but the file's own length bounds them.
+/// Reads the footer, the separators and the filter. Returns `None` if the footer or all copies of
+/// the separators are corrupt. A corrupt filter is left out. Only the file's length limits their
+/// size.
 fn read_frame(
     env: &RunEnv,
     file: &Arc<dyn DiskFile>,
@@ -386,8 +389,8 @@ pub struct RunCursor {
 }
 
 impl RunCursor {
-    /// Items from `start` (inclusive) to `end` (exclusive). `keep` puts blocks into the cache: for
-    /// scans, not for merges.
+    /// Items from `start` (inclusive) to `end` (exclusive). `keep` adds the blocks to the cache,
+    /// which scans want and merges do not.
     #[must_use]
     pub fn new(
         run: Arc<Run>,
@@ -402,8 +405,7 @@ impl RunCursor {
         Self { run, block: after.saturating_sub(1), items: None, start, end, keep, mode }
     }
 
-    /// The next item. After [`RunError::Rotten`] the cursor stands behind the rotten range and can go
-    /// on.
+    /// The next item. After [`RunError::Rotten`], the cursor continues after the corrupt range.
     ///
     /// # Errors
     /// [`RunError`].
@@ -436,15 +438,15 @@ impl RunCursor {
         self.end.as_ref().is_some_and(|end| key >= &end[..])
     }
 
-    /// Loads the block the cursor stands before; `false` at the end of the range.
+    /// Loads the cursor's next block. Returns `false` at the end of the range.
     fn enter_block(&mut self) -> Result<bool, RunError> {
         let run = Arc::clone(&self.run);
         let blocks = run.body.as_ref().map_or(1, |body| body.fences.blocks());
         if self.block >= blocks || (self.end.is_some() && self.is_past(&run.fence(self.block))) {
             return Ok(false);
         }
-        // The last block says nothing of what is behind it. Were it read and rotten, a walk from here would be sent back to
-        // where the run ends, for ever.
+        // The last block has no keys beyond the run's end. If it were read and found corrupt, a
+        // scan would continue at the end of that range, which is before `start`, and loop forever.
         if self.start > run.meta.last {
             return Ok(false);
         }

@@ -1,4 +1,4 @@
-//! Rebuilds the fences and filter of a run from its blocks, if its footer or fences are corrupt.
+//! Rebuilds a run's separators and filter from its blocks, if its footer or separators are corrupt.
 //!
 //! Blocks are contiguous from offset 0, and each ends with a checksum that covers its number. A
 //! block therefore ends after the first item that is followed by the checksum of the bytes so far.
@@ -19,7 +19,7 @@ use super::{
 /// all become one last block that fails its checksum. There is no filter in that case, because it
 /// would call the keys of that block absent (INV-RUN-1).
 ///
-/// With a `store`, the fences go there instead of into memory, and no filter is built.
+/// With a `store`, the separators go there instead of into memory, and no filter is built.
 ///
 /// Returns `None` if not even the first block is intact.
 pub(super) fn rebuild_frame(

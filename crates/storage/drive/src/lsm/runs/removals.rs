@@ -1,7 +1,7 @@
 //! Removals in sorted runs: which of them a merge can drop, and when a merge pays for that.
 //!
 //! A removal only hides the items of its key in older runs. Scans have to read past it and past
-//! those items, so a run with many removals is merged before its size tier asks for it.
+//! those items, so a run with many removals is merged before its size tier requires it.
 
 use std::{
     ops::Range,
@@ -22,10 +22,10 @@ const SCANNED_FACTOR_MAX: u64 = 16;
 /// Fewer removals cost scans less than a merge and its manifest.
 pub(crate) const REMOVALS_MIN: u64 = 256;
 
-/// A merge may read one block in vain for every so many removals that it drops,
+/// A merge may make one lookup that keeps a removal for every this many removals that it drops.
 const DROPS_PER_LOOKUP: u64 = 8;
 
-/// and this many to begin with.
+/// The number of such lookups that a merge may make before it has dropped any.
 const FIRST_LOOKUPS: u64 = 32;
 
 /// What the planner knows about the removals of one run.
@@ -76,8 +76,8 @@ impl RemovalSieve {
 
     /// Whether none of the `older` runs can hold `key`.
     ///
-    /// A filter passes some absent keys, and all versions of a key that it has. A lookup settles
-    /// those cases for as long as enough removals turn out to be needless.
+    /// A filter passes some absent keys, and all versions of a key that the run has. A lookup
+    /// decides those cases, for as long as enough removals turn out to be needless.
     ///
     /// # Errors
     /// When a lookup fails or finds a corrupt block.

@@ -1,18 +1,18 @@
-//! Sections of a run, fences and filter, gone over piece by piece: they grow with the run, and nothing but the length of
-//! the file bounds them.
+//! Reads a *section* of a run, which is its separators or its filter, in pieces. A section grows
+//! with the run, and only the file's length limits it.
 //!
-//! They are read from the medium. Whoever opens a run keeps them in memory, so the page cache would hold them for nobody, and
-//! to fill it costs more processor time than all the rest of an opening.
+//! These reads bypass the page cache. An open run keeps its sections in memory anyway, and filling
+//! the cache would cost more CPU time than all the rest of opening the run.
 
 use crate::device::{AlignedBuf, DiskError, DiskErrorKind, DiskFile};
 
 use super::format::{CHECKSUM_BYTES, RunPart, RunSalt};
 
-/// Where a section lies: offset, and length with its checksum.
+/// The offset of a section, and its length including the checksum.
 pub type SectionSpan = (u64, u64);
 
-/// Reads a sealed section in pieces of at most `piece_bytes` and hands them to `take`, which says whether they make
-/// sense. `false` when it does not, or what was read is not what was written.
+/// Reads a section in pieces of at most `piece_bytes`, and passes them to `take`. Returns `false`
+/// if `take` rejects a piece, or if the section is truncated or fails its checksum.
 ///
 /// # Errors
 /// When the device fails.
@@ -32,7 +32,8 @@ pub(crate) fn read_section(
     let piece_bytes = piece_bytes as u64;
     let mut piece = AlignedBuf::zeroed(left.min(piece_bytes) as usize);
     while left > 0 {
-        // Up to the next multiple, so that all but the first and the last piece need no copy.
+        // Read up to the next multiple, so that all but the first and last piece are aligned and
+        // need no copy.
         let bytes = &mut piece[..left.min(piece_bytes - at % piece_bytes) as usize];
         if !read_all(at, bytes)? {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! [`RunSet`]: the runs of a drive as one ordered map, and the merge of several.
+//! [`RunSet`]: the runs of a drive as one ordered map. [`MergeIter`] iterates over several runs.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use super::{
     removals::plan_removal_merge,
 };
 
-/// The runs of a drive at one moment, newest first. Immutable: a new run or a merge makes a new set,
-/// and readers keep the one they began with.
+/// The runs of a drive at one moment, newest first. It is immutable: a new run or a merge creates a
+/// new set, and readers keep the one that they started with.
 #[derive(Clone, Debug, Default)]
 pub struct RunSet {
     runs: Vec<Arc<Run>>,
-    /// What of the runs' items is void (INV-FILL-1).
+    /// The corrupt ranges, which determine the void items (INV-FILL-1).
     rot: Arc<RotRanges>,
 }
 
@@ -31,13 +31,13 @@ impl RunSet {
         Self { runs, rot: Arc::default() }
     }
 
-    /// The set, passing by what is void by `rot`.
+    /// The same runs with other corrupt ranges.
     #[must_use]
     pub fn beside(&self, rot: Arc<RotRanges>) -> Self {
         Self { runs: self.runs.clone(), rot }
     }
 
-    /// What rot hides, or makes void.
+    /// The corrupt ranges that reads of this set apply.
     #[must_use]
     pub fn rot(&self) -> &RotRanges {
         &self.rot
@@ -49,7 +49,7 @@ impl RunSet {
         &self.runs
     }
 
-    /// What the manifest has to name, newest first.
+    /// The runs as a manifest lists them, newest first.
     #[must_use]
     pub(crate) fn metas(&self) -> Vec<RunMeta> {
         self.runs.iter().map(|run| run.meta().clone()).collect()
@@ -66,8 +66,8 @@ impl RunSet {
         Self { runs, rot: self.rot.clone() }
     }
 
-    /// The set with `merged` (`None` when nothing was left) in the place of `inputs`, which adjoin.
-    /// `None` when they are no longer there side by side.
+    /// The set with the adjoining `inputs` replaced by `merged`, or just removed if that is `None`.
+    /// Returns `None` if the inputs do not adjoin in this set.
     #[must_use]
     pub(crate) fn with_merged(
         &self,
@@ -85,9 +85,10 @@ impl RunSet {
         Some(Self { runs, rot: self.rot.clone() })
     }
 
-    /// The runs to merge next, if it is worth it, and whether they reach the oldest run, so that
-    /// removals need not be kept. A run that `is_barred`, or with rot that is not in `known`, stays, and only the
-    /// stretches between such runs merge. `may_begin` is asked for the bytes of a merge.
+    /// The runs to merge next, if any, and whether they include the oldest run, in which case all
+    /// removals can be dropped. A merge never includes or spans a run that `is_barred`, or that has
+    /// a corrupt range not in `known`. `may_begin` is given the bytes of a merge, and can refuse
+    /// it.
     #[must_use]
     pub(crate) fn next_merge(
         &self,
@@ -125,17 +126,17 @@ impl RunSet {
         self.runs.iter().map(|run| run.removal_load()).map(|it| it.hiding + it.needless).sum()
     }
 
-    /// What is held for `key`.
+    /// The newest item of `key`, unless that is a removal or void.
     ///
     /// # Errors
-    /// [`RunError`]; on rot in a newer run older ones are not asked, for they may be outdated
-    /// (INV-RUN-1).
+    /// [`RunError`]. If a newer run is corrupt at this key, older runs are not consulted, because
+    /// they may be outdated (INV-RUN-1).
     pub fn get(&self, key: &[u8], mode: ReadMode) -> Result<Option<RunItem>, RunError> {
         let probe = Probe::of(filtered_part(key));
         for run in &self.runs {
             match run.get(key, probe, mode) {
                 Ok(Some(item)) => {
-                    // What is below a void item is older, and void, too.
+                    // If this item is void, those in older runs are too.
                     let holds = is_live(&item) && !self.rot.voids(key, item.lsn);
                     return Ok(holds.then_some(item));
                 }
@@ -148,7 +149,7 @@ impl RunSet {
     }
 
     /// Passes the registers of the key that encodes as `prefix` to `take`, from version `from` on,
-    /// until it returns false. Filters spare the runs that hold none.
+    /// until it returns false. Runs whose filters exclude the key are not read.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -168,7 +169,7 @@ impl RunSet {
         let start = first.as_deref().unwrap_or(prefix);
         let end = prefix_end(prefix);
         if let ([holder], true) = (&holders[..], self.rot.is_empty()) {
-            // Most keys lie in one run, and nothing has to be merged.
+            // Most keys are in only one run, and need no merge.
             let mut items = RunCursor::new(holder.clone(), start, end.as_deref(), true, mode);
             while items.next_item()?.is_some_and(|item| !is_live(&item) || take(item)) {}
             return Ok(());
@@ -179,7 +180,7 @@ impl RunSet {
         Ok(())
     }
 
-    /// What is held from `start` (inclusive) to `end` (exclusive), in key order.
+    /// The live items from `start` (inclusive) to `end` (exclusive), in key order.
     #[must_use]
     pub fn iter(&self, start: &[u8], end: Option<&[u8]>) -> MergeIter {
         let items = MergeIter::new(self.runs.clone(), start, end, Merge::Read, ReadMode::Waits);
@@ -190,9 +191,9 @@ impl RunSet {
 /// What a merged iteration is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Merge {
-    /// Answers: removals are left out, blocks enter the cache.
+    /// A read for a request. Removals are left out, and blocks are cached.
     Read,
-    /// A merge that reaches the oldest run, or an index built anew: removals are left out.
+    /// A merge that includes the oldest run, or a rebuild of the index. Removals are left out.
     DropRemovals,
     /// A merge above older runs: removals are passed on.
     KeepRemovals,
@@ -205,7 +206,7 @@ pub struct MergeIter {
     started: bool,
     start: Bytes,
     end: Option<Bytes>,
-    /// Rot that is gone round, and what is void by it.
+    /// The recorded corrupt ranges: see [`Self::around`].
     known: Arc<RotRanges>,
 }
 
@@ -228,8 +229,8 @@ impl CursorHead {
     }
 }
 
-/// Whether an iteration from `start` to `end` may go round a rotten block. A merge may, once it is on record;
-/// an answer only where all that the block held is void.
+/// Whether an iteration from `start` to `end` may skip the corrupt block `met`. A merge may once
+/// the range is recorded. A read may only if all that the block held within its bounds is void.
 fn passes_by(
     merge: Merge,
     (start, end): (&[u8], Option<&[u8]>),
@@ -268,8 +269,9 @@ impl MergeIter {
         Self { heads, merge, started: false, start, end, known: Arc::default() }
     }
 
-    /// Leaves out what is void by ranges that are `known`, and goes round rotten blocks: those that held
-    /// nothing else and, in a merge, all that are known, for whoever asks is not answered in these ranges.
+    /// Leaves out the items that the `known` ranges make void, and skips corrupt blocks that held
+    /// only such items. A merge also skips all other known blocks, because no request is served
+    /// from their ranges.
     #[must_use]
     pub fn around(self, known: Arc<RotRanges>) -> Self {
         Self { known, ..self }
@@ -278,7 +280,7 @@ impl MergeIter {
     /// The next item.
     ///
     /// # Errors
-    /// [`RunError`]. The iteration is over then: what follows may be missing newer items.
+    /// [`RunError`]. The iteration must not continue, because newer items may be missing from it.
     pub(crate) fn next_item(&mut self) -> Result<Option<RunItem>, RunError> {
         loop {
             match self.next_key()? {
@@ -289,8 +291,8 @@ impl MergeIter {
         }
     }
 
-    /// The next key's item, and whether it is one of the merge: what is removed, or void, is not. For who stops now
-    /// and then, however much is passed over.
+    /// The newest item of the next key, and whether [`Self::next_item`] would return it. This lets
+    /// a caller limit its work, however many removed or void keys follow.
     ///
     /// # Errors
     /// As [`Self::next_item`].
@@ -304,13 +306,13 @@ impl MergeIter {
             }
         }
         let Some(item) = self.pop_least()? else { return Ok(None) };
-        // The newest of its key: what is older is void, too.
+        // If the newest item of a key is void, the older ones are too.
         let is_void = self.known.voids(&item.key, item.lsn);
         let is_kept = !is_void && (self.merge == Merge::KeepRemovals || is_live(&item));
         Ok(Some((item, is_kept)))
     }
 
-    /// Takes the least key off all heads that show it; the newest run's item is the answer.
+    /// Advances all cursors that are at the lowest key, and returns the newest run's item for it.
     fn pop_least(&mut self) -> Result<Option<RunItem>, RunError> {
         let Self { heads, merge, known, start, end, .. } = self;
         let keys =
@@ -356,7 +358,7 @@ pub fn page(iter: &mut MergeIter, limit: usize) -> Result<(Vec<RunItem>, bool), 
     Ok((items, more))
 }
 
-/// Where a scan continues behind `key`.
+/// The smallest key that is greater than `key`, where a scan continues after it.
 #[must_use]
 pub fn behind(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);

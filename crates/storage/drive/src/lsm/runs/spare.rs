@@ -1,8 +1,8 @@
-//! The second copy of a run's fences, and of the blocks whose loss would hide buckets or cluster
-//! records. Only a drive that is alone in its set writes it.
+//! The second copy of a run's separators, and of the blocks whose loss would hide buckets or
+//! cluster records. Only a drive that is alone in its set writes it.
 //!
-//! The copy has the checksums of the original, so it can never be outdated (INV-RUN-1). It lies
-//! between the filter and the footer, where older releases do not look.
+//! The copy has the checksums of the original, so it can never be outdated (INV-RUN-1). It is
+//! stored between the filter and the footer, where older releases do not look.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ use super::{
 
 /// Where the copies of one run are.
 pub(crate) struct SpareCopy {
-    /// The copy of the fences. Those of the blocks follow it.
+    /// The copy of the separators. The copies of the blocks follow it.
     pub fences: SectionSpan,
     /// The numbers of the copied blocks.
     pub blocks: Range<usize>,
@@ -27,14 +27,14 @@ pub(crate) struct SpareCopy {
 }
 
 impl SpareCopy {
-    /// The place for the copy of the fences. It shares no sector with an original.
+    /// The span for the copy of the separators. It shares no sector with an original.
     pub(super) fn fences_span(footer: &Footer) -> Option<SectionSpan> {
         let filter_end = footer.filter.0.checked_add(footer.filter.1)?;
         Some((filter_end.checked_next_multiple_of(BLOCK_U64)?, footer.fences.1))
     }
 
-    /// The places for a run's copies. A block is copied even if its key range only spans the
-    /// records, because its loss would hide those of older runs.
+    /// The positions of a run's copies. A block is copied even if it has no cluster record and its
+    /// key range only spans them, because its loss would hide those of older runs.
     pub(super) fn plan(footer: &Footer, fences: &dyn FenceIndex) -> Option<Self> {
         let first = fences.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
         let end = fences.upto(&[Keyspace::Document as u8 + 1]);

@@ -1,9 +1,8 @@
-//! [`RunStore`]: the runs of one drive as files: written, merged, swapped, and removed when nothing
-//! needs them.
+//! [`RunStore`]: writes, merges, swaps and removes the run files of one drive.
 //!
-//! Writing and merging take time and belong on I/O threads; swapping sets is quick. A new run answers
-//! from the moment it is installed, and its inputs' files go once no kept manifest names them and no
-//! reader holds them ([`RunStore::collect`]).
+//! Writing and merging are slow and belong on I/O threads, while swapping the set of runs is quick.
+//! A new run serves reads as soon as it is installed. The files of merged runs are removed once no
+//! retained manifest refers to them and no reader holds them ([`RunStore::collect`]).
 
 use std::sync::{
     Arc,
@@ -26,22 +25,22 @@ use super::{
 /// The runs of a drive.
 pub struct RunStore {
     env: Arc<RunEnv>,
-    /// It has an eighth of the memory for blocks.
+    /// Gets an eighth of the cache's memory.
     pub(crate) decoded: DecodedValues,
     set: RwLock<Arc<RunSet>>,
-    /// How often the set changed.
+    /// The number of times that the set has changed.
     changes: AtomicU64,
     next: AtomicU64,
-    /// Merged away, waiting to be removed.
+    /// The inputs of finished merges, whose files are waiting to be removed.
     retired: Mutex<Vec<Arc<Run>>>,
 }
 
 impl RunStore {
-    /// Opens the runs a manifest names (newest first) and removes the files that `is_named` by no
-    /// kept manifest. `cache_bytes` bounds the blocks kept in memory.
+    /// Opens the runs that a manifest lists, newest first, and removes all other run files unless
+    /// `is_named` says that a retained manifest refers to them. `cache_bytes` limits the caches.
     ///
     /// # Errors
-    /// [`RunError::Disk`]. Rotten or missing runs are no error here: they refuse for their range.
+    /// [`RunError::Disk`]. A corrupt or missing run still opens, and reports its range as corrupt.
     pub fn open(
         disk: Arc<dyn Disk>,
         drive: DriveId,
@@ -52,7 +51,7 @@ impl RunStore {
         Self::open_sized(disk, drive, metas, is_named, (cache_bytes, RunSizes::default()))
     }
 
-    /// As [`Self::open`], with sizes of one's own.
+    /// As [`Self::open`], with custom sizes.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -90,13 +89,13 @@ impl RunStore {
         })
     }
 
-    /// The sizes it goes by.
+    /// The sizes that the store uses.
     #[must_use]
     pub fn sizes(&self) -> RunSizes {
         self.env.sizes
     }
 
-    /// How often the set changed: who looked at it and found nothing to do need not look again.
+    /// A counter of the set's changes. A caller that found nothing to do can wait until it changes.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
@@ -110,28 +109,29 @@ impl RunStore {
         true
     }
 
-    /// The runs as they are now.
+    /// The current set of runs.
     #[must_use]
     pub fn set(&self) -> Arc<RunSet> {
         Arc::clone(&self.set.read())
     }
 
-    /// What rot hides, or makes void, from now on: answers pass by what is void.
+    /// Sets the corrupt ranges, so that reads skip void items from now on.
     pub(crate) fn pass_by(&self, rot: &RotRanges) {
         self.change(|set| (set.rot() != rot).then(|| set.beside(Arc::new(rot.clone()))));
     }
 
-    /// The number that the next run gets, or one below it.
+    /// A lower bound on the numbers of all runs that are started from now on.
     #[must_use]
     pub(crate) fn next_id(&self) -> RunId {
         RunId(self.next.load(Ordering::Acquire))
     }
 
-    /// Writes `items`, which rise by key, as a run, durably, and reads it back from its medium. It does not answer before
-    /// [`Self::install_newest`]. `None` when there are no items.
+    /// Durably writes `items`, which must be in key order, as a run, and reads it back from the
+    /// medium. The run serves no reads before `install_newest`. Returns `None` if there are no
+    /// items.
     ///
     /// # Errors
-    /// [`RunError`]; nothing is left of the run then.
+    /// [`RunError`]. The run's file is removed then.
     pub fn write(
         &self,
         items: impl IntoIterator<Item = RunItem>,
@@ -161,14 +161,15 @@ impl RunStore {
         Ok(Some(Arc::new(run)))
     }
 
-    /// The runs to merge next while nothing is under way; see [`RunSet::next_merge`].
+    /// The runs to merge next if no merge is in progress; see [`RunSet::next_merge`].
     #[cfg(test)]
     pub(crate) fn next_merge(&self, known: &RotRanges) -> Option<(Vec<Arc<Run>>, bool)> {
         self.set().next_merge(known, self.env.sizes.fan_in, |_| false, |_| true)
     }
 
-    /// Begins to merge adjoining runs of the set into one; see [`RunSet::next_merge`]. Rot that is `known`, durably, is
-    /// left out. Nothing is done before the first step.
+    /// Plans the merge of adjoining runs into one; see [`RunSet::next_merge`]. Corrupt blocks
+    /// within the `known` ranges are left out, so those must be recorded durably. The first step
+    /// does the first I/O.
     #[must_use]
     pub(crate) fn begin_merge(
         &self,
@@ -182,7 +183,7 @@ impl RunStore {
         Merging::new(self.env.clone(), inputs, self.take_id(), items)
     }
 
-    /// Merges adjoining runs at once. `None` when nothing is left of them.
+    /// Merges adjoining runs in one call. Returns `None` if no item is left.
     ///
     /// # Errors
     /// [`RunError`]; nothing has changed then.
@@ -201,13 +202,13 @@ impl RunStore {
         RunId(self.next.fetch_add(1, Ordering::AcqRel))
     }
 
-    /// Lets `run` answer, before all others.
+    /// Adds `run` to the set as its newest run.
     pub(crate) fn install_newest(&self, run: Arc<Run>) {
         self.change(|set| Some(set.with_newest(run)));
     }
 
-    /// Puts `merged` in the place of `inputs`. `false`, and nothing changed, when they are no longer
-    /// side by side in the set.
+    /// Replaces `inputs` with `merged`. Returns `false`, and changes nothing, if the inputs do not
+    /// adjoin in the current set.
     #[must_use]
     pub(crate) fn install_merged(&self, inputs: &[Arc<Run>], merged: Option<Arc<Run>>) -> bool {
         let is_done = self.change(|set| set.with_merged(inputs, merged));
@@ -218,8 +219,9 @@ impl RunStore {
         is_done
     }
 
-    /// Removes the files of merged runs that `is_named` by no kept manifest and that no reader holds.
-    /// Call it after a manifest was stored. Returns how many wait on.
+    /// Removes the files of merged runs, unless a reader holds them or `is_named` says that a
+    /// retained manifest refers to them. Call it after storing a manifest. Returns the number that
+    /// remain.
     ///
     /// # Errors
     /// When the device fails; the files are swept at the next open.
@@ -241,7 +243,7 @@ impl RunStore {
         removed.map(|()| retired.len())
     }
 
-    /// Bytes in memory: fences, filters, cached blocks.
+    /// The memory of the separators, filters and cached blocks, in bytes.
     #[must_use]
     pub fn resident_bytes(&self) -> usize {
         let runs: usize = self.set().runs().iter().map(|run| run.resident_bytes()).sum();
@@ -249,7 +251,7 @@ impl RunStore {
     }
 }
 
-/// The highest number of a run file there is.
+/// The highest number among the run files.
 fn highest_file(disk: &dyn Disk) -> Result<Option<RunId>, DiskError> {
     let names = disk.list(RUNS_FOLDER)?;
     let number = |name: &String| u64::from_str_radix(name.strip_suffix(".run")?, 16).ok();

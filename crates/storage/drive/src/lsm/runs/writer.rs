@@ -21,8 +21,8 @@ use super::{
     spare::SpareCopy,
 };
 
-/// A run that is being written. Dropped unfinished it leaves a file that no manifest names, which
-/// [`super::sweep`] removes.
+/// A run that is being written. If it is dropped unfinished, it leaves a file that no manifest
+/// refers to, which [`super::sweep`] removes.
 pub struct RunWriter {
     env: Arc<RunEnv>,
     file: Arc<dyn DiskFile>,
@@ -31,12 +31,12 @@ pub struct RunWriter {
     fences: FencesWriter,
     block: Writer,
     block_highest: Ballot,
-    /// The fence of the block.
+    /// The separator of the current block.
     fence: Vec<u8>,
     buffer: Vec<u8>,
-    /// Bytes handed to the file,
+    /// The bytes that have been written to the file.
     written: u64,
-    /// and of them those that are durable.
+    /// How many of those are durable.
     synced: u64,
     meta: RunMeta,
 }
@@ -79,10 +79,10 @@ impl RunWriter {
         })
     }
 
-    /// Adds an item; keys must rise.
+    /// Adds an item. Keys must be strictly ascending.
     ///
     /// # Errors
-    /// [`RunError::Unwritable`] when they do not or a limit is broken; [`RunError::Disk`].
+    /// [`RunError::Unwritable`] if they are not, or an item is too long; [`RunError::Disk`].
     pub fn add(&mut self, item: &RunItem) -> Result<(), RunError> {
         if self.meta.items > 0 && item.key <= self.meta.last {
             return Err(RunError::Unwritable { what: "keys do not rise" });
@@ -103,7 +103,7 @@ impl RunWriter {
             self.meta.first = item.key.clone();
         }
         if self.block.is_empty() {
-            // The first one is the run's first key as it is.
+            // The first block's separator is the run's first key, unshortened.
             let is_first = self.meta.items == 0;
             let fence = || fence_key(&self.meta.last, &item.key);
             self.fence = if is_first { item.key.to_vec() } else { fence() };
@@ -137,8 +137,8 @@ impl RunWriter {
         self.put(&bytes)
     }
 
-    /// Appends bytes; what has gathered goes to the file, and is made durable as it goes: at the end of a large run
-    /// little is left to be, and no log waits behind gigabytes.
+    /// Appends bytes through the buffer, and syncs the file at intervals. The final sync of a large
+    /// run is then short, and the log's syncs never queue behind gigabytes.
     fn put(&mut self, bytes: &[u8]) -> Result<(), RunError> {
         for piece in bytes.chunks(self.env.sizes.io_bytes) {
             self.buffer.extend_from_slice(piece);
@@ -161,11 +161,12 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Ends the run and makes it durable. `None`, and no file, when nothing was added.
+    /// Ends the run and makes it durable. If nothing was added, removes the file and returns
+    /// `None`.
     ///
-    /// 1. Blocks, fences, filter and footer are written: a crash leaves a file that nobody names.
-    /// 2. fdatasync of the file.
-    /// 3. fsync of the folder. From here on a manifest may name it, once it was read back.
+    /// 1. Write the rest of the blocks and the frame. A crash leaves an unreferenced file.
+    /// 2. Call fdatasync on the file.
+    /// 3. Call fsync on the directory. A manifest may refer to the run once it has been read back.
     ///
     /// # Errors
     /// [`RunError::Disk`].
@@ -241,7 +242,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Appends a section that `fill` puts and seals piece by piece; returns where it lies.
+    /// Appends a section, which `fill` writes and checksums in pieces. Returns its span.
     fn section(
         &mut self,
         place: RunPart,
