@@ -1,7 +1,8 @@
-//! One process at a time uses a folder: two that append to one log destroy each other's records.
+//! Ensures that only one process uses a drive's directory (INV-DISK-1). Two processes that append
+//! to one log would destroy each other's records.
 //!
-//! The claim is a lock (flock) on the folder itself, so that it leaves no file behind, outlives the
-//! removal of what is in the folder, and ends with the process however that ends.
+//! The lock is an flock on the directory itself. It therefore leaves no file behind, survives the
+//! removal of the directory's content, and is released however the process ends.
 
 use std::{
     collections::BTreeMap,
@@ -15,19 +16,21 @@ use std::{
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 
-/// A folder that this process uses. Held by whoever reads or writes in it.
+/// This process's exclusive lock on a directory. All code that reads or writes there holds it.
 #[derive(Debug)]
 pub(crate) struct FolderLock {
     folder: File,
 }
 
-/// The claims of this process by device and inode: a drive that is opened again while threads of its
-/// former self still end does not lock itself out.
+/// This process's locks, by device and inode. Sharing them lets a drive be reopened while threads
+/// of its previous opening are still ending.
 static HELD: Mutex<BTreeMap<(u64, u64), Weak<FolderLock>>> = Mutex::new(BTreeMap::new());
 
 impl FolderLock {
+    /// Locks a directory, or shares the lock that this process already has on it.
+    ///
     /// # Errors
-    /// [`io::ErrorKind::ResourceBusy`] when another process has it; what the system says else.
+    /// [`io::ErrorKind::ResourceBusy`] if another process has the lock, or any other system error.
     pub(crate) fn of(folder: &Path) -> io::Result<Arc<Self>> {
         let mut held = HELD.lock();
         let file = File::open(folder)?;
@@ -48,20 +51,20 @@ impl FolderLock {
         Ok(claim)
     }
 
-    /// The folder by its descriptor, which stays the same when its file system is taken away from its name, or another is mounted over
-    /// it. `None` where there is no `/proc`.
+    /// A path to the directory through its file descriptor. It still leads to the same directory if
+    /// the file system is detached, or another is mounted over it. `None` if there is no `/proc`.
     pub(crate) fn path(&self) -> Option<PathBuf> {
         let path = PathBuf::from(format!("/proc/self/fd/{}", self.folder.as_raw_fd()));
         path.exists().then_some(path)
     }
 
-    /// Syncs all of the folder's file system, and needs no descriptor for it.
+    /// Syncs the directory's whole file system. This needs no new file descriptor.
     pub(crate) fn sync_file_system(&self) -> io::Result<()> {
         rustix::fs::syncfs(&self.folder).map_err(io::Error::from)
     }
 }
 
-/// Whether another process uses the folder.
+/// Whether another process has locked the directory.
 #[must_use]
 pub fn is_taken(folder: &str) -> bool {
     FolderLock::of(Path::new(folder)).is_err_and(|e| e.kind() == io::ErrorKind::ResourceBusy)
@@ -71,8 +74,8 @@ pub fn is_taken(folder: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: a folder is one process's; within it, it may be opened again; the claim ends with its last
-    /// holder. Method: a lock on a descriptor of its own stands for the other process.
+    /// Goal: only one process can lock a directory, but it can do so repeatedly; the lock ends with
+    /// its last holder. Method: a lock on a separate descriptor stands for the other process.
     #[test]
     fn a_folder_belongs_to_one_process() {
         let folder = tempfile::tempdir().expect("a folder");

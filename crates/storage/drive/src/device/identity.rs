@@ -1,13 +1,13 @@
-//! Who a drive is: its own UUID and its cluster's, not its mount point
-//! (docs/internals/format/identity.md).
+//! The identity file. A drive is identified by its own UUID and its cluster's, not by its mount
+//! point (docs/internals/format/identity.md).
 //!
 //! ```text
 //! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none)
 //!   | formatted at, us u64 | XXH3-128 of all before, 16
 //! ```
 //!
-//! Written last when a drive is formatted: a drive without it was never in use. Its copy speaks where it rots: one bad sector
-//! must not cost a drive its name.
+//! Formatting writes this file last, so a drive without it was never in use. If the file is
+//! corrupt, a copy is read instead, so that one bad sector cannot destroy the drive's identity.
 //!
 //! A build refuses a drive that is marked with a level it does not know, before it writes anything
 //! (INV-LEVEL-1).
@@ -26,23 +26,24 @@ use crate::{
 /// The file, in the drive's root.
 pub(crate) const IDENTITY_FILE: &str = "identity";
 
-/// The same once more, in a folder that every drive has.
+/// The copy of the file, in a directory that every drive has.
 pub const IDENTITY_COPY: &str = "manifest/identity";
 
-/// Begins the file. The byte after it is the cluster level, which versions the whole drive format.
+/// The file's first bytes. The byte after them is the cluster level, which versions the whole drive
+/// format.
 const MAGIC: [u8; 7] = *b"HFDRIVE";
 
-/// Bytes of the file: a longer one is not ours.
+/// The size of the file. A longer file is not an identity.
 const IDENTITY_BYTES: u64 = 8 + 16 + 16 + 2 + 8 + 16;
 
-/// Who a drive is.
+/// The content of a drive's identity file, apart from the cluster level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The drive. A wiped or replaced one gets a new id.
     pub drive: DriveId,
     /// The cluster it belongs to.
     pub cluster: ClusterId,
-    /// The set it was formatted for; the layout document rules.
+    /// The set that the drive was formatted for. This is only a hint; the layout is authoritative.
     pub set: Option<SetIndex>,
     /// When it was formatted, in microseconds since the Unix epoch.
     pub formatted_at: u64,
@@ -94,7 +95,7 @@ impl Identity {
     /// As [`Self::load`], with the cluster level that the drive is marked with.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Self::load`].
     pub fn load_with_level(disk: &dyn Disk) -> Result<Option<(Self, ClusterLevel)>, DriveFault> {
         let bytes = match read_file(disk, IDENTITY_FILE, IDENTITY_BYTES) {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -123,13 +124,14 @@ impl Identity {
         Ok(None)
     }
 
-    /// What the copy says, if it says anything.
+    /// The content of the copy, or `None` if it cannot be read or decoded.
     fn copy_on(disk: &dyn Disk) -> Option<(Self, ClusterLevel)> {
         let bytes = read_file(disk, IDENTITY_COPY, IDENTITY_BYTES).ok()?;
         Self::decode(&bytes).ok()
     }
 
-    /// Writes the identity, durably: the copy first, for a drive begins to be one with the file.
+    /// Writes the identity durably. The copy is written first, because the drive counts as
+    /// formatted as soon as the main file exists.
     ///
     /// # Errors
     /// When the device fails.
@@ -172,8 +174,9 @@ mod tests {
     use super::*;
     use crate::device::sim::SimDisk;
 
-    /// Goal: an identity survives a crash once stored, and rot of any byte, or a bad sector, is made good from the copy; without one it
-    /// is an error, never another identity. Method: store, crash, load; then flip each byte.
+    /// Goal: a stored identity survives a crash. A corrupt byte or a bad sector is repaired from
+    /// the copy. If the copy is corrupt too, loading fails and never returns another identity.
+    /// Method: store, crash, load; then flip each byte.
     #[test]
     fn an_identity_is_whole_or_an_error() {
         let disk = SimDisk::new(1 << 20);

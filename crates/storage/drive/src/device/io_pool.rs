@@ -1,8 +1,8 @@
-//! [`IoPool`]: the few threads that wait for one drive's device. A hung drive holds its own threads and
-//! nobody else's (docs/internals/drive.md).
+//! [`IoPool`]: a few threads that make the blocking calls to one drive's device. A hung drive
+//! therefore blocks only its own threads (INV-ACTOR-1, docs/internals/drive.md).
 //!
-//! Three bounded queues, taken in order of [`Priority`]. A full queue refuses: callers answer
-//! `Overloaded`. Jobs are futures that suspend only in a simulation: see [`Thread`].
+//! There is one bounded queue for each [`Priority`]. A full queue rejects a job, and the caller
+//! then replies `Overloaded`. Jobs are futures that suspend only in a simulation: see [`Thread`].
 
 use std::{collections::VecDeque, io, panic::AssertUnwindSafe, sync::Arc, task::Poll};
 
@@ -11,20 +11,20 @@ use holdfast_blocking::Thread;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
-/// What comes first.
+/// The priority of a job, from highest to lowest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd, Ord)]
 pub enum Priority {
-    /// A client waits for it.
+    /// A client is waiting for the job.
     Foreground = 0,
-    /// Brings redundancy or room back: checkpoints, merges, healing.
+    /// All maintenance except the scrub, such as checkpoints, merges and compaction.
     Heal = 1,
-    /// Looks for rot, builds an index: whenever there is nothing else.
+    /// The scrub, which runs only when no other job is queued.
     Scrub = 2,
 }
 
 const PRIORITIES: usize = 3;
 
-/// Why a job was not taken.
+/// Why a job was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PoolRefusal {
     /// The queue of its priority is full.
@@ -41,7 +41,7 @@ type IoWork = BoxFuture<'static, ()>;
 struct IoPoolState {
     queues: [VecDeque<IoWork>; PRIORITIES],
     closed: bool,
-    /// Jobs of less than foreground priority that run now.
+    /// The number of running jobs with less than foreground priority.
     background: usize,
 }
 
@@ -51,11 +51,11 @@ struct IoPoolShared {
     /// Replaces `woken` in a simulation.
     woken_tasks: Option<Notify>,
     depth: usize,
-    /// At most this many threads work in the background, so that one is always free for clients.
+    /// The limit for `background`. It leaves one thread for clients, if the pool has more than one.
     background_max: usize,
 }
 
-/// The pool's handle; clones show the same pool. Threads end with [`IoPool::close`].
+/// A handle to a pool; clones share the pool. Its threads run until [`IoPool::close`].
 #[derive(Clone)]
 pub struct IoPool {
     shared: Arc<IoPoolShared>,
@@ -66,7 +66,7 @@ impl IoPool {
     /// A pool of `threads` threads whose queues take `depth` jobs each.
     ///
     /// # Errors
-    /// When the system gives no threads.
+    /// If a thread cannot be started.
     pub fn start(name: &str, threads: usize, depth: usize) -> io::Result<Self> {
         assert!(threads > 0 && depth > 0);
         let shared = Arc::new(IoPoolShared {
@@ -102,7 +102,8 @@ impl IoPool {
         self.queue(priority, self.shared.depth, job)
     }
 
-    /// Queues a job of the drive's own, however many wait: there are a few at a time, and it would wait for one that was dropped for ever.
+    /// Queues one of the drive's own jobs, even if the queue is full. There are only a few at a
+    /// time, and the drive would wait forever for the outcome of one that was dropped.
     ///
     /// # Errors
     /// [`PoolRefusal::Closed`]; the job is dropped.
@@ -134,13 +135,13 @@ impl IoPool {
         Ok(())
     }
 
-    /// Drops what waits, takes nothing more, and lets the threads end after their job.
+    /// Drops the queued jobs and rejects new ones. Each thread ends after its current job.
     pub fn close(&self) {
         self.shared.close();
     }
 
-    /// Closes and waits until every thread is gone: nothing touches the device any more. Blocks, for
-    /// ever on a hung device.
+    /// Closes the pool and waits for its threads to end, after which none of them touches the
+    /// device. Blocks, and does so forever if the device hangs.
     pub async fn close_and_join(&self) {
         self.close();
         let threads = std::mem::take(&mut *self.threads.lock());
@@ -199,7 +200,7 @@ impl IoPoolShared {
         if let Some(tasks) = &self.woken_tasks {
             tasks.notify_waiters();
         }
-        // Jobs own completions; dropping them answers, which must not happen under the lock.
+        // Dropping a job sends an error to its caller, which must not happen under the lock.
         drop(dropped);
     }
 

@@ -1,19 +1,23 @@
-//! The device seam: everything a drive does to its disk goes through [`Disk`] and [`DiskFile`].
+//! The interface to a drive's storage: the [`Disk`] and [`DiskFile`] traits.
 //!
-//! Two implementations: [`crate::device::real::RealDisk`] on a folder, and [`crate::device::sim::SimDisk`]
-//! in memory, which can crash, tear, rot, fail, fill up and hang.
+//! [`crate::device::real::RealDisk`] implements them on a directory.
+//! [`crate::device::sim::SimDisk`] implements them in memory, and can crash, tear writes, corrupt
+//! data, fail, fill up and hang. The *medium* is the persistent storage, as opposed to any cache. A
+//! file is *lost* if it is missing or its inode cannot be read.
 //!
-//! Guarantees, no more than POSIX gives:
-//! - Bytes written by [`DiskFile::write_at`] are on stable media once a later [`DiskFile::sync`]
-//!   returned `Ok`. Until then each aligned [`BLOCK`] of them may be old, new or torn after a crash.
-//! - A created, renamed or removed name is durable once [`Disk::sync_dir`] of its folder returned `Ok`.
-//! - A failed sync says nothing about what is on the media, ever after: the caller fences the drive
-//!   (INV-DRIVE-FENCE).
-//! - Bytes that are read may be wrong: a medium rots. What it refuses to give back is wrong bytes, too ([`crate::device::salvage`]);
-//!   who reads verifies (INV-DISK-2).
+//! The traits guarantee no more than POSIX does:
 //!
-//! Paths are relative to the drive's root, with `/` between folder and file. Calls block; they belong
-//! on I/O threads.
+//! - Bytes written by [`DiskFile::write_at`] are durable once a later [`DiskFile::sync`] has
+//!   returned `Ok`. Until then, a crash may leave each aligned [`BLOCK`] of them old, new or torn.
+//! - A created, renamed or removed name is durable once [`Disk::sync_dir`] of its directory has
+//!   returned `Ok`.
+//! - After a failed sync the content of the medium is unknown, even if a later sync succeeds. The
+//!   caller must fence the drive (INV-DRIVE-FENCE).
+//! - A read may return corrupt bytes, so every reader verifies checksums. An unreadable sector is
+//!   also returned as corrupt bytes ([`crate::device::salvage`], INV-DISK-2).
+//!
+//! Paths are relative to the drive's root, and use `/` as the separator. Calls block, so they
+//! belong on I/O threads.
 
 pub mod claim;
 pub mod delay;
@@ -39,28 +43,28 @@ use std::{
 use holdfast_types::DriveIo;
 use parking_lot::Mutex;
 
-/// Bytes of the unit of alignment and of atomic writes: the page, and the sector of today's drives.
+/// The unit of alignment and of atomic writes, in bytes: one page, and one sector of a modern disk.
 pub const BLOCK: usize = 4096;
 
 /// [`BLOCK`] for offsets.
 pub const BLOCK_U64: u64 = BLOCK as u64;
 
-/// Why a call to a disk failed, by what the caller does about it.
+/// Why a call to a disk failed. The kinds differ in how the caller has to react.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskErrorKind {
     /// There is no such file.
     NotFound,
-    /// There is one already.
+    /// The file exists already.
     Exists,
     /// No space left.
     Full,
-    /// The bytes asked for lie beyond the end of the file.
+    /// The requested bytes are beyond the end of the file.
     Short,
-    /// The medium does not give back what lies there. Of reads this is seen by [`crate::device::salvage`] alone, which makes wrong
-    /// bytes of it; of an opening it means that the file is lost.
+    /// The medium cannot read the data. For reads, only [`crate::device::salvage`] sees this error,
+    /// and turns it into corrupt bytes. When a file is opened, it means that the file is lost.
     Unreadable,
-    /// The process has no descriptor left for a file that was to be opened or created: nothing was done,
-    /// and the device is not to blame.
+    /// The process has no file descriptor left to open or create the file. The call had no effect,
+    /// and the device is not at fault.
     Exhausted,
     /// The device failed, or the simulated one is switched off.
     Failed,
@@ -70,13 +74,13 @@ pub enum DiskErrorKind {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{call} {path}: {message}")]
 pub struct DiskError {
-    /// What the caller does about it.
+    /// The kind of failure.
     pub kind: DiskErrorKind,
-    /// The call.
+    /// The name of the call that failed.
     pub call: &'static str,
-    /// The file or folder, relative to the drive's root.
+    /// The file or directory, relative to the drive's root.
     pub path: String,
-    /// What the system said.
+    /// The operating system's error message.
     pub message: String,
 }
 
@@ -91,13 +95,14 @@ impl DiskError {
         Self { kind, call, path: path.to_owned(), message: message.into() }
     }
 
-    /// Whether the name was not there.
+    /// Whether the file or directory does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.kind == DiskErrorKind::NotFound
     }
 
-    /// Whether a file is lost, or a part of it, and nothing else is wrong with the device.
+    /// Whether the error means corruption: a file or a part of it is lost, but the device still
+    /// works.
     #[must_use]
     pub(crate) const fn means_rot(&self) -> bool {
         matches!(
@@ -106,32 +111,34 @@ impl DiskError {
         )
     }
 
-    /// Of a write or a sync: whether it did nothing at all, for its file could not be opened. Any other such failure is final.
+    /// Whether a failed write or sync had no effect, because its file could not be opened. Any
+    /// other failure leaves the content of the medium unknown.
     #[must_use]
     pub(crate) const fn did_nothing(&self) -> bool {
         matches!(self.kind, DiskErrorKind::Exhausted) || self.means_rot()
     }
 }
 
-/// What calls have found out about a device since it was opened.
+/// The problems that calls have found on a device since it was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeviceHealth {
-    /// Why it is of no use any more: nothing of it can be read.
+    /// Why the device must not be used any more: none of it is readable, or another program has
+    /// deleted one of the drive's files.
     pub failure: Option<String>,
-    /// Sectors that it did not give back, and that were not written anew since.
+    /// Sectors that could not be read, and have not been rewritten since.
     pub bad_sectors: usize,
-    /// Reads, writes and flushes that it failed.
+    /// The number of reads, writes and flushes that the device failed.
     pub errors: u64,
 }
 
 /// Space of the file system a drive is on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Space {
-    /// All of it.
+    /// The total size.
     pub capacity_bytes: u64,
-    /// What can still be allocated.
+    /// The bytes that can still be allocated.
     pub free_bytes: u64,
-    /// Files that can still be made; `None` where only space bounds them.
+    /// The number of files that can still be created; `None` if only space limits them.
     pub free_inodes: Option<u64>,
     /// Identifies the file system among those of all machines; 0 when unknown.
     pub file_system: u64,
@@ -140,8 +147,8 @@ pub struct Space {
 /// How a file is going to be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// Aligned writes that go past the page cache where the file system allows it, exact reads
-    /// without read-ahead: log segments and volumes.
+    /// For log segments and volumes. Aligned writes bypass the page cache where the file system
+    /// allows it, and the kernel's read-ahead is off.
     Direct,
     /// Through the page cache: runs, manifests, identity.
     Cached,
@@ -149,12 +156,13 @@ pub enum Access {
 
 /// One open file. Shared between threads; calls on disjoint ranges may overlap.
 ///
-/// No operation here or in [`Disk`] has a default, so that a wrapper cannot forget to forward one.
+/// No operation here or in [`Disk`] has a default implementation, except `is_empty`, so that a
+/// wrapper cannot forget to forward one.
 pub trait DiskFile: Send + Sync {
     /// Its length in bytes.
     ///
     /// # Errors
-    /// [`DiskErrorKind::Unreadable`] when the file is lost; when the device fails.
+    /// [`DiskErrorKind::Unreadable`] if the file is lost, or another kind if the device fails.
     fn len(&self) -> Result<u64, DiskError>;
 
     /// Whether it has no bytes.
@@ -168,24 +176,25 @@ pub trait DiskFile: Send + Sync {
     /// Fills `buf` from `offset`.
     ///
     /// # Errors
-    /// [`DiskErrorKind::Short`] when the file ends before; [`DiskErrorKind::Failed`].
+    /// [`DiskErrorKind::Short`] if the file ends before `buf` is full; [`DiskErrorKind::Failed`].
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError>;
 
-    /// The `len` bytes at `offset`, in memory that nothing was written to before where the system allows it: clearing it
-    /// costs as much as checking what is read.
+    /// Reads `len` bytes at `offset` into a new buffer. Where possible the buffer is not zeroed
+    /// first, because zeroing it costs as much as verifying the checksums of the data.
     ///
     /// # Errors
     /// As [`Self::read_at`].
     fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError>;
 
-    /// As [`Self::read_at`], from the medium and not from a cache, where the system allows it: finds
-    /// rot that a cache hides.
+    /// As [`Self::read_at`], but bypasses the page cache where the system allows it, so that a
+    /// cached copy cannot hide corruption on the medium.
     ///
     /// # Errors
     /// As [`Self::read_at`].
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError>;
 
-    /// Fills `buf` from `offset` only if that needs no wait for the device; `false` when it would.
+    /// Fills `buf` from `offset` if that is possible without waiting for the device. Returns
+    /// whether it did.
     ///
     /// # Errors
     /// As [`Self::read_at`].
@@ -198,8 +207,8 @@ pub trait DiskFile: Send + Sync {
     /// [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`]; part of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
-    /// As [`Self::write_at`] for `pieces` in a row, in one system call. Each piece has to be
-    /// aligned to bypass the page cache.
+    /// As [`Self::write_at`], for consecutive `pieces` in one system call. The write bypasses the
+    /// page cache only if every piece is aligned.
     ///
     /// # Errors
     /// As [`Self::write_at`].
@@ -212,9 +221,12 @@ pub trait DiskFile: Send + Sync {
     /// As [`Self::write_at`].
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError>;
 
-    /// Sets a range of whole blocks aside, which read as zeros: later writes find their room. Where the device cannot
-    /// clear blocks by itself they are not written now, so that what comes first is not written twice; the sync after the
-    /// first write of each waits for the file system's journal, too. Durable after [`Self::sync`].
+    /// Preallocates a range of whole blocks, so that later writes to it cannot run out of space.
+    /// The range reads as zeros, and is durable after [`Self::sync`].
+    ///
+    /// Unless the device can zero blocks by itself, they are only reserved, so that each is not
+    /// written twice. In return, the sync after a block's first write also waits for the file
+    /// system's journal.
     ///
     /// # Errors
     /// As [`Self::write_at`].
@@ -233,28 +245,31 @@ pub trait DiskFile: Send + Sync {
     /// As [`Self::len`].
     fn allocated_bytes(&self) -> Result<u64, DiskError>;
 
-    /// fdatasync: the bytes written before, and the length needed to read them, are on stable media.
+    /// Calls fdatasync, which makes all earlier writes durable, with the file length needed to read
+    /// them.
     ///
     /// # Errors
     /// Any error is final for the drive: never retry (INV-DRIVE-FENCE).
     fn sync(&self) -> Result<(), DiskError>;
 }
 
-/// The folder of one drive on one device.
+/// The directory of one drive on one device.
 pub trait Disk: Send + Sync + 'static {
-    /// For messages to people.
+    /// The disk's name in messages and logs.
     fn name(&self) -> &str;
 
-    /// The folder on a real file system, for sled, which opens its files itself; `None` when simulated.
+    /// The directory's path, for sled, which opens its files itself; `None` if sled cannot use this
+    /// disk.
     fn local_path(&self) -> Option<&Path>;
 
-    /// What jobs wait for in a simulation, where calls cannot block.
+    /// The latency that jobs wait for in a simulation, where calls cannot block.
     fn delay(&self) -> delay::Delay;
 
     /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Unreadable`], [`DiskErrorKind::Exhausted`], [`DiskErrorKind::Failed`].
+    /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Unreadable`], [`DiskErrorKind::Exhausted`],
+    /// [`DiskErrorKind::Failed`].
     fn open(&self, path: &str, access: Access) -> Result<Arc<dyn DiskFile>, DiskError>;
 
     /// Creates a file that must not exist. Its name is durable after [`Self::sync_dir`].
@@ -264,7 +279,7 @@ pub trait Disk: Send + Sync + 'static {
     /// [`DiskErrorKind::Failed`].
     fn create(&self, path: &str, access: Access) -> Result<Arc<dyn DiskFile>, DiskError>;
 
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any file that has the new name.
     ///
     /// # Errors
     /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Failed`].
@@ -273,24 +288,23 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file.
     ///
     /// # Errors
-    /// [`DiskErrorKind::NotFound`]; [`DiskErrorKind::Unreadable`] when it is lost: it stays where it is;
-    /// [`DiskErrorKind::Failed`].
+    /// [`DiskErrorKind::NotFound`]; [`DiskErrorKind::Unreadable`] if its inode cannot be read, in
+    /// which case the name stays; [`DiskErrorKind::Failed`].
     fn remove(&self, path: &str) -> Result<(), DiskError>;
 
-    /// Names in a folder (`""` is the root), files and folders, sorted. A folder that is not there is
-    /// an error of kind `NotFound`.
+    /// The sorted names of the files and subdirectories in a directory. `""` is the root.
     ///
     /// # Errors
     /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Failed`].
     fn list(&self, folder: &str) -> Result<Vec<String>, DiskError>;
 
-    /// Creates a folder and those above it; one that exists is fine.
+    /// Creates a directory and its parents. It is not an error if they exist.
     ///
     /// # Errors
     /// [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`].
     fn create_dir(&self, folder: &str) -> Result<(), DiskError>;
 
-    /// fsync of a folder: the names in it are durable.
+    /// Calls fsync on a directory, which makes the names in it durable.
     ///
     /// # Errors
     /// Any error is final for the drive.
@@ -302,10 +316,10 @@ pub trait Disk: Send + Sync + 'static {
     /// [`DiskErrorKind::Failed`].
     fn space(&self) -> Result<Space, DiskError>;
 
-    /// What calls have found out about the device. Never waits for it.
+    /// The problems found on the device so far. Never waits for the device.
     fn health(&self) -> DeviceHealth;
 
-    /// How much was read and written since the folder was opened. Never waits for the device.
+    /// How much was read and written since the directory was opened. Never waits for the device.
     fn io(&self) -> DriveIo;
 }
 
@@ -325,10 +339,11 @@ pub fn read_file(disk: &dyn Disk, path: &str, limit: u64) -> Result<Vec<u8>, Dis
     Ok(bytes)
 }
 
-/// Removes a file that nothing needs any more. One that is lost cannot be removed, and costs its room alone.
+/// Removes a file that is not needed any more. A file with an unreadable inode cannot be removed,
+/// but it only wastes space, so that is not an error.
 ///
 /// # Errors
-/// As [`Disk::remove`], but for a file that is lost or not there.
+/// As [`Disk::remove`], except if the file is lost or does not exist.
 pub(crate) fn discard(disk: &dyn Disk, path: &str) -> Result<(), DiskError> {
     match disk.remove(path) {
         Err(error) if error.means_rot() => Ok(()),
@@ -338,13 +353,13 @@ pub(crate) fn discard(disk: &dyn Disk, path: &str) -> Result<(), DiskError> {
 
 /// Replaces a small file atomically and durably.
 ///
-/// 1. A temporary file beside it is written: a crash leaves it, the next replacement removes it.
-/// 2. fdatasync of the temporary file: its bytes are safe under the wrong name.
-/// 3. Rename: after a crash the name shows the old or the new bytes, whole.
-/// 4. fsync of the folder: the new bytes stay.
+/// 1. Writes a temporary file beside it. If a crash leaves that file, the next call removes it.
+/// 2. Syncs the temporary file, so that its bytes are durable before they get the real name.
+/// 3. Renames it. After a crash, the name has either all the old bytes or all the new ones.
+/// 4. Syncs the directory, which makes the rename durable.
 ///
 /// # Errors
-/// When any step fails; the old file still stands unless step 3 was reached.
+/// If any step fails. The old file is unchanged unless step 3 was reached.
 pub fn replace_file(disk: &dyn Disk, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = format!("{path}.tmp");
     discard(disk, &temporary)?;
@@ -355,7 +370,7 @@ pub fn replace_file(disk: &dyn Disk, path: &str, bytes: &[u8]) -> Result<(), Dis
     disk.sync_dir(folder_of(path))
 }
 
-/// The folder a path lies in; `""` for the root.
+/// The directory that contains `path`; `""` for the root.
 #[must_use]
 pub fn folder_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
@@ -367,10 +382,10 @@ pub(crate) const fn whole_blocks(len: u64) -> u64 {
     len.next_multiple_of(BLOCK_U64)
 }
 
-/// Bytes whose first one lies at an address that is a multiple of [`BLOCK`], as direct writes need.
+/// A buffer whose address is a multiple of [`BLOCK`], as direct I/O requires.
 ///
-/// Safe code all through: the allocation is one block longer, and the view begins at the first
-/// aligned address in it. The allocation never moves, for its length never changes.
+/// It needs no unsafe code: the allocation is one block longer than needed, and the buffer begins
+/// at the first aligned address in it. The allocation is never resized, so it never moves.
 pub struct AlignedBuf {
     store: Vec<u8>,
     start: usize,
@@ -383,12 +398,13 @@ impl AlignedBuf {
     pub fn zeroed(len: usize) -> Self {
         let store = vec![0; len + BLOCK];
         let start = store.as_ptr().align_offset(BLOCK);
-        // `align_offset` may decline to compute by its contract; direct writes then fall back.
+        // `align_offset` is allowed to return `usize::MAX`. Writes then fall back to the page
+        // cache.
         let start = if start > BLOCK { 0 } else { start };
         Self { store, start, len }
     }
 
-    /// Makes it show its first `len` bytes.
+    /// Sets the buffer's length, without changing its bytes.
     ///
     /// # Panics
     /// When `len` exceeds [`Self::capacity`].
@@ -397,7 +413,7 @@ impl AlignedBuf {
         self.len = len;
     }
 
-    /// The most bytes it can show.
+    /// The maximum length.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.store.len() - BLOCK
@@ -430,7 +446,8 @@ impl std::fmt::Debug for AlignedBuf {
     }
 }
 
-/// Aligned buffers that are used again: a log batch or a read costs no page faults.
+/// A pool of aligned buffers. Reusing them saves the page faults of a new allocation for each log
+/// batch or read.
 #[derive(Debug)]
 pub(crate) struct BufPool {
     capacity: usize,
@@ -446,8 +463,8 @@ impl BufPool {
         Self { capacity, kept_max, free: Mutex::new(Vec::new()), lent: AtomicUsize::new(0) }
     }
 
-    /// A buffer that shows `len` bytes of unspecified content; longer ones than the pool's are made
-    /// to measure.
+    /// A buffer of `len` bytes with unspecified content. If `len` exceeds the pool's capacity, the
+    /// buffer is allocated with exactly that size.
     #[must_use]
     pub fn take(&self, len: usize) -> AlignedBuf {
         self.lent.fetch_add(1, Relaxed);
@@ -459,8 +476,8 @@ impl BufPool {
         buf
     }
 
-    /// Gives a buffer back. The pool keeps one more unused buffer for each that is lent, so it
-    /// covers the swings of any load, and shrinks as the load ends.
+    /// Returns a buffer to the pool. Beyond `kept_max`, the pool keeps one unused buffer for each
+    /// one that is in use, so it absorbs fluctuations at any load, and shrinks when the load ends.
     pub fn give(&self, buf: AlignedBuf) {
         let lent = self.lent.fetch_sub(1, Relaxed) - 1;
         let mut free = self.free.lock();

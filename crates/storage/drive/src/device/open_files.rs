@@ -1,14 +1,14 @@
-//! [`OpenFiles`]: files that are open only while they are used, so that descriptors do not grow with what is stored.
+//! [`OpenFiles`]: a cache of open files, so that the number of descriptors does not grow with the
+//! amount of data.
 //!
-//! ```text
-//! file(path) -> a handle; nothing is opened
-//!    its first call   -> open; beyond the bound another one is closed for it that was not used of late
-//!    a change         -> stays open until a sync behind it: the system tells of bytes that it could not write only those
-//!                        who had the file open then (INV-DRIVE-FENCE)
-//! ```
+//! Callers get a *handle*, which is a [`DiskFile`] that opens its file when a call needs it. At the
+//! limit, that closes another file which was not used recently. A changed file stays open until it
+//! is synced, because the kernel reports a failed writeback only to descriptors that were open at
+//! the time (INV-DRIVE-FENCE).
 //!
-//! Handles are cheap: keep them, or make them where they are needed. That a file cannot be opened is an error of the call that
-//! needed it; for want of descriptors it is [`DiskErrorKind::Exhausted`], and nothing was done.
+//! Handles are cheap, so they can be kept or created where they are needed. If the file cannot be
+//! opened, the call that needed it fails. For lack of descriptors the error is
+//! [`DiskErrorKind::Exhausted`], and the call had no effect.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -22,11 +22,14 @@ use parking_lot::Mutex;
 
 use crate::device::{Access, Disk, DiskError, DiskErrorKind, DiskFile};
 
-/// Files of one kind that a drive may have open at a time whatever its process may: more than its threads read at once.
+/// The number of files of one kind that a drive may keep open, however low the process's limit is.
+/// It is more than the drive's threads read at once.
 pub const OPEN_FILES_MAX: usize = 256;
 
-/// The same by what the process may have open: with sixteen drives, and two descriptors for each segment, that is half of it. A small
-/// object whose segment is open is read without a thread in between.
+/// The number of files of one kind that a drive may keep open under this process's descriptor
+/// limit. With sixteen drives and two descriptors for each segment, the segments use half of that
+/// limit. More is better, because a small object in an open segment can be read without an I/O
+/// thread.
 #[must_use]
 pub fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
@@ -34,7 +37,7 @@ pub fn open_files_max() -> usize {
     files.unwrap_or(usize::MAX).clamp(OPEN_FILES_MAX, 16 * 1024)
 }
 
-/// The files of a drive that are open just now.
+/// The currently open files of one kind on a drive.
 pub(crate) struct OpenFiles {
     disk: Arc<dyn Disk>,
     most: usize,
@@ -44,9 +47,10 @@ pub(crate) struct OpenFiles {
 #[derive(Default)]
 struct OpenFilesState {
     open: HashMap<Arc<str>, Arc<Open>>,
-    /// The names in `open`, each once; who is first is asked first when one has to go.
+    /// The names in `open`, each once, in the order in which they are considered for closing.
     line: VecDeque<Arc<str>>,
-    /// Names that were let go: what was opened meanwhile may be what had the name before.
+    /// Counts the calls of `let_go`. If it changed while a file was being opened, the name may
+    /// refer to another file by now.
     let_go: u64,
 }
 
@@ -54,9 +58,9 @@ struct OpenFilesState {
 struct Open {
     file: Arc<dyn DiskFile>,
     was_used: AtomicBool,
-    /// Changes begun, and changes ended.
+    /// Incremented at the start and at the end of each change.
     changes: AtomicU64,
-    /// As many as a sync has seen.
+    /// The highest value that `changes` had at the start of a successful sync.
     synced: AtomicU64,
 }
 
@@ -67,19 +71,21 @@ impl Open {
 }
 
 impl OpenFiles {
-    /// Of `disk`, at most `most` at a time, but for files with changes that wait for a sync.
+    /// A cache that keeps at most `most` files of `disk` open. Files with unsynced changes may
+    /// exceed that.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, most: usize) -> Arc<Self> {
         Arc::new(Self { disk, most: most.max(1), inner: Mutex::default() })
     }
 
-    /// A file by its name. Whether there is one shows when it is used.
+    /// A handle for `path`. A missing file is noticed only when the handle is used.
     #[must_use]
     pub fn file(self: &Arc<Self>, path: &str, access: Access) -> Arc<dyn DiskFile> {
         Arc::new(Handle { files: self.clone(), path: path.into(), access })
     }
 
-    /// Closes a file, if it is open: its name goes, or goes to another. Nobody may be using it.
+    /// Closes a file, if it is open, because its name is being removed or given to another file.
+    /// The file must not be in use.
     pub(crate) fn let_go(&self, path: &str) {
         let mut inner = self.inner.lock();
         inner.let_go += 1;
@@ -87,11 +93,12 @@ impl OpenFiles {
         inner.line.retain(|name| **name != *path);
         debug_assert_eq!(inner.line.len(), inner.open.len(), "a closed file leaves the line");
         drop(inner);
-        // Behind the lock: a close may wait for the device.
+        // Outside the lock, because closing may wait for the device.
         drop(closed);
     }
 
-    /// The file, opened if need be. `changes` are noted before it could be closed again.
+    /// Returns the file, and opens it if necessary. `changes` is added to its counter under the
+    /// lock, so that it cannot be closed in between.
     fn open(&self, path: &Arc<str>, access: Access, changes: u64) -> Result<Arc<Open>, DiskError> {
         loop {
             let let_go = {
@@ -107,7 +114,7 @@ impl OpenFiles {
             let mut closed = Vec::new();
             let mut inner = self.inner.lock();
             if inner.let_go != let_go || inner.open.contains_key(path) {
-                // It may be another file by now, or somebody else was faster.
+                // The name may refer to another file by now, or another thread has opened it first.
                 continue;
             }
             inner.close_some(self.most - 1, &mut closed);
@@ -124,7 +131,8 @@ impl OpenFiles {
         }
     }
 
-    /// Opens a file of the disk. When the process has no descriptor left, those that are open here give theirs.
+    /// Opens a file on the disk. If the process has no descriptor left, it closes the synced files
+    /// of this cache and tries once more.
     fn open_now(&self, path: &str, access: Access) -> Result<Arc<dyn DiskFile>, DiskError> {
         let opened = self.disk.open(path, access);
         if !opened.as_ref().is_err_and(|error| error.kind == DiskErrorKind::Exhausted) {
@@ -139,7 +147,7 @@ impl OpenFiles {
         self.disk.open(path, access)
     }
 
-    /// The file if it is open: for who must not wait.
+    /// The file if it is already open, for callers that must not block.
     fn if_open(&self, path: &str) -> Option<Arc<Open>> {
         let inner = self.inner.lock();
         let open = inner.open.get(path)?;
@@ -149,7 +157,8 @@ impl OpenFiles {
 }
 
 impl OpenFilesState {
-    /// Closes files until `most` are open, those first that were not used since they were looked at last.
+    /// Moves files to `closed` until at most `most` are open. A file that was used since the last
+    /// check gets a second chance, and one with unsynced changes always stays.
     fn close_some(&mut self, most: usize, closed: &mut Vec<Arc<Open>>) {
         for _ in 0..2 * self.line.len() {
             if self.open.len() <= most {
@@ -168,7 +177,7 @@ impl OpenFilesState {
     }
 }
 
-/// A file by its name.
+/// A file that is opened on demand.
 struct Handle {
     files: Arc<OpenFiles>,
     path: Arc<str>,
@@ -186,7 +195,7 @@ impl Handle {
     ) -> Result<T, DiskError> {
         let open = self.files.open(&self.path, self.access, 1)?;
         let outcome = call(&*open.file);
-        // Counted at its end, too: a sync that began meanwhile has not seen all of it.
+        // Count the end too, because a sync that began during the change may not cover all of it.
         open.changes.fetch_add(1, Ordering::AcqRel);
         outcome
     }
@@ -209,7 +218,7 @@ impl DiskFile for Handle {
         self.open()?.file.read_medium(offset, buf)
     }
 
-    /// To open a file may wait for the device: what is not open is not read.
+    /// Reads only if the file is already open, because opening may wait for the device.
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         let open = self.files.if_open(&self.path);
         open.map_or(Ok(false), |open| open.file.try_read_at(offset, buf))

@@ -1,10 +1,13 @@
-//! [`RealDisk`]: a folder on a Linux file system. The home of `std::fs` in this crate.
+//! [`RealDisk`]: a drive's directory on a Linux file system.
 //!
-//! A [`Access::Direct`] file has two descriptors: one with `O_DIRECT` for aligned writes, one cached
-//! with `POSIX_FADV_RANDOM` for reads. The kernel drops cached pages under a direct write, before and after it, and the
-//! drive reads only what was wholly written before, so both agree, also where a small read brought its surroundings along. Where the file system refuses
-//! `O_DIRECT` (tmpfs of older kernels) everything goes through the cached descriptor; fdatasync
-//! makes it durable all the same.
+//! An [`Access::Direct`] file has two descriptors: one with `O_DIRECT` for aligned writes and reads
+//! from the medium, and a cached one with `POSIX_FADV_RANDOM` for everything else. They see the
+//! same data, even if a small read has prefetched its surroundings, because the kernel drops the
+//! cached pages before and after a direct write, and the drive reads only ranges that are
+//! completely written.
+//!
+//! If the file system refuses `O_DIRECT`, as tmpfs does on older kernels, everything goes through
+//! the cached descriptor. fdatasync makes those writes just as durable.
 
 mod direct;
 mod expected_files;
@@ -45,32 +48,35 @@ use self::{
 /// Bytes of zeros written at once.
 const ZEROS_BYTES: usize = 1 << 20;
 
-/// The folder of the files that are read to find out whether a device reads at all. They are written in full when they
-/// are made, so what they hold comes from the medium: the log's segments.
+/// The directory whose files are probed to find out whether the device can read anything. Log
+/// segments are written in full when they are created, so reading any part of one reaches the
+/// medium.
 const PROBED: &str = "log";
 
-/// Files read for that, each at another place.
+/// The most files that are probed, each at a different offset.
 const PROBES_MAX: u64 = 4;
 
-/// Errors by which drivers and file systems say that what lies in a place cannot be read: the device does not give it back
-/// (`EIO`, `ENODATA`, `EREMOTEIO`), or it is not what its checksum says, the device's (`EILSEQ`) or the file system's.
+/// The errors with which drivers and file systems report unreadable data. Either the device cannot
+/// read it (`EIO`, `ENODATA`, `EREMOTEIO`), or it fails a checksum of the device (`EILSEQ`) or of
+/// the file system (`EUCLEAN`, `EBADMSG`).
 const MEDIUM_ERRORS: [Errno; 6] =
     [Errno::IO, Errno::NODATA, Errno::REMOTEIO, Errno::ILSEQ, Errno::UCLEAN, Errno::BADMSG];
 
-/// A folder on a local file system.
+/// A directory on a local file system.
 #[derive(Debug)]
 pub struct RealDisk {
     device: Arc<Device>,
     name: String,
 }
 
-/// What the files of a folder share.
+/// The state that all open files of a [`RealDisk`] share.
 #[derive(Debug)]
 struct Device {
     root: PathBuf,
-    /// The same folder whatever becomes of its name: a drive never writes what it acknowledges below a mount point.
+    /// The directory's path through its descriptor. If the file system is detached from `root`, the
+    /// drive therefore cannot acknowledge writes that went to the bare mount point.
     held: PathBuf,
-    /// What `held` goes through, for as long as anybody opens files by it.
+    /// Owns the descriptor that `held` goes through, and so must live as long as `held` is used.
     claim: Arc<FolderLock>,
     sectors: Sectors,
     traffic: Traffic,
@@ -88,11 +94,11 @@ fn file_system_id(device: u64) -> Option<u64> {
 }
 
 impl RealDisk {
-    /// The folder at `root`, which must exist. This process alone may use it while the value lives
-    /// (INV-DISK-1).
+    /// Opens the directory `root`, which must exist. No other process can use it while the value
+    /// lives (INV-DISK-1).
     ///
     /// # Errors
-    /// When it is not a folder, or another process uses it.
+    /// If it is not a directory, or another process uses it.
     pub fn new(root: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let root = root.into();
         let name = root.display().to_string();
@@ -151,7 +157,7 @@ impl Device {
         let direct = match access {
             Access::Cached => None,
             Access::Direct => {
-                // Advice is only advice: a file system without it still reads right.
+                // Reads are correct even if the file system rejects the advice.
                 let _ = rustix::fs::fadvise(&cached, 0, None, Advice::Random);
                 open_direct(&full).map_err(|e| not_opened(call, path, &e))?
             }
@@ -160,18 +166,18 @@ impl Device {
         Ok(RealFile { cached, direct, access, medium, path, device: self.clone() })
     }
 
-    /// Whether any of a few places can be read.
+    /// Whether the device still works: at least one of a few probed blocks is readable.
     fn reads(self: &Arc<Self>) -> bool {
         let names = match names_in(&self.at(PROBED)) {
             Ok(names) => names,
-            // No drive yet, or no descriptor left: nothing speaks against the device.
+            // Neither an unformatted drive nor a lack of descriptors shows that the device failed.
             Err(error) => return error.kind() == ErrorKind::NotFound || is_exhausted(&error),
         };
         let mut probes = names.iter().zip(1..=PROBES_MAX);
         names.is_empty() || probes.any(|(name, n)| self.reads_at(&format!("{PROBED}/{name}"), n))
     }
 
-    /// Whether the block of a file can be read that lies `n` parts of [`PROBES_MAX`] + 1 behind its beginning.
+    /// Whether the block at the fraction `n` / ([`PROBES_MAX`] + 1) of a file's length is readable.
     fn reads_at(self: &Arc<Self>, path: &str, n: u64) -> bool {
         let opened =
             self.open_with(path, Access::Direct, OpenOptions::new().read(true).write(true), "open");
@@ -179,12 +185,12 @@ impl Device {
             let at = file.len()? / (PROBES_MAX + 1) * n / BLOCK_U64 * BLOCK_U64;
             file.read_medium(at, &mut [0; BLOCK])
         });
-        // A process without descriptors says nothing of its devices.
+        // A lack of descriptors does not show that the device failed.
         read.map_or_else(|error| error.kind == DiskErrorKind::Exhausted, |()| true)
     }
 }
 
-/// Names in a folder, sorted.
+/// The sorted names in a directory.
 fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for item in fs::read_dir(folder)? {
@@ -194,7 +200,7 @@ fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Why a file was not opened or created.
+/// Classifies an error from opening or creating a file.
 fn not_opened(call: &'static str, path: &str, error: &io::Error) -> DiskError {
     if is_exhausted(error) {
         let message = format!("{error}; raise the limit of open files (`ulimit -n`, LimitNOFILE)");
@@ -203,7 +209,8 @@ fn not_opened(call: &'static str, path: &str, error: &io::Error) -> DiskError {
     not_read(call, path, error)
 }
 
-/// Why a file was not read. Errors of writes and syncs are never taken for this: they are final.
+/// Classifies an error from reading. It must not be used for writes and syncs, whose errors never
+/// count as corruption.
 fn not_read(call: &'static str, path: &str, error: &io::Error) -> DiskError {
     let is_of = |errno: &Errno| error.raw_os_error() == Some(errno.raw_os_error());
     if MEDIUM_ERRORS.iter().any(is_of) {
@@ -246,7 +253,7 @@ impl Disk for RealDisk {
         let mut options = OpenOptions::new();
         let made =
             self.open_with(path, access, options.read(true).write(true).create_new(true), "create");
-        // Who creates writes: no error of that is rot.
+        // Creating a file is a write, so none of its errors counts as corruption.
         made.map_err(|error| match error.kind {
             DiskErrorKind::Unreadable => DiskError { kind: DiskErrorKind::Failed, ..error },
             _ => error,
@@ -257,13 +264,13 @@ impl Disk for RealDisk {
         let rename = || fs::rename(self.at(from), self.at(to));
         let renamed = self.device.expected.change_name(from, Some(to), rename);
         renamed.map_err(|e| failed("rename", from, &e))?;
-        // What is still bad of the file is found under its new name.
+        // Any bad sectors of the file will be found again under its new name.
         [from, to].iter().for_each(|path| self.device.sectors.removed(path));
         Ok(())
     }
 
     fn remove(&self, path: &str) -> Result<(), DiskError> {
-        // Of a lost file the system does not even find its inode to remove it.
+        // Removing a file reads its inode, which may be unreadable.
         let remove = || fs::remove_file(self.at(path));
         let removed = self.device.expected.change_name(path, None, remove);
         removed.map_err(|e| not_read("remove", path, &e))?;
@@ -282,7 +289,8 @@ impl Disk for RealDisk {
     fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
         let synced = match File::open(self.at(folder)) {
             Ok(dir) => dir.sync_all(),
-            // What was renamed is to be known as durable all the same; the claim has a descriptor.
+            // Renames must still become durable, so sync the file system through the lock's
+            // descriptor.
             Err(error) if is_exhausted(&error) => self.device.claim.sync_file_system(),
             Err(error) => Err(error),
         };
@@ -299,7 +307,7 @@ impl Disk for RealDisk {
         Ok(Space {
             capacity_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
             free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-            // btrfs has no inodes to count, and says 0 of 0.
+            // btrfs has no fixed number of inodes, and reports 0 free of 0.
             free_inodes: (stat.f_files > 0).then_some(stat.f_favail),
             file_system: self.device.file_system,
         })
@@ -320,20 +328,24 @@ struct RealFile {
     cached: File,
     direct: Option<File>,
     access: Access,
-    /// Of a file that is written through the cache: what is read past it, from when that was first asked for.
+    /// For a file without `direct`: a descriptor for reads that bypass the cache, opened on first
+    /// use.
     medium: OnceLock<Option<File>>,
     path: String,
     device: Arc<Device>,
 }
 
-/// What a small read of a segment or volume brings along into the page cache: records that were written together are often read
-/// together. To a device it is one read all the same, some microseconds longer. The neighbours of a run's block hold other keys.
+/// A small read of a segment or volume prefetches the aligned range of this size around it, because
+/// records that were written together are often read together. For the device this is still one
+/// read, a few microseconds longer. Sorted runs are not prefetched, because neighbouring blocks
+/// hold other keys.
 const AROUND_BYTES: u64 = 32 << 10;
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// `FALLOC_FL_WRITE_ZEROES` of Linux 6.17: the device clears the blocks by itself, and they count as written.
+/// `FALLOC_FL_WRITE_ZEROES` of Linux 6.17: the device clears the blocks by itself, and they count
+/// as written.
 const WRITE_ZEROES: FallocateFlags = FallocateFlags::from_bits_retain(0x80);
 
 impl RealFile {
@@ -375,7 +387,7 @@ impl DiskFile for RealFile {
         if self.access == Access::Direct && buf.len() as u64 <= AROUND_BYTES / 2 {
             let (start, len) =
                 (offset / AROUND_BYTES * AROUND_BYTES, NonZeroU64::new(AROUND_BYTES));
-            // Advice: whether it is taken or not, the read below says what is there.
+            // The read below is correct whether or not the advice is taken.
             let _ = rustix::fs::fadvise(&self.cached, start, len, Advice::WillNeed);
         }
         self.cached.read_exact_at(buf, offset).map_err(|e| not_read("read", &self.path, &e))
@@ -383,7 +395,8 @@ impl DiskFile for RealFile {
 
     fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
         let mut bytes = Vec::with_capacity(len);
-        // The system reads as much as there is room for; allocators may give more than was asked for.
+        // `pread` fills all spare capacity, so it is used only if that is exactly the length
+        // wanted.
         while bytes.capacity() == len && bytes.len() < len {
             let at = offset + bytes.len() as u64;
             match rustix::io::pread(&self.cached, spare_capacity(&mut bytes), at) {
@@ -391,7 +404,7 @@ impl DiskFile for RealFile {
                 Ok(_) => {}
             }
         }
-        // What is still missing, or why it is.
+        // `read_at` reads whatever is still missing, or reports the error.
         let read = bytes.len();
         bytes.resize(len, 0);
         if read < len {
@@ -412,7 +425,8 @@ impl DiskFile for RealFile {
                 Err(e) => return Err(not_read("read", &self.path, &e)),
             }
         }
-        // Clean pages go, and are read anew; the system keeps those that the range touches in part.
+        // Evict the clean pages, so that they are read again. The range is widened to whole blocks,
+        // because the kernel keeps pages that it covers only in part.
         let len = NonZeroU64::new(end - start);
         let _ = rustix::fs::fadvise(&self.cached, start, len, Advice::DontNeed);
         self.read_at(offset, buf)
@@ -421,7 +435,7 @@ impl DiskFile for RealFile {
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         let want = buf.len();
         let mut slices = [IoSliceMut::new(buf)];
-        // Any refusal, short or unsupported, means no more than: ask again in a way that may wait.
+        // Any error or short read only means that the caller has to use a read that may block.
         let read = rustix::io::preadv2(&self.cached, &mut slices, offset, ReadWriteFlags::NOWAIT);
         Ok(read == Ok(want))
     }

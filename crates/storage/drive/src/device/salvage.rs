@@ -1,20 +1,22 @@
-//! What a device does not give back is rot, like wrong bytes (INV-DISK-2).
+//! Turns unreadable sectors into corrupt bytes (INV-DISK-2).
 //!
-//! A medium rots in two ways: a read returns other bytes than were written, or an error. Whoever reads a drive's files
-//! verifies what comes, and knows what wrong bytes cost: a block of a shard, a range of keys, a batch. [`Salvaged`] files
-//! make the second way the first. So a bad sector costs what it held, for every reader alike:
+//! A damaged medium either returns wrong bytes or fails the read. Every reader of a drive's files
+//! verifies checksums, and already handles wrong bytes by giving up a shard's block, a range of
+//! keys or a batch. A [`Salvaged`] file turns the second kind of damage into the first, so that a
+//! bad sector loses only its own data:
 //!
 //! ```text
-//! read --Unreadable--> the same range, block by block, from the medium
-//!   block --Unreadable--> does the device read anywhere else?
-//!     no:  it has failed: the read fails, and the drive is fenced
-//!     yes: once more --Unreadable--> wrong bytes ([`LOST`]), noted in [`Sectors`]
+//! a read fails as Unreadable: read the same range from the medium, block by block
+//!   a block fails as Unreadable: can the device read anything else?
+//!     no:  the device has failed; the read fails, and the drive is fenced
+//!     yes: retry once; if that fails too, fill the block with LOST and record it in Sectors
 //! ```
 //!
-//! A file that cannot be opened, or does not tell its length, is lost whole, unless the device reads nothing else either.
+//! A file whose inode is unreadable is lost as a whole, unless the device can read nothing else
+//! either, in which case the device has failed.
 //!
-//! Writes and syncs pass: a failed one is final (INV-DRIVE-FENCE). A block that is written anew is off the record, for
-//! devices put it elsewhere.
+//! Errors of writes and syncs are passed on unchanged, and never retried (INV-DRIVE-FENCE). A bad
+//! block that is rewritten leaves the list, because devices remap it.
 
 use std::{
     collections::BTreeSet,
@@ -27,16 +29,18 @@ use crate::device::{
     BLOCK, BLOCK_U64, DeviceHealth, DiskError, DiskErrorKind, DiskFile, traffic::Traffic,
 };
 
-/// What stands where the medium gives nothing back. No checksum of ours fits a block of these, and it is not zero: the log
-/// takes zeros for room that was never written.
+/// The byte that fills unreadable blocks. A block of these matches none of our checksums. It is not
+/// zero, because the log takes zeros for space that was never written.
 pub(crate) const LOST: u8 = 0xbd;
 
-/// Blocks that one read loses before it gives up the rest of its range, too: as many as a shard's block has. A hard disk
-/// tries each for seconds.
+/// After this many unreadable blocks, a read treats the rest of its range as lost without trying
+/// it, because a hard disk spends seconds on each. They make up 128 KiB, one ordinary block of a
+/// shard.
 const LOST_MAX: usize = 32;
 
-/// How many bytes of a read from `offset` the medium was asked for, and how many blocks of them it did not give back: behind
-/// [`LOST_MAX`] of these the rest of a range counts as lost, unread. Who looks for something that may lie there goes on from here.
+/// Given the result of a read at `offset`, returns how many of its bytes were actually tried, and
+/// how many blocks among those were unreadable. The rest was skipped after [`LOST_MAX`] such
+/// blocks, so a caller that needs it has to read it separately.
 #[must_use]
 pub fn tried(offset: u64, read: &[u8]) -> (usize, usize) {
     let (mut at, mut lost) = (0, 0);
@@ -48,14 +52,15 @@ pub fn tried(offset: u64, read: &[u8]) -> (usize, usize) {
     (at, lost)
 }
 
-/// Blocks on record; what is beyond is lost all the same.
+/// The most bad blocks that are recorded. Further ones are handled in the same way, but not
+/// counted.
 const NOTED_MAX: usize = 4096;
 
-/// What is known of a device's bad sectors. Shared by all its files.
+/// The known bad sectors and errors of a device. All its files share this.
 #[derive(Debug, Default)]
 pub struct Sectors {
     inner: Mutex<SalvageState>,
-    /// How many are on record: without any a write has nothing to look up.
+    /// The number of recorded bad blocks. While it is 0, a write does not need to take the lock.
     noted: AtomicUsize,
 }
 
@@ -63,12 +68,12 @@ pub struct Sectors {
 struct SalvageState {
     failure: Option<String>,
     errors: u64,
-    /// File and block.
+    /// The bad blocks, as path and block number.
     lost: BTreeSet<(String, u64)>,
 }
 
 impl Sectors {
-    /// What an operator, and the drive, are to know.
+    /// A summary for the drive and its operator.
     #[must_use]
     pub fn health(&self) -> DeviceHealth {
         let inner = self.inner.lock();
@@ -83,7 +88,7 @@ impl Sectors {
         }
     }
 
-    /// Nothing of the device can be read any more.
+    /// Marks the device as failed because none of it is readable. Returns the error to report.
     fn fail(&self, error: &DiskError) -> DiskError {
         let message = format!("{}, and nothing else on the device can be read", error.message);
         let failed = DiskError { kind: DiskErrorKind::Failed, message, ..error.clone() };
@@ -96,7 +101,7 @@ impl Sectors {
         self.inner.lock().failure.get_or_insert(reason);
     }
 
-    /// A block of the file that `error` names is not given back.
+    /// Records an unreadable block of the file that `error` names.
     pub(crate) fn lose(&self, error: &DiskError, block: u64) {
         let mut inner = self.inner.lock();
         if inner.lost.len() < NOTED_MAX && inner.lost.insert((error.path.clone(), block)) {
@@ -106,7 +111,8 @@ impl Sectors {
         }
     }
 
-    /// Why a file was not opened, or did not tell its length: a lost one is on record by its first block.
+    /// Handles an error from opening a file or reading its metadata, and returns the error to
+    /// report. A lost file is recorded as its block 0.
     pub(crate) fn not_opened(
         &self,
         error: DiskError,
@@ -123,7 +129,7 @@ impl Sectors {
         error
     }
 
-    /// These blocks of a file hold something new.
+    /// Forgets the bad blocks that a write has completely overwritten.
     fn written(&self, path: &str, offset: u64, len: u64) {
         if self.noted.load(Ordering::Relaxed) == 0 {
             return;
@@ -132,7 +138,7 @@ impl Sectors {
         self.forget(|(lost, block)| lost == path && blocks.contains(block));
     }
 
-    /// A file is gone from this name, and its blocks with it.
+    /// Forgets the bad blocks of a file that was removed or renamed.
     pub fn removed(&self, path: &str) {
         if self.noted.load(Ordering::Relaxed) > 0 {
             self.forget(|(lost, _)| lost == path);
@@ -145,29 +151,30 @@ impl Sectors {
         self.noted.store(inner.lost.len(), Ordering::Relaxed);
     }
 
-    /// Another medium, or the same one after its power came back.
+    /// Forgets all bad blocks and errors, as if the device had just been opened.
     pub fn reset(&self) {
         *self.inner.lock() = SalvageState::default();
         self.noted.store(0, Ordering::Relaxed);
     }
 }
 
-/// A file as the device gives it: its reads may fail with [`DiskErrorKind::Unreadable`].
+/// A file without the [`Salvaged`] wrapper, whose reads may fail with
+/// [`DiskErrorKind::Unreadable`].
 pub(crate) trait RawFile: DiskFile {
     /// Its path, relative to the drive's root.
     fn path(&self) -> &str;
 
-    /// What is known of its device.
+    /// The known bad sectors of its device.
     fn sectors(&self) -> &Sectors;
 
     /// The counters of its device.
     fn traffic(&self) -> &Traffic;
 
-    /// Whether the device gives back anything that lies elsewhere. Blocks.
+    /// Whether the device can read anything at all, judged by probing other data. Blocks.
     fn device_reads(&self) -> bool;
 }
 
-/// A file in which a bad sector is wrong bytes.
+/// A file that returns bad sectors as corrupt bytes instead of errors.
 pub(crate) struct Salvaged<F>(pub F);
 
 impl<F: RawFile> Salvaged<F> {
@@ -195,15 +202,15 @@ impl<F: RawFile> Salvaged<F> {
         Ok(())
     }
 
-    /// Reads bytes of one block; false when the medium does not give them back.
+    /// Reads bytes within one block. Returns false if the block is unreadable.
     fn read_block(&self, at: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         let file = &self.0;
         let Some(error) = refused(file.read_medium(at, buf))? else { return Ok(true) };
         if !file.device_reads() {
             return Err(file.sectors().fail(&error));
         }
-        // By way of the cache: a system that reads more at once than it is asked for fails the good neighbours of a bad
-        // sector, too, and has them in memory then.
+        // Retry through the cache. A system that reads more than was requested also fails the
+        // intact neighbours of a bad sector, but has them in memory afterwards.
         let Some(error) = refused(file.read_at(at, buf))? else { return Ok(true) };
         file.sectors().lose(&error, at / BLOCK_U64);
         Ok(false)
@@ -223,7 +230,7 @@ impl<F: RawFile> Salvaged<F> {
     }
 }
 
-/// The error by which the medium refuses bytes, if it does.
+/// Separates an `Unreadable` error, which is returned as `Ok(Some(_))`, from all other errors.
 fn refused(read: Result<(), DiskError>) -> Result<Option<DiskError>, DiskError> {
     match read {
         Ok(()) => Ok(None),
@@ -258,7 +265,7 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
 
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         match self.0.try_read_at(offset, buf) {
-            // To find out takes a while: that is for a read that may wait.
+            // Finding the bad sectors is slow, so leave that to a read that may block.
             Err(error) if error.kind == DiskErrorKind::Unreadable => Ok(false),
             Ok(true) => {
                 self.0.traffic().read(buf.len());
@@ -310,8 +317,9 @@ mod tests {
 
     use super::{LOST, LOST_MAX};
 
-    /// Goal: one bad sector costs one block of whatever range is read over it, until it is written anew; a device that reads
-    /// nothing fails instead, and says so. Method: a file of 64 blocks, one of which is bad, read in every way; many bad ones; all.
+    /// Goal: a bad sector loses one block of any range that covers it, until it is rewritten; a
+    /// device that can read nothing fails instead, and reports that. Method: a file of 64 blocks
+    /// with one bad block, read in every way; then many bad blocks; then all.
     #[test]
     fn a_bad_sector_costs_one_block() {
         let disk = SimDisk::new(1 << 20);

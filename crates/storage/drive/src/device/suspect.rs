@@ -1,17 +1,20 @@
-//! Which drives are slow against their siblings (docs/internals/drive.md): [`Meter`] measures what
-//! a drive's own threads wait for its device, [`Suspicion`] is the verdict, a pure function of it.
+//! Detects suspect drives: those that hang, or are much slower than their *siblings*, the other
+//! drives of the same node (docs/internals/drive.md).
+//!
+//! [`Meter`] times the calls that a drive's threads make to its device. After each *window* of
+//! [`WINDOW_MICROS`], [`Suspicion`] compares the drive's latency with the median of its siblings:
 //!
 //! ```text
-//!             slow, WINDOWS_IN in a row; or it hangs
-//!   healthy ----------------------------------------> suspect
-//!           <----------------------------------------
-//!             calm, WINDOWS_OUT times without a slow one between
+//!             hangs, or is slow for WINDOWS_IN consecutive windows
+//!   healthy -------------------------------------------------------> suspect
+//!           <-------------------------------------------------------
+//!             is calm for WINDOWS_OUT windows, with no slow one between
 //! ```
 //!
-//! Between slow and calm lies a band in which nothing changes, so that a drive at the border does not
-//! flicker. Who has no sibling that did anything cannot be slow against them: on a quiet node a drive writes once in a
-//! while, and that alone in its window. What is measured is the device alone, not the queue before it: a drive is not suspect for
-//! being asked more than others.
+//! The threshold for *calm* is lower than that for *slow*, so that a borderline drive does not
+//! flap. A drive is never slow in a window in which all its siblings were idle, which is common on
+//! a quiet node. Time spent in the drive's queues is not measured, so a drive does not become
+//! suspect just because it gets more requests.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,45 +24,46 @@ use parking_lot::{Mutex, RwLock};
 
 use super::delay::Delay;
 
-/// How often drives are judged.
+/// The length of a window, after which the drives are compared.
 pub const WINDOW_MICROS: u64 = 1_000_000;
 
-/// Slow: so many times the median of the siblings. Drives of one kind differ by less, bursts included.
+/// A drive is slow above this multiple of its siblings' median latency. Drives of one kind differ
+/// by less, even during bursts.
 const SLOW_FACTOR: u64 = 8;
 
-/// Calm: at most so many times the median of the siblings.
+/// A drive is calm up to this multiple of its siblings' median latency.
 const CALM_FACTOR: u64 = 3;
 
-/// Nothing below this is slow, whatever the siblings do: a reader's hedge hides it.
+/// A latency up to this is never slow, because hedged reads hide it.
 const SLOW_MICROS_MIN: u64 = 40_000;
 
-/// A call under way for this long hangs, whatever the siblings do.
+/// A drive hangs if one call has been in progress for this long, regardless of its siblings.
 const HANG_MICROS: u64 = 2_000_000;
 
-/// Slow windows in a row until a drive is suspect.
+/// The number of consecutive slow windows that make a drive suspect.
 const WINDOWS_IN: u8 = 3;
 
-/// Calm windows, none slow between, until it is not any more.
+/// The number of calm windows, with no slow one between them, that make it healthy again.
 const WINDOWS_OUT: u8 = 5;
 
-/// Percent of calls that the quantile covers.
+/// The percentile of call durations that is taken as a window's latency.
 const QUANTILE_PERCENT: u64 = 95;
 
 const _: () = assert!(CALM_FACTOR < SLOW_FACTOR && HANG_MICROS > SLOW_MICROS_MIN);
 
-/// What one window showed of a drive.
+/// A drive's latency during one window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Latency {
-    /// Calls that ended.
+    /// The number of calls that ended.
     pub calls: u64,
-    /// Most of them took no longer than this, rounded up to a power of two.
+    /// The 95th percentile of their durations, rounded up to a power of two.
     pub quantile_micros: u64,
-    /// How long the oldest call under way has been.
+    /// The age of the oldest call that is still in progress.
     pub oldest_micros: u64,
 }
 
 impl Latency {
-    /// The one figure that is compared.
+    /// The value that is compared with the siblings' median.
     const fn effective(self) -> u64 {
         if self.oldest_micros > self.quantile_micros {
             self.oldest_micros
@@ -69,17 +73,17 @@ impl Latency {
     }
 }
 
-/// The verdict on one drive.
+/// Whether one drive is suspect, and how close that is to changing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Suspicion {
-    /// Whether it is slow against its siblings.
+    /// Whether the drive hangs or is much slower than its siblings.
     pub is_suspect: bool,
-    /// Windows in a row that speak against the verdict.
+    /// The windows counted so far towards changing `is_suspect`.
     streak: u8,
 }
 
 impl Suspicion {
-    /// The verdict after one more window, beside what the window showed of the siblings.
+    /// The state after one more window, given the latencies of the drive and its siblings in it.
     #[must_use]
     pub fn judge(self, own: Latency, siblings: &[Latency]) -> Self {
         let hangs = own.oldest_micros >= HANG_MICROS;
@@ -103,21 +107,22 @@ impl Suspicion {
     }
 }
 
-/// The median of the siblings that did something.
+/// The median latency of the siblings that completed a call.
 fn median(siblings: &[Latency]) -> Option<u64> {
     let busy = siblings.iter().filter(|sibling| sibling.calls > 0);
     let mut all: Vec<u64> = busy.map(|sibling| sibling.quantile_micros).collect();
     all.sort_unstable();
-    // The lower one of two, so that of two drives the slow one does not excuse itself.
+    // Take the lower of two middle values, so that another slow drive does not raise the median.
     all.get(all.len().saturating_sub(1) / 2).copied()
 }
 
-/// Calls to a device that have ended.
+/// A histogram of the durations of completed calls to a device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CallTimes {
-    /// How many took less than 2^i microseconds, and no less than half of that, by i. The last one has all longer ones.
+    /// Element i counts the calls that took from 2^(i-1) up to 2^i microseconds. The last element
+    /// also counts all longer calls.
     pub counts: [u64; 32],
-    /// What all of them took together.
+    /// The sum of all durations.
     pub micros: u64,
 }
 
@@ -132,18 +137,19 @@ impl CallTimes {
     }
 }
 
-/// What was seen of a device since its drive was opened.
+/// Statistics of the calls to a device since its drive was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DeviceCalls {
-    /// Those that have ended.
+    /// The completed calls.
     pub ended: CallTimes,
-    /// How many are under way.
+    /// The number of calls in progress.
     pub under_way: usize,
-    /// What a call took on average in the last window that had any.
+    /// The mean duration of a call in the last window in which any completed.
     pub recent_micros: u64,
 }
 
-/// Measures the calls to one drive's device, and tells its verdict to whoever asks the drive.
+/// Times the calls to one drive's device. It also holds the supervisor's verdict on whether the
+/// drive is suspect, which the drive reports in its facts.
 pub struct Meter {
     clock: Arc<dyn Clock>,
     delay: Delay,
@@ -153,16 +159,16 @@ pub struct Meter {
 
 #[derive(Default)]
 struct MeterState {
-    /// Those that ended in this window.
+    /// The calls that ended in the current window.
     ended: CallTimes,
-    /// Those that ended before it.
+    /// The calls that ended in earlier windows.
     earlier: CallTimes,
-    /// What one took on average in the last window that had any.
+    /// See [`DeviceCalls::recent_micros`].
     recent_micros: u64,
-    /// Calls under way, by number: when they began.
+    /// The start time of each call in progress, by call number.
     under_way: BTreeMap<u64, u64>,
     next: u64,
-    /// By [`AwaitedIo`].
+    /// Indexed by [`AwaitedIo`].
     progress: [IoProgress; 2],
 }
 
@@ -180,7 +186,7 @@ struct IoProgress {
     last_micros: u64,
 }
 
-/// A call under way; it ends when this is dropped.
+/// A call in progress. Dropping this records its end.
 pub struct Call {
     meter: Arc<Meter>,
     number: u64,
@@ -188,7 +194,7 @@ pub struct Call {
 }
 
 impl Meter {
-    /// A meter that has seen nothing.
+    /// A meter with no measurements.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, delay: Delay) -> Arc<Self> {
         let (state, verdict) = (Mutex::default(), RwLock::new(None));
@@ -223,7 +229,7 @@ impl Meter {
         self.delay.around(call).await
     }
 
-    /// A call begins.
+    /// Records the start of a call.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Call {
         self.begin_as(None)
@@ -253,7 +259,7 @@ impl Meter {
         busy.map(|progress| now.saturating_sub(progress.last_micros)).max().unwrap_or(0)
     }
 
-    /// What was seen since this was asked last.
+    /// Ends the current window, and returns its latency.
     #[must_use]
     pub fn window(&self) -> Latency {
         let now = self.clock.monotonic_micros();
@@ -274,14 +280,14 @@ impl Meter {
         Latency { calls, quantile_micros, oldest_micros: oldest }
     }
 
-    /// Adds what was seen since the drive was opened.
+    /// Fills in the call statistics of `io`, and adds the calls in progress to its `waiting`.
     pub(crate) fn add_to(&self, io: &mut DriveIo) {
         let seen = self.calls();
         (io.calls, io.call_micros) = (seen.ended.calls(), seen.ended.micros);
         io.waiting += seen.under_way as u64;
     }
 
-    /// All that was seen.
+    /// The statistics since the drive was opened.
     #[must_use]
     pub fn calls(&self) -> DeviceCalls {
         let state = self.state.lock();
@@ -291,7 +297,7 @@ impl Meter {
         DeviceCalls { ended, under_way, recent_micros: state.recent_micros }
     }
 
-    /// Whether a call has been under way for so long that the device hangs.
+    /// Whether a call has been in progress for so long that the device counts as hung.
     #[must_use]
     pub fn hangs(&self) -> bool {
         let now = self.clock.monotonic_micros();
@@ -331,7 +337,7 @@ impl Drop for Call {
     }
 }
 
-/// One line of cause and cure for a suspect drive.
+/// The message for operators about a suspect drive, with the cause and the fix.
 #[must_use]
 pub fn reason(own: Latency) -> String {
     let took = own.effective() / 1000;

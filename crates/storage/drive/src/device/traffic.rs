@@ -1,4 +1,4 @@
-//! [`Traffic`]: how much is read from a device and written to it. Counting costs a read or write some nanoseconds.
+//! [`Traffic`]: counts the reads and writes of a device, at a cost of a few nanoseconds each.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -14,19 +14,20 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Counts a read that was asked for.
+    /// Counts a read, whether or not it succeeds.
     pub(crate) fn read(&self, bytes: usize) {
         self.reads.fetch_add(1, Relaxed);
         self.read_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Counts a write that was asked for.
+    /// Counts a write, whether or not it succeeds.
     pub(crate) fn write(&self, bytes: u64) {
         self.writes.fetch_add(1, Relaxed);
         self.written_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// What was counted. Calls and their times are not known here.
+    /// The counts so far. The fields for calls and their durations are left at 0, for the drive's
+    /// `Meter` to fill in.
     #[must_use]
     pub fn counted(&self) -> DriveIo {
         DriveIo {

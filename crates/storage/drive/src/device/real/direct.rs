@@ -1,4 +1,4 @@
-//! Descriptors and reads that go past the page cache (`O_DIRECT`).
+//! Descriptors and reads that bypass the page cache (`O_DIRECT`).
 
 use std::{
     fs::{File, OpenOptions},
@@ -14,8 +14,9 @@ use rustix::{fs::OFlags, io::Errno};
 
 use crate::device::{AlignedBuf, BLOCK, BLOCK_U64};
 
-/// The descriptor for aligned writes; `None` where the file system refuses it. That there is none left is
-/// no such refusal: the file would be written through the cache from then on.
+/// Opens the descriptor for aligned writes; `None` if the file system refuses `O_DIRECT`. Running
+/// out of descriptors is an error instead, because the file would otherwise be written through the
+/// cache for as long as it stays open.
 pub(super) fn open_direct(path: &Path) -> io::Result<Option<File>> {
     let flag = OFlags::DIRECT.bits().cast_signed();
     match OpenOptions::new().read(true).write(true).custom_flags(flag).open(path) {
@@ -25,14 +26,15 @@ pub(super) fn open_direct(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// An open file again, for reads past the cache; `None` where the system cannot. Not by its name, which may have gone.
+/// Reopens a file for reads that bypass the cache; `None` if the system cannot. It goes through
+/// `/proc`, because the file may have been renamed or removed.
 pub(super) fn open_medium(file: &File) -> Option<File> {
     let flag = OFlags::DIRECT.bits().cast_signed();
     let itself = format!("/proc/self/fd/{}", file.as_raw_fd());
     OpenOptions::new().read(true).custom_flags(flag).open(itself).ok()
 }
 
-/// Whether the device can take these bytes as they lie, or put others there.
+/// Whether the offset, length and address allow direct I/O on this buffer.
 pub(super) fn is_aligned(offset: u64, bytes: &[u8]) -> bool {
     offset.is_multiple_of(BLOCK_U64)
         && bytes.len().is_multiple_of(BLOCK)
@@ -52,7 +54,8 @@ pub(super) fn read_direct(file: &File, offset: u64, buf: &mut [u8]) -> io::Resul
     Ok(())
 }
 
-/// Reads until `buf` is full or the file ends, which is an error before `least` bytes. A direct read ends within a block only there.
+/// Reads until `buf` is full or the file ends, and fails if that gives fewer than `least` bytes. A
+/// direct read stops within a block only at the end of the file.
 fn read_at_least(file: &File, offset: u64, buf: &mut [u8], least: usize) -> io::Result<()> {
     let mut read = 0;
     while read < buf.len() && read.is_multiple_of(BLOCK) {

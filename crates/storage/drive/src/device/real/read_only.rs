@@ -16,7 +16,7 @@ use crate::device::{
     salvage::LOST,
 };
 
-/// A [`Disk`] that refuses every change. Unreadable sectors are returned as wrong bytes.
+/// A [`Disk`] that refuses every change. Unreadable sectors are returned as corrupt bytes.
 pub(crate) struct ReadOnlyDisk {
     root: PathBuf,
     name: String,

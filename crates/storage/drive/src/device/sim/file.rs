@@ -137,7 +137,7 @@ impl DiskFile for SimFile {
             return Err(DiskError::new(DiskErrorKind::Failed, "write", &self.path, "bad sector"));
         }
         inode.write(offset, bytes);
-        // The first byte, and one every half a block.
+        // Corrupt the first byte, and one in every half block after it.
         for (at, byte) in bytes.iter().enumerate().step_by(BLOCK / 2).filter(|_| is_garbled) {
             inode.write(offset + at as u64, &[byte ^ 1]);
         }

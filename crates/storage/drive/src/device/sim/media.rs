@@ -1,4 +1,5 @@
-//! What is seen and what is on the media: blocks of files, and names.
+//! The blocks and names of a simulated disk's files, as calls see them and as they are on the
+//! medium.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,8 @@ const SECTOR: usize = 512;
 
 pub(crate) type MediaBlock = Arc<[u8; BLOCK]>;
 
-/// Stands for every block that the medium does not give back. Whatever changes a block makes another one of it.
+/// The marker for an unreadable block, recognized by its address. Writing to such a block replaces
+/// the marker with a copy, which is readable.
 static UNREADABLE: LazyLock<MediaBlock> = LazyLock::new(|| Arc::new([0xff; BLOCK]));
 
 pub(crate) fn is_unreadable(block: &MediaBlock) -> bool {
@@ -37,7 +39,7 @@ pub(crate) struct Inode {
     pub media_holes: BTreeSet<u64>,
 }
 
-/// A change of names that no folder sync has covered.
+/// A change to a name that no directory sync has made durable yet.
 #[derive(Debug, Clone)]
 pub(crate) enum NameChange {
     Create(String, u64),
@@ -130,14 +132,14 @@ impl Inode {
         self.len = self.len.max(at);
     }
 
-    /// A bad sector: the block is not given back before it is written anew.
+    /// Makes a block unreadable until it is rewritten.
     pub(crate) fn spoil(&mut self, block: u64) {
         for side in [&mut self.seen, &mut self.media] {
             side.insert(block, UNREADABLE.clone());
         }
     }
 
-    /// Whether bytes at `offset` can only be written once others of their blocks are read that cannot be.
+    /// Whether a write covers only part of an unreadable block, and so would have to read the rest.
     pub(crate) fn needs_unreadable(&self, offset: u64, len: u64) -> bool {
         let ends = [offset, offset + len];
         let mut partly = ends.iter().filter(|at| !at.is_multiple_of(BLOCK_U64));
@@ -156,7 +158,8 @@ impl Inode {
     }
 }
 
-/// New sectors up to a random one, or from it on; the old ones elsewhere. Of a bad one nothing is to be had.
+/// A torn block: new sectors on one side of a random boundary, and old ones on the other. An
+/// unreadable block stays unreadable.
 fn torn(old: &MediaBlock, new: &MediaBlock, random: &dyn Random) -> MediaBlock {
     if is_unreadable(old) {
         return old.clone();

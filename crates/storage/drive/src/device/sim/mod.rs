@@ -1,13 +1,13 @@
-//! [`SimDisk`]: a disk in memory that misbehaves on demand. For tests and simulations.
+//! [`SimDisk`]: an in-memory disk with fault injection, for tests and simulations.
 //!
-//! What it can do: switch off at the N-th call and lose, keep or tear each unsynced block on its own
-//! ([`SimDisk::crash`]), forget unsynced names, flip bits ([`SimDisk::rot`]), have bad sectors ([`SimDisk::spoil`]), lose
-//! files ([`SimDisk::lose`]), store something else than was written ([`SimDisk::garble`]), fail the N-th call, fill up, hang. Blocks
-//! of zeros cost no memory.
+//! It can fail or lose power at a chosen call ([`SimDisk::plan`]), flip bits ([`SimDisk::rot`]),
+//! have bad sectors ([`SimDisk::spoil`]), lose files ([`SimDisk::lose`]), store other bytes than
+//! were written ([`SimDisk::garble`]), fill up and hang. Blocks of zeros take no memory.
 //!
-//! Model: bytes are seen by reads at once; on "media" lies, for each block, what the last successful
-//! sync found. A crash picks for each block written since: the old bytes, the new ones, or a mix of
-//! sectors. Names not synced: a prefix of the changes survives, as from a journal.
+//! File contents and names each exist twice. `seen` is the state that calls see, and `media` is the
+//! state as of the last successful sync. For each block written since then, [`SimDisk::crash`]
+//! keeps the old bytes, the new bytes, or a mix of their sectors. Of the unsynced changes to names
+//! it keeps a prefix, as a journal would.
 
 mod file;
 mod media;
@@ -38,16 +38,16 @@ use self::{
     simulation::SeededLatency,
 };
 
-/// What happens at a chosen call.
+/// A fault to inject at a chosen call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mishap {
     /// The call fails, and the next ones work again.
     Fail,
-    /// As [`Self::Fail`], for want of a descriptor; for calls that create a file.
+    /// As [`Self::Fail`], for lack of a file descriptor. Meant for calls that create a file.
     Exhausted,
-    /// As [`Self::Fail`], for want of space.
+    /// As [`Self::Fail`], for lack of space.
     Full,
-    /// Power goes: a write may be done in part, and every later call fails until
+    /// The power fails. A write may have been done in part, and every later call fails until
     /// [`SimDisk::crash`].
     PowerOff,
 }
@@ -67,15 +67,15 @@ struct SimState {
     written_holes: u64,
     lacks_holes: bool,
     mishap: Option<(u64, Mishap)>,
-    /// Files whose names contain this do not hold what is written to them.
+    /// See [`SimDisk::garble`].
     garbled: Option<String>,
-    /// Files whose names contain this do not go, for want of space.
+    /// See [`SimDisk::keep`].
     kept: Option<String>,
     /// Inodes that cannot be read.
     lost: BTreeSet<u64>,
     off: bool,
     hung: bool,
-    /// Reads that still find their bytes in memory; all, without a number.
+    /// How many more non-blocking reads hit the page cache; `None` means all of them.
     warm_reads: Option<u64>,
     refuses_reads: bool,
     capacity: u64,
@@ -91,7 +91,7 @@ struct SimShared {
     woken: Condvar,
     /// Wakes the tasks of a simulation, as `woken` wakes threads.
     resumed: Notify,
-    /// Held by each open file.
+    /// Each open file holds a clone, so the reference count gives their number.
     open: Arc<()>,
     sectors: Sectors,
     traffic: Traffic,
@@ -112,7 +112,7 @@ impl SimShared {
     }
 }
 
-/// A disk in memory; clones show the same disk.
+/// An in-memory disk. Clones share the same disk.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     shared: Arc<SimShared>,
@@ -126,14 +126,14 @@ impl SimDisk {
         Self { shared: SimShared::of(state) }
     }
 
-    /// A disk of its own with the same content.
+    /// An independent copy of the disk.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.shared.state.lock().clone();
         Self { shared: SimShared::of(state) }
     }
 
-    /// Calls made so far that change something or sync.
+    /// The number of calls so far that change or sync something.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.shared.state.lock().calls
@@ -145,7 +145,7 @@ impl SimDisk {
         self.shared.state.lock().syncs
     }
 
-    /// Writes refused for want of space so far.
+    /// The number of writes refused for lack of space so far.
     #[must_use]
     pub fn refusals(&self) -> u64 {
         self.shared.state.lock().refusals
@@ -175,25 +175,28 @@ impl SimDisk {
         self.shared.state.lock().reads
     }
 
-    /// Lets `mishap` happen at the `calls`-th changing call from now (0 is the next).
+    /// Injects `mishap` after `calls` more calls that change or sync something; 0 means the next
+    /// one.
     pub fn plan(&self, calls: u64, mishap: Mishap) {
         let mut state = self.shared.state.lock();
         state.mishap = Some((state.calls + calls, mishap));
     }
 
-    /// Takes a planned mishap back.
+    /// Cancels any planned fault or power cut.
     pub fn plan_nothing(&self) {
         let mut state = self.shared.state.lock();
         state.mishap = None;
         state.cuts_power_at_sync = false;
     }
 
-    /// Lets writes to files whose paths contain `part` succeed and store something else; `None` ends it.
+    /// Makes writes to files whose paths contain `part` succeed but store wrong bytes; `None` ends
+    /// that.
     pub fn garble(&self, part: Option<&str>) {
         self.shared.state.lock().garbled = part.map(str::to_owned);
     }
 
-    /// Lets no file be removed whose path contains `part`, as a copy-on-write file system without room does; `None` ends it.
+    /// Makes removals of files whose paths contain `part` fail for lack of space, as on a full
+    /// copy-on-write file system; `None` ends that.
     pub fn keep(&self, part: Option<&str>) {
         self.shared.state.lock().kept = part.map(str::to_owned);
     }
@@ -204,7 +207,7 @@ impl SimDisk {
         self.shared.state.lock().off
     }
 
-    /// Sets the capacity, to fill the disk up or make room.
+    /// Sets the capacity, to fill the disk or to free space.
     pub fn set_capacity(&self, capacity: u64) {
         self.shared.state.lock().capacity = capacity;
     }
@@ -214,12 +217,13 @@ impl SimDisk {
         self.shared.state.lock().hung = true;
     }
 
-    /// Lets reads that are not to wait find nothing in memory, as on a disk just mounted.
+    /// Makes non-blocking reads miss the page cache, as on a disk that was just mounted.
     pub fn set_cold(&self, cold: bool) {
         self.shared.state.lock().warm_reads = cold.then_some(0);
     }
 
-    /// The same after so many of them: memory is taken away at any moment.
+    /// As [`Self::set_cold`], after `reads` more such reads. The kernel can evict pages at any
+    /// moment.
     pub fn set_cold_after(&self, reads: u64) {
         self.shared.state.lock().warm_reads = Some(reads);
     }
@@ -231,7 +235,8 @@ impl SimDisk {
         self.shared.resumed.notify_waiters();
     }
 
-    /// Power loss and power on: what was not synced is lost, kept or torn at `random`'s choice.
+    /// Cuts and restores the power. `random` decides whether each unsynced change is lost, kept or
+    /// torn.
     pub fn crash(&self, random: &dyn Random) {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
@@ -251,7 +256,7 @@ impl SimDisk {
         state.mishap = None;
     }
 
-    /// Flips bits of one byte, as rot does.
+    /// Corrupts one byte by flipping `bits`.
     ///
     /// # Panics
     /// When there is no such file.
@@ -266,7 +271,7 @@ impl SimDisk {
         }
     }
 
-    /// Makes the sector at `offset` unreadable, until it is written anew.
+    /// Makes the sector at `offset` unreadable until it is rewritten.
     ///
     /// # Panics
     /// When there is no such file.
@@ -276,7 +281,7 @@ impl SimDisk {
         state.inodes.get_mut(&inode).expect("every name has an inode").spoil(offset / BLOCK_U64);
     }
 
-    /// Lets every read fail, or none from now on.
+    /// Makes all reads fail, or work again.
     pub fn refuse_reads(&self, refuses: bool) {
         self.shared.state.lock().refuses_reads = refuses;
         self.shared.sectors.reset();
@@ -295,7 +300,7 @@ impl SimDisk {
         self.shared.state.lock().seen.keys().cloned().collect()
     }
 
-    /// Waits while hung, refuses while off.
+    /// Begins a call: waits while the disk hangs, and fails while the power is off.
     fn enter(&self, call: &'static str, path: &str) -> Result<MutexGuard<'_, SimState>, DiskError> {
         let mut state = self.shared.state.lock();
         while state.hung && !holdfast_blocking::is_simulated() {
@@ -307,8 +312,9 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// [`Self::enter`] for a call that changes something. `Err` after the mishap; a write whose power
-    /// goes is told by [`DiskErrorKind::Failed`] with `off` set, and may have been done in part.
+    /// As [`Self::enter`], for a call that changes something, with any planned fault. A power cut
+    /// is returned as `Some(error)` inside `Ok`, so that the caller can apply its change before it
+    /// fails. Any other fault is an `Err`.
     fn enter_change(
         &self,
         call: &'static str,
@@ -431,7 +437,8 @@ impl Disk for SimDisk {
         let change = NameChange::Remove(path.to_owned());
         change.apply(&mut state.seen);
         state.unsynced.push(change);
-        // The space counts as given back at once; the bytes stay for a crash that undoes the removal.
+        // A file whose name was synced keeps its inode until the directory is synced, because a
+        // crash may undo the removal.
         if !state.media.values().any(|other| *other == inode) {
             state.inodes.remove(&inode);
         }
@@ -453,7 +460,7 @@ impl Disk for SimDisk {
         Ok(names.into_iter().collect())
     }
 
-    /// Folders are durable at once: drives create them only when they are formatted.
+    /// Directories are durable at once, because drives rarely create one except when formatting.
     fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
         let mut state = self.enter("create directory", folder)?;
         let mut at = folder;

@@ -1,4 +1,4 @@
-//! Files of a [`SimDisk`] that are open, how many may be, and those that cannot be opened any more.
+//! The limit on a [`SimDisk`]'s open files, and files that cannot be opened any more.
 
 use std::sync::Arc;
 
@@ -7,18 +7,19 @@ use crate::device::{DiskError, DiskErrorKind};
 use super::{SimDisk, SimState};
 
 impl SimDisk {
-    /// Files that are open just now.
+    /// The number of currently open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
         Arc::strong_count(&self.shared.open) - 1
     }
 
-    /// Lets the disk refuse to open or create more files than these at a time, as a system does that has no descriptor left.
+    /// Limits the number of open files, to simulate a process that runs out of descriptors.
     pub fn set_open_files_max(&self, most: Option<usize>) {
         self.shared.state.lock().open_files_max = most;
     }
 
-    /// Makes the inode of a file unreadable: it is not opened, moved or removed any more. Who has it open goes on.
+    /// Makes a file's inode unreadable, so that the file cannot be opened, renamed or removed.
+    /// Files that are already open can still be read and written.
     ///
     /// # Panics
     /// When there is no such file.
@@ -28,7 +29,7 @@ impl SimDisk {
         state.lost.insert(inode);
     }
 
-    /// Whether one more may be open.
+    /// Fails if the limit on open files is reached.
     pub(super) fn may_open(
         &self,
         state: &SimState,
@@ -44,7 +45,7 @@ impl SimDisk {
 }
 
 impl SimState {
-    /// Whether an inode can be read.
+    /// Fails if the inode is unreadable.
     pub(super) fn check_inode(
         &self,
         call: &'static str,

@@ -67,7 +67,7 @@ impl SimDisk {
         Some((path, offset))
     }
 
-    /// Removes all files and folders for good. Calls on open files fail from now on.
+    /// Permanently removes all files and directories. Calls on open files fail from now on.
     pub fn wipe(&self) {
         let mut state = self.shared.state.lock();
         state.inodes.clear();
