@@ -1,8 +1,8 @@
-//! What every [`Node`] must do, whichever way it reaches the drives: one suite for the local actors,
-//! the gRPC client and the in-memory double.
+//! A test suite for the rules that every [`Node`] must follow, whether it reaches its drives
+//! directly or over gRPC.
 //!
-//! For tests: a carrier that breaks a rule makes [`Rig::check`] panic with the rule's name. Drives
-//! keep what the suite wrote; it may be run again under another `now_micros`.
+//! If the node breaks a rule, [`Rig::check`] panics with the rule's name. The drives keep the
+//! suite's data, so another run needs a later `now_micros`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,15 +26,15 @@ use crate::{
     options::DriveOptions,
 };
 
-/// More than any answer takes; less than a test may.
+/// Longer than any reply takes, and shorter than a test's time limit.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A drive that no cluster has.
 const STRANGER: DriveId = DriveId(0xdead_0000_dead);
 
-/// A node and what its drives belong to.
+/// The node under test, and the set and bucket that its drives belong to.
 pub struct Rig {
-    /// The carrier.
+    /// The node under test.
     pub node: Arc<dyn Node>,
     /// Its drives, at least two, which all serve; shard i of the suite's entries is on drive i.
     pub drives: Vec<DriveId>,
@@ -42,18 +42,18 @@ pub struct Rig {
     pub scope: Scope,
     /// The drives' wall clock. Each run needs a later one.
     pub now_micros: u64,
-    /// A further drive of the node.
+    /// One more drive of the node, which the suite makes hang.
     pub hanging: Hanging,
 }
 
-/// A drive in memory whose device hangs when told.
+/// A drive on a simulated disk that can be made to hang.
 pub struct Hanging {
     drive: DriveId,
     disk: SimDisk,
 }
 
 impl Hanging {
-    /// Formats it; answers its seat, too.
+    /// Formats the drive, and returns it with the seat to add to the node.
     ///
     /// # Panics
     /// When it cannot be formatted.
@@ -82,7 +82,7 @@ impl Rig {
     /// Runs the whole suite.
     ///
     /// # Panics
-    /// When the carrier breaks a rule.
+    /// When the node breaks a rule.
     pub async fn check(&self) {
         assert!(self.drives.len() >= 2, "the suite needs two drives");
         self.answers_come_in_order_one_a_request().await;
@@ -97,7 +97,7 @@ impl Rig {
         self.a_hung_drive_holds_up_no_answers_but_its_own().await;
     }
 
-    /// A version named `name`, drawn `tick` ticks into this run.
+    /// A version named `name`, whose ballot is `tick` clock ticks after the start of this run.
     fn sample(&self, name: &str, tick: u64, body_len: usize) -> SampleVersion {
         let name = format!("conformance/{}/{name}", self.now_micros);
         let key = RegisterKey::object(self.scope.bucket.id, name);
@@ -151,7 +151,7 @@ impl Rig {
         answers.remove(0)
     }
 
-    /// Accepts a sample inline everywhere.
+    /// Has every drive accept its shard of a sample inline.
     async fn put(&self, sample: &SampleVersion) {
         let inline = |shard: usize| ShardSource::Inline(sample.shards[shard].clone());
         let request = |shard| (self.drives[shard], self.accept(sample, shard, inline(shard)));
@@ -304,7 +304,7 @@ impl Rig {
         }
     }
 
-    /// Streams a sample's shards in pieces that do not care for blocks' borders.
+    /// Streams a sample's shards in pieces that are not aligned with their blocks.
     async fn upload(&self, sample: &SampleVersion, targets: Vec<UploadTarget>) -> Vec<UploadEnd> {
         let count = targets.len();
         let mut upload = self.node.upload(targets).await.expect("open an upload");

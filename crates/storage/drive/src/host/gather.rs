@@ -1,5 +1,7 @@
-//! Gathering the answers of one batch from whichever threads they come, and handing them out: together, or
-//! in parts when drives are late (INV-ACTOR-3).
+//! Collects the replies to one batch of requests, from whichever threads produce them.
+//!
+//! The caller normally gets all replies together. If some drives are late, it gets them in several
+//! *parts*, so that one slow drive does not hold up the others (INV-ACTOR-3).
 
 use std::{
     sync::{
@@ -23,17 +25,18 @@ use tokio::{
 
 use crate::log::commits::Completion;
 
-/// What admits a batch to a node. It is split only when the batch is answered in parts, because
-/// the whole node shares the semaphores.
+/// The permits that admitted a batch to the node. They are released together unless the replies
+/// come in parts, because the whole node contends for the semaphores.
 pub struct BatchPermits {
     /// One for each request.
     pub(crate) operations: OwnedSemaphorePermit,
-    /// For the bytes that the requests bring into the log, with those of each; `None` for none.
+    /// The permit for the bytes that the batch adds to the log, and each request's share of them;
+    /// `None` if it adds none.
     pub(crate) log_bytes: Option<(OwnedSemaphorePermit, Vec<usize>)>,
 }
 
 impl BatchPermits {
-    /// Releases the share of the requests that `part` answers.
+    /// Releases the permits of the requests whose replies are in `part`.
     fn release(&mut self, part: &AnswerPart) {
         drop(self.operations.split(part.len()));
         if let Some((permit, by_request)) = &mut self.log_bytes {
@@ -42,12 +45,12 @@ impl BatchPermits {
     }
 }
 
-/// One drive's share of the node's requests. Nobody waits for it, so a counter is enough.
+/// One drive's share of the node's requests. Callers never wait for it, so a counter is enough.
 pub(crate) struct DriveShare {
     free: AtomicUsize,
 }
 
-/// One request of a [`DriveShare`], until this is dropped.
+/// A permit of a [`DriveShare`] for one request. Dropping it releases it.
 pub(crate) struct SharePermit(Arc<DriveShare>);
 
 impl DriveShare {
@@ -67,20 +70,20 @@ impl Drop for SharePermit {
     }
 }
 
-/// The answers of one batch.
+/// The replies to one batch, shared between the caller and the drives.
 pub struct Gather {
     state: Mutex<GatherState>,
 }
 
 struct GatherState {
-    /// Answers that were not handed out.
+    /// The replies that the caller has not taken yet, by position in the batch.
     results: Vec<Option<DriveResult>>,
     left: usize,
     complete: Option<oneshot::Sender<()>>,
 }
 
 impl Gather {
-    /// A gathering of `count` answers, and what is notified when all are there.
+    /// Creates the state for `count` replies, and a receiver that resolves when all have arrived.
     fn new(count: usize) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (complete, receiver) = oneshot::channel();
         let results = (0..count).map(|_| None).collect();
@@ -88,12 +91,12 @@ impl Gather {
         (Arc::new(Self { state }), receiver)
     }
 
-    /// The place for one answer.
+    /// The slot for the reply to the request at `index`.
     pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> AnswerSlot {
         AnswerSlot { gather: Some(Arc::clone(self)), index, drive, under_way: None }
     }
 
-    /// What has been answered since this was asked last.
+    /// Takes the replies that have arrived since the last call.
     fn take(&self) -> AnswerPart {
         let mut state = self.state.lock();
         let mut part = Vec::with_capacity(state.results.iter().flatten().count());
@@ -102,14 +105,14 @@ impl Gather {
         part
     }
 
-    /// Nobody waits any more: answers find no places.
+    /// Discards all present and future replies, because the caller has stopped waiting.
     fn close(&self) {
         self.state.lock().results.clear();
     }
 
     fn put(&self, index: usize, result: DriveResult) {
         let mut state = self.state.lock();
-        // After `close` there are no places: too late.
+        // After `close`, `results` is empty and the reply is discarded.
         let Some(place) = state.results.get_mut(index) else { return };
         assert!(place.replace(result).is_none(), "a request is answered once");
         state.left -= 1;
@@ -122,23 +125,25 @@ impl Gather {
     }
 }
 
-/// The caller's end of a gathering. Dropped early, it holds nothing that others need.
+/// The caller's end of a [`Gather`]. Dropping it early releases the batch's permits.
 pub struct Gathering {
     gather: Arc<Gather>,
     complete: oneshot::Receiver<()>,
-    /// Whose answer belongs in a place; `None` when it was handed out.
+    /// The drive of each request; `None` once the caller has its reply.
     waiting: Vec<Option<DriveId>>,
-    /// A request's share is released when its answer is handed out, or when the caller goes,
-    /// so a hung drive holds no more than its own share (INV-ACTOR-2).
+    /// A request's permits are released when the caller takes its reply or drops this, so a hung
+    /// drive holds no more than its own share (INV-ACTOR-2).
     permits: Option<BatchPermits>,
     until: Instant,
-    /// When to look for answers that need not wait for the others, and how long after that to look again.
+    /// When to next return the replies that have arrived, without waiting for the rest.
+    /// `look_again` is the interval from then to the following check.
     look_at: Instant,
     look_again: Duration,
 }
 
 impl Gathering {
-    /// Of one answer from each of `drives`, at most `until` then; and the places to put them.
+    /// Expects one reply from each of `drives` by `until`. Also returns the end that the drives
+    /// reply to.
     pub fn new(
         drives: impl IntoIterator<Item = DriveId>,
         permits: Option<BatchPermits>,
@@ -154,13 +159,13 @@ impl Gathering {
         (Self { gather, complete, waiting, permits, until, look_at, look_again }, shared)
     }
 
-    /// What a carrier answers.
+    /// The replies, as the stream that `Node::ask` returns.
     pub fn answers(self) -> impl Stream<Item = AnswerPart> + Send + 'static {
         stream::unfold(self, Self::next)
     }
 
-    /// The next answers: all that are left once the last is there, those that are when others are late, and
-    /// at the deadline an error for each that is not.
+    /// The next part. It has all remaining replies once the last one has arrived, or those that
+    /// have arrived at a check. At the deadline it has an error for each missing reply.
     async fn next(mut self) -> Option<(AnswerPart, Self)> {
         if self.waiting.iter().all(Option::is_none) {
             return None;
@@ -168,7 +173,8 @@ impl Gathering {
         loop {
             let wait = self.look_at.min(self.until);
             let is_over = timeout_at(wait, &mut self.complete).await.is_ok() || wait == self.until;
-            // Each look is twice as late as the last: nobody waits for siblings longer than for itself.
+            // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. After the first, a reply therefore
+            // waits for other drives no longer than it took itself.
             self.look_at += self.look_again;
             self.look_again *= 2;
             let mut part = self.gather.take();
@@ -196,24 +202,25 @@ impl Drop for Gathering {
     }
 }
 
-/// The place for one answer. Dropped without one (a drive died, a queue was full), it says so.
+/// The slot for one reply. If it is dropped empty, for example because the drive died or a queue
+/// was full, it replies with an error.
 pub struct AnswerSlot {
     gather: Option<Arc<Gather>>,
     index: usize,
     drive: DriveId,
-    /// Of the drive's share: given back when this is answered or dropped.
+    /// The request's permit of the drive's share, which is released with the slot.
     under_way: Option<SharePermit>,
 }
 
 impl AnswerSlot {
-    /// Answers.
+    /// Delivers the reply.
     pub fn answer(mut self, result: DriveResult) {
         if let Some(gather) = self.gather.take() {
             gather.put(self.index, result);
         }
     }
 
-    /// As drives take it, under way by `permit` of the drive's share.
+    /// Converts the slot into the callback that drives take. The callback holds `permit`.
     pub(crate) fn completion(mut self, permit: Option<SharePermit>) -> Completion {
         self.under_way = permit;
         Box::new(move |result| self.answer(result))

@@ -1,5 +1,5 @@
-//! Who owns drives at work: [`actor`]s with a drive's threads, the [`supervisor`] that opens, places and replaces them, and
-//! [`local`], the carrier to the drives of this process.
+//! Runs the drives of a node. Each open drive has an [`actor`] and its own threads. The
+//! [`supervisor`] opens, closes and reopens the drives, and [`local`] delivers requests to them.
 
 pub mod actor;
 #[cfg(any(debug_assertions, feature = "testing"))]

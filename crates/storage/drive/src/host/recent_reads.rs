@@ -34,7 +34,7 @@ const SPEED_SCORE_MAX: u8 = 32;
 
 /// The last reads of one drive.
 pub(crate) struct RecentReads {
-    /// A collision only costs a read in the other way.
+    /// A collision only makes one read use the less suitable method.
     fingerprints: Box<[AtomicU32]>,
     speed_score: AtomicU8,
 }

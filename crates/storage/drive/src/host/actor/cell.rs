@@ -1,6 +1,8 @@
-//! [`DriveHandle`]: one drive with its threads. Its actor, its own threads and callers that find it
-//! idle take turns on it, and decide only in memory during their turn. Callers search the runs
-//! before the turn, and each thread sends the replies that it decided after its turn.
+//! [`DriveHandle`]: one drive with its threads, behind a lock.
+//!
+//! A *turn* is one period of holding that lock. The actor, the drive's own threads and callers that
+//! find the drive idle all take turns, and never wait for the device during one. Callers search the
+//! sorted runs before their turn, and each thread sends the replies of its turn after unlocking.
 
 use std::{
     io,
@@ -32,7 +34,8 @@ use crate::{
 
 use super::{DriveEvent, EventReporter, Requests, gone, traced};
 
-/// A drive and what works for it. Sendable: drives are opened and closed where that may block.
+/// A drive and its threads. It is `Send`, because drives are opened and closed on separate threads
+/// that may block.
 pub struct DriveParts {
     /// The drive; `None` after a panic inside it.
     pub drive: Option<Drive>,
@@ -42,13 +45,13 @@ pub struct DriveParts {
     pub io: IoPool,
     /// Its I/O threads for the reads and lookups of requests. They never write or sync.
     pub reads: IoPool,
-    /// What its threads wait for its device.
+    /// Times its threads' calls to the device.
     pub meter: Arc<Meter>,
-    /// Where a drive that panicked is let go: its index may wait for the device.
+    /// The thread that drops the drive after a panic. Dropping its index may wait for the device.
     falling: Option<Thread>,
-    /// Its log's thread, one: batches are written in order.
+    /// The log's thread. There is only one, so that batches are written in order.
     log: IoPool,
-    /// Whom to tell when it dies.
+    /// Notifies the supervisor when the drive dies.
     report: EventReporter,
 }
 
@@ -56,7 +59,7 @@ impl DriveParts {
     /// Starts the threads of an opened drive.
     ///
     /// # Errors
-    /// When the system gives no threads.
+    /// If a thread cannot be started.
     pub fn start(
         mut drive: Drive,
         clock: Arc<dyn Clock>,
@@ -75,14 +78,14 @@ impl DriveParts {
         Ok(Self { drive: Some(drive), id, io, reads, meter, falling: None, log, report })
     }
 
-    /// Ends the threads and writes what waits for the log. Blocks, for ever on a hung device.
+    /// Stops the threads and flushes the log. Blocks, and does so forever if the device hangs.
     pub async fn close(self) {
-        // Queued reads are answered even if a write hangs.
+        // Close this first, so that queued reads get their errors even if a write hangs.
         self.reads.close();
         self.io.close_and_join().await;
         self.reads.close_and_join().await;
         self.log.close_and_join().await;
-        // Panics there are caught.
+        // That thread catches its own panics.
         if let Some(falling) = self.falling {
             falling.join().await;
         }
@@ -95,8 +98,8 @@ impl DriveParts {
     }
 }
 
-/// Writes what waits for the log, Settles too, and a checkpoint, so that the next open has little to
-/// replay. Whatever fails here costs nothing but that.
+/// Flushes the log, including the records of Settles, and writes a checkpoint, so that the next
+/// opening has little to replay. A failure here only makes that replay longer.
 fn settle(mut drive: Drive) {
     drive.flush();
     drive.begin_checkpoint();
@@ -109,18 +112,19 @@ fn settle(mut drive: Drive) {
     }
 }
 
-/// Gets the parts of a drive that is released; nothing when there is none.
+/// Receives the parts of a released drive, or `None` if there was no drive.
 pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 
-/// Most requests to a drive that a caller decides itself. For more of them the hop to the actor's
-/// thread costs next to nothing, and bulk deletes by twenties cost a fifth more in place.
+/// The most requests to one drive that a caller processes on its own thread. For more, the switch
+/// to the actor's thread is negligible, and bulk deletes of twenty keys cost 20 % more on the
+/// caller's thread.
 const IN_PLACE_MAX: usize = 4;
 
 /// Most requests to a drive for which a caller searches the runs. This limits how long a large
 /// batch holds up the caller's other work, and how many blocks a queued batch keeps in memory.
 const SEARCHED_MAX: usize = 64;
 
-/// A drive at work, to be shared.
+/// A shared handle to a running drive.
 #[derive(Clone)]
 pub struct DriveHandle {
     shared: Arc<SharedDrive>,
@@ -159,7 +163,7 @@ impl SharedDrive {
             }
             searched
         };
-        // The decision then runs into the same panic, and has the drive reopened.
+        // Processing the request then runs into the same panic, which has the drive reopened.
         catch_unwind(AssertUnwindSafe(search)).unwrap_or_default()
     }
 
@@ -174,7 +178,7 @@ impl SharedDrive {
         }
     }
 
-    /// Waits for the lock, and has a turn.
+    /// Waits for the lock, runs `turn`, and sends its replies.
     fn take_turn(&self, turn: impl FnOnce(&mut DriveCell)) {
         let mut cell = self.cell.lock();
         turn(&mut cell);
@@ -184,7 +188,7 @@ impl SharedDrive {
     fn send_read(&self, read: ReadJob) {
         let meter = Arc::clone(&self.meter);
         let work = async move { meter.measure_awaited(AwaitedIo::Read, || read.run()).await };
-        // A refused job is dropped, which answers it.
+        // A rejected job is dropped, which replies with an error.
         if self.reads.submit(Priority::Foreground, work).is_err() {
             tracing::debug!("a read was rejected because the drive's queue is full");
         }
@@ -194,8 +198,8 @@ impl SharedDrive {
 /// What was found in the runs for each request of a batch.
 type Searched = Vec<Option<Prefetched>>;
 
-/// Requests for a drive's actor. While there are any, no caller decides in place, so that requests
-/// keep their order.
+/// Requests that are queued for a drive's actor. While there are any, no caller processes requests
+/// on its own thread, so that requests keep their order.
 pub struct QueuedRequests {
     requests: Requests,
     searched: Searched,
@@ -234,7 +238,7 @@ impl DriveHandle {
         earlier.err().map_or(0, |since| now_micros.saturating_sub(since))
     }
 
-    /// Decides requests on the thread of the caller, which saves two thread switches.
+    /// Processes requests on the caller's thread, which saves two thread switches.
     ///
     /// # Errors
     /// Returns them for the actor when another thread works on the drive or waits for it, or when
@@ -266,7 +270,8 @@ impl DriveHandle {
         Ok(())
     }
 
-    /// Decides requests when it is their turn: for the actor, which may wait.
+    /// Waits for the lock and processes queued requests. Only the actor calls this, because it
+    /// blocks.
     pub fn handle(&self, queued: QueuedRequests, deadline: u64) {
         let QueuedRequests { requests, searched, turn } = queued;
         self.shared.take_turn(|cell| {
@@ -290,17 +295,18 @@ impl DriveHandle {
         self.shared.take_turn(|cell| cell.open_shard(read, done));
     }
 
-    /// What is measured of the drive; `None` when there is none any more.
+    /// The drive's metrics; `None` if it has died or was released.
     pub(crate) fn figures(&self) -> Option<DriveFigures> {
         self.shared.cell.lock().with_drive("its figures", |drive| drive.figures())
     }
 
-    /// Lets the drive look after itself.
+    /// Runs the drive's periodic maintenance.
     pub(crate) fn tick(&self) {
         self.shared.take_turn(DriveCell::tick);
     }
 
-    /// Nothing more is begun; `done` gets the parts once the log's thread has no batch of the drive. It must not block.
+    /// Stops starting new work, and passes the parts to `done` as soon as no log batch is being
+    /// written. `done` must not block.
     pub(crate) fn release(&self, done: Released) {
         let mut cell = self.shared.cell.lock();
         assert!(cell.parts.is_some() && cell.releasing.is_none(), "a drive is released once");
@@ -309,21 +315,22 @@ impl DriveHandle {
     }
 }
 
-/// The parts at work.
+/// The state behind the drive's lock.
 struct DriveCell {
-    /// Until they are handed out.
+    /// `None` once the parts have been released.
     parts: Option<DriveParts>,
     id: DriveId,
     me: Weak<SharedDrive>,
-    /// The log's thread has a batch, or looks for one.
+    /// Whether the log's thread is writing a batch or is about to check for one.
     is_writing: bool,
-    /// Who waits for the parts: nothing is begun any more.
+    /// The callback that waits for the parts. While it is set, no new work is started.
     releasing: Option<Released>,
 }
 
-/// What the drive's own threads have done for it; what that made ready is sent off.
+/// Takes a turn from one of the drive's own threads: runs `news` to deliver a result, then starts
+/// any work that has become ready.
 fn tell(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
-    // Nobody is left to care.
+    // The drive is gone, so the result is not needed.
     let Some(shared) = cell.upgrade() else { return };
     shared.take_turn(|cell| {
         let _timed = Counter::DriveLock.time();
@@ -335,8 +342,8 @@ fn tell(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
 /// Writes batches of the log for as long as there are any, on the log's thread.
 async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
     loop {
-        // Whoever is about to decide a request may do so first, and it shares the batch: on a busy machine that spares half of
-        // the flushes. On one that is not this takes no time.
+        // Yield, so that threads that are about to process a request get it into this batch. That
+        // saves half of the flushes on a busy machine, and takes no time on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;
         tell(cell, |cell| next = cell.next_batch());
@@ -353,8 +360,8 @@ impl DriveCell {
         Self { id, parts: Some(parts), me, is_writing: false, releasing: None }
     }
 
-    /// Calls into the drive. A panic ends it: its state in memory may be anything, the truth is on
-    /// its device. `None` when there is no drive.
+    /// Calls into the drive; `None` if there is no drive. After a panic the drive is dropped,
+    /// because its state in memory may be inconsistent and only its files can be trusted.
     fn with_drive<T>(&mut self, what: &str, call: impl FnOnce(&mut Drive) -> T) -> Option<T> {
         let parts = self.parts.as_mut()?;
         let drive = parts.drive.as_mut()?;
@@ -369,9 +376,9 @@ impl DriveCell {
         let Some(parts) = self.parts.as_mut() else { return };
         if let Some(drive) = parts.drive.take() {
             tracing::error!(drive = %self.id, cause, "reopening the drive from disk");
-            // Its answers that wait for the log are dropped, which answers them.
+            // This drops the replies that wait for the log, which sends errors to their callers.
             let fall = async move { drop(catch_unwind(AssertUnwindSafe(move || drop(drive)))) };
-            // Without a thread the future is dropped here, and the drive with it.
+            // If no thread can be started, the future and the drive are dropped right here.
             parts.falling = Thread::spawn("hf-fall", fall).ok();
             (parts.report)(DriveEvent::Died { cause: cause.to_owned() });
         }
@@ -381,7 +388,7 @@ impl DriveCell {
         self.releasing.is_some() || self.parts.as_ref().is_none_or(|parts| parts.drive.is_none())
     }
 
-    /// Decides requests in order, and sends off what they made ready, together.
+    /// Processes requests in order, and then starts the work that all of them have made ready.
     fn handle(
         &mut self,
         requests: impl AsRef<[(DriveRequest, Completion)]>
@@ -416,8 +423,8 @@ impl DriveCell {
         self.pump();
     }
 
-    /// Sends off what the drive has made ready: its next batch, look-ups that wait for the
-    /// device, the next segment. One that is being released is only waited for.
+    /// Starts the work that the drive has ready: lookups, urgent jobs for the log, and the next
+    /// batch. For a drive that is being released, it only hands the parts over if it can.
     fn pump(&mut self) {
         if self.releasing.is_some() {
             return self.hand_out_if_idle();
@@ -446,7 +453,8 @@ impl DriveCell {
             return;
         }
         let Some(parts) = &self.parts else { return };
-        // It keeps the drive for as long as it writes: whoever released it meanwhile gets the parts from there.
+        // The log's thread keeps the drive alive while it writes, because it has to hand the parts
+        // over if the drive is released meanwhile.
         let Some(kept) = self.me.upgrade() else { return };
         let me = self.me.clone();
         let write = async move { write_log(&me, &kept.meter).await };
@@ -456,7 +464,7 @@ impl DriveCell {
         }
     }
 
-    /// What the log's thread writes next; it rests when there is nothing.
+    /// The next batch for the log's thread. With `None`, that thread stops until it is woken again.
     fn next_batch(&mut self) -> Option<BatchJob> {
         let job = if self.releasing.is_some() {
             None

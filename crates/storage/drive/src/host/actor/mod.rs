@@ -8,9 +8,10 @@
 //!                               callers <--completions-- log thread, I/O threads
 //! ```
 //!
-//! One thread at a time works on a drive, and decides in memory. Everything that waits for the
-//! device runs on the drive's own threads, so actors can share an arbiter (INV-ACTOR-1). The actor
-//! lends an idle drive to callers, because waking its thread costs more than most decisions do.
+//! One thread at a time works on a drive, and it only evaluates requests in memory. Everything that
+//! waits for the device runs on the drive's own threads, so actors can share an arbiter
+//! (INV-ACTOR-1). The actor lends an idle drive to callers, because waking its thread costs more
+//! than most requests do.
 //!
 //! A panic in a drive is caught: the callers get errors, and the supervisor opens the drive again
 //! from disk, under a new actor.
@@ -34,20 +35,20 @@ use crate::{
 /// so a busy drive would starve the others on its arbiter.
 const MESSAGES_PER_TURN: u32 = 16;
 
-/// What a drive and its threads report to whoever supervises it.
+/// The callback through which a drive and its threads report events to the supervisor.
 pub type EventReporter = Arc<dyn Fn(DriveEvent) + Send + Sync>;
 
 /// What happened to a drive.
 #[derive(Debug)]
 pub enum DriveEvent {
-    /// It panicked, or its log thread did: it is to be closed and opened again.
+    /// The drive or one of its threads panicked, so it has to be closed and reopened.
     Died {
-        /// What was said.
+        /// A description of the failure.
         cause: String,
     },
 }
 
-/// Requests to one drive, in order. Each is answered through its completion.
+/// Requests to one drive, in order, each with the completion that receives its reply.
 pub type Requests = Vec<(DriveRequest, Completion)>;
 
 /// Requests that wait for the drive.
@@ -56,9 +57,9 @@ pub type Requests = Vec<(DriveRequest, Completion)>;
 pub(crate) struct RequestBatch {
     /// The requests, in order.
     pub requests: QueuedRequests,
-    /// On the monotonic clock: requests met later than this are dropped, which answers them.
+    /// On the monotonic clock. After it, the actor drops the requests, which replies with an error.
     pub deadline_micros: u64,
-    /// What they are traced under.
+    /// The parent span for the requests.
     pub span: tracing::Span,
 }
 
@@ -72,8 +73,8 @@ pub(crate) struct OpenShard {
     pub done: ShardDone,
 }
 
-/// Takes the drive from its actor, so that it can be closed where that may block. The actor refuses
-/// requests from then on, and ends with the last route to it.
+/// Takes the drive from its actor, so that it can be closed on a thread that may block. The actor
+/// refuses requests from then on, and stops when the last route to it is dropped.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Release {
@@ -149,7 +150,7 @@ impl Handler<Release> for DriveActor {
     }
 }
 
-/// The span of a request to a drive, which ends with its answer.
+/// Creates the span of a request, and wraps `done` so that the span ends with the reply.
 fn traced(request: &DriveRequest, done: Completion) -> (tracing::Span, Completion) {
     let span = holdfast_trace::span!("drive.request", request = request.name());
     if span.is_none() {
@@ -166,7 +167,7 @@ fn traced(request: &DriveRequest, done: Completion) -> (tracing::Span, Completio
     (span, Box::new(done))
 }
 
-/// The drive a completion or error is about, when it has no drive any more.
+/// The error for a request to a drive that has died or is being closed.
 pub(crate) fn gone(drive: DriveId) -> DriveError {
     let message = "it is being reopened after a failure; retry the request";
     DriveError::failed(drive, holdfast_types::ErrorClass::Unavailable, message)

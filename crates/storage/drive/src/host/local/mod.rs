@@ -1,9 +1,11 @@
-//! [`LocalNode`]: the carrier to the drives of this process. Admission, deadlines and routing; no
-//! thread hop to drives that are idle, one to the actor of each other drive.
+//! [`LocalNode`]: the `Node` for the drives of this process. It admits requests, enforces their
+//! deadlines and routes them. An idle drive processes them on the caller's thread, and any other
+//! drive in its actor.
 //!
-//! Work is bounded at this edge, for mailboxes give no back-pressure: operations, bytes on their way
-//! into the log and bytes of streams each have permits, which travel with the work and are dropped
-//! with it. Who does not get them in time is told `Overloaded`.
+//! Work is limited here, because actor mailboxes give no back-pressure. There are permits for
+//! operations, for bytes on their way into the log, and for bytes of streams. They stay with the
+//! work and are released with it. A request that does not get its permits in time fails with
+//! `Overloaded`.
 
 mod reading;
 mod uploading;
@@ -29,15 +31,15 @@ use crate::host::{
     supervisor::{DriveRoute, DriveRoutes, NodeShared},
 };
 
-/// How long a request waits to be admitted: long enough for a burst to pass, short beside the
-/// deadline of a call. `PERMIT_WAIT * 4 <= CALL_MICROS`.
+/// How long a request waits to be admitted: long enough for a burst to pass, but at most a quarter
+/// of a call's deadline.
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// An actor that takes no batch for this long hangs. A sender checks a late drive every 0.5 s, so
 /// it learns that 3 s after its request, as it does for a hung device.
 const ACTOR_STALL_MICROS: u64 = 2_400_000;
 
-/// What a caller hears that was not admitted in time.
+/// The error message for a request that was not admitted in time.
 const CROWDED: &str = "too many operations are in progress on this node; retry later";
 
 const _: () = assert!(PERMIT_WAIT.as_micros() as u64 * 4 <= limits::CALL_MICROS);
@@ -49,20 +51,20 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// A carrier over the supervisor's routes.
+    /// A node that uses the supervisor's routes.
     #[must_use]
     pub(crate) const fn new(shared: Arc<NodeShared>) -> Self {
         Self { shared }
     }
 
-    /// Admits `count` permits of `kind` or says `Overloaded`.
+    /// Acquires `count` permits of `kind`. The error is the message for an `Overloaded` reply.
     async fn admit(
         kind: &Arc<Semaphore>,
         count: usize,
     ) -> Result<OwnedSemaphorePermit, &'static str> {
         let count =
             u32::try_from(count).map_err(|_| "the request exceeds the node's size limit")?;
-        // This fails while others wait, so it overtakes nobody.
+        // This fails while other callers are waiting, so it cannot overtake them.
         if let Ok(permit) = Arc::clone(kind).try_acquire_many_owned(count) {
             return Ok(permit);
         }
@@ -130,8 +132,8 @@ impl LocalNode {
         }
     }
 
-    /// Has the drives decide: idle ones on this thread, the others in their actors, with one
-    /// message each.
+    /// Passes the requests to their drives. Idle drives process them on this thread, and each other
+    /// drive's actor gets one message.
     fn dispatch(
         &self,
         routes: &DriveRoutes,
@@ -147,7 +149,8 @@ impl LocalNode {
         };
         let needs_grouping = batch.len() > routes.seats.len() || repeats_a_drive(&batch);
         let mut asked: Vec<(&DriveRoute, Requests)> = Vec::new();
-        // Requests are large, and a list that grows copies them: each begins with room for an even share.
+        // Requests are large, and a growing list copies them, so each list starts with the capacity
+        // for an even share.
         let share = batch.len().div_ceil(routes.seats.len().max(1));
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
@@ -160,7 +163,8 @@ impl LocalNode {
             };
             let admitted = match request {
                 DriveRequest::Facts => self.admit_health_check(route, drive).map(|()| None),
-                // Its siblings are not held up by it.
+                // Fail instead of waiting, so that one busy drive does not delay the batch's other
+                // drives.
                 _ => route.under_way.try_acquire().map(Some).ok_or_else(|| behind(drive)),
             };
             let permit = match admitted {
@@ -192,13 +196,14 @@ fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
     (1..batch.len()).any(|at| batch[..at].iter().any(|(drive, _)| *drive == batch[at].0))
 }
 
-/// What is answered for a drive that has its share of the node's requests under way.
+/// The error for a drive that already has its full share of the node's requests.
 fn behind(drive: DriveId) -> DriveError {
     let message = "the drive has too many queued requests; retry later";
     DriveError::failed(drive, ErrorClass::Overloaded, message)
 }
 
-/// What a drive that does not serve answers: what is known of it, or why it does not.
+/// The reply on behalf of a drive that does not serve: its seat's facts for a `Facts` request, and
+/// otherwise `error`.
 fn down(
     routes: &DriveRoutes,
     drive: DriveId,
@@ -213,7 +218,7 @@ fn down(
 
 /// Bytes a request brings into the log, roughly.
 fn log_bytes(request: &DriveRequest) -> usize {
-    /// An entry without metadata, its key and the record around them.
+    /// An allowance for an entry without metadata, its key and the record's framing.
     const RECORD_BYTES: usize = 512;
     let (entry, source) = match request {
         DriveRequest::Accept(accept) => (&accept.entry, &accept.source),

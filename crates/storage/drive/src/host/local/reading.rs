@@ -36,7 +36,7 @@ const CACHE_MISSES_MAX: usize = 4;
 /// A read of several chunks has three in memory at a time, so they are no longer than this.
 const STREAMED_CHUNK_BYTES_MAX: usize = 512 << 10;
 
-/// A drive that gives no chunk for this long is lost to the stream.
+/// The stream fails if the drive delivers no chunk for this long.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
 /// Opens a stream of blocks.
@@ -46,7 +46,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
     let route = routes.route_to(drive)?;
     let (done, opened) = oneshot::channel();
     let done = Box::new(move |reader| {
-        // The caller may have gone; the reader lets go of its bytes then.
+        // If the caller has gone, the reader is dropped, which releases the shard.
         let _ = done.send(reader);
     });
     let (first, count, verify) = (read.first_block, read.block_count, read.verify);
@@ -84,7 +84,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         cache_misses: route.bulk.cache_misses.clone(),
         unread: first..end,
         chunk_blocks,
-        // A reader in this process takes one block at a time, and there are no frames to fill.
+        // A reader in this process takes one block at a time, and has no network frames to fill.
         cached_chunk_blocks: if verify { 1 } else { chunk_blocks },
         ahead: None,
     };
@@ -178,7 +178,7 @@ impl Chunks {
         let span = source.span(first, count);
         let (done, chunk) = oneshot::channel();
         let job = async move {
-            // The reader of the stream may have gone, while a slow drive was behind.
+            // Skip the read if the stream was dropped while this job was queued.
             if !done.is_closed() {
                 let read = || source.reader.read_sealed(source.medium, first, count);
                 let (sealed, micros) = source.meter.time(read).await;

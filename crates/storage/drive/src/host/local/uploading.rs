@@ -1,7 +1,10 @@
-//! Shards on their way to this process's drives. Blocks are verified as they arrive and queue for
-//! each target. An I/O thread is woken when they make a whole run, and writes them in one call.
+//! Streams uploaded shards to this process's drives.
 //!
-//! A shorter run is written when the shard ends, memory is scarce, or its sender pauses.
+//! Each drive of an upload is a *target*, and has a queue of blocks, its *lane*. Blocks are
+//! verified as they arrive. Once a lane has a *run* of [`RUN_BYTES`], an I/O thread writes it in
+//! one call. A shorter run is written when the shard ends, memory is scarce, or the sender pauses.
+//!
+//! A target that fails or hangs is *lost*: the upload continues without it.
 
 use std::{
     collections::VecDeque,
@@ -25,15 +28,16 @@ use crate::{
     },
 };
 
-/// A drive that takes no byte for this long is lost to the upload,
+/// A drive that accepts no data for this long is lost.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
-/// and before, as soon as its device is known to hang while a sibling has done all it was sent and most of them do not
-/// hang. This often is looked.
+/// The interval at which a waiting upload checks whether it can give a drive up earlier. It can if
+/// the device hangs, another target has written all its data, and [`are_few`] agrees.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Until this long a node leaves only its part of the drives behind that the upload can do without ([`share_of_spare`]). It does not see
-/// whether drives of other nodes stand still, too: if each node gave up all its own, they would be too many.
+/// Until it has waited this long, a node gives up only its share of the drives that the upload can
+/// do without ([`share_of_spare`]). It cannot see whether drives of other nodes are stalled too,
+/// and too many would be lost if each node gave up all its stalled drives.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
@@ -44,8 +48,9 @@ const RUN_BYTES: usize = TARGET_BYTES / 2;
 /// A short run is written when it has not grown for this long, or at most twice as long.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Short runs wait only while one part in this many of the drive's and of the node's memory for
-/// streams is free. The memory that a sender waits for is therefore being written.
+/// Short runs are held back only while at least 1/`RESERVE_SHARE` of the drive's and of the node's
+/// stream memory is free. Whenever a sender has to wait for memory, writes that free it are
+/// therefore in progress.
 const RESERVE_SHARE: usize = 4;
 
 type ShardEnd = Result<UploadHandle, DriveError>;
@@ -66,13 +71,13 @@ struct ReceivingDrive {
     /// See [`RESERVE_SHARE`].
     share_reserve: usize,
     bulk_reserve: usize,
-    /// Of all targets of the upload.
+    /// The lanes of all the upload's targets on this node.
     lanes: Arc<[Arc<ShardQueue>]>,
-    /// How many of them may be left behind before [`TIMEOUT`] is over.
+    /// How many of them may be given up before [`TIMEOUT`].
     spare: usize,
 }
 
-/// The blocks of one shard, in order, and who writes them.
+/// A lane: the queued blocks of one shard, in order, and the drive that they are written to.
 struct ShardQueue {
     drive: DriveId,
     bulk: Bulk,
@@ -89,17 +94,17 @@ struct LaneState {
     is_urgent: bool,
     /// Whether a block came since the last check for a pause.
     has_grown: bool,
-    /// Taken by the I/O thread that is at work; gone after the end or an error.
+    /// `None` while an I/O thread is writing, and after the shard's end or an error.
     upload: Option<Box<VolumeUpload>>,
     is_running: bool,
     failed: Option<DriveError>,
 }
 
-/// A block and its memory. A shard's short last block is not counted.
+/// A block and the permits for its memory. A shard's short last block has none.
 type QueuedBlock = (VerifiedBlock, Option<[OwnedSemaphorePermit; 3]>);
 
 impl LaneState {
-    /// The number of blocks in the first run, if it is whole.
+    /// The number of blocks in the first run, or `None` if the queue is shorter than a run.
     fn whole_run(&self) -> Option<usize> {
         let mut bytes = 0;
         let last = self.queue.iter().position(|(block, _)| {
@@ -114,7 +119,7 @@ impl LaneState {
         has_run || self.end.is_some()
     }
 
-    /// Takes the next run out, and the end if it is the last one.
+    /// Takes the next run from the queue, together with `end` if it is the last run.
     fn take_run(&mut self) -> (Vec<QueuedBlock>, Option<oneshot::Sender<ShardEnd>>) {
         let count = self.whole_run().unwrap_or(self.queue.len());
         let run = self.queue.drain(..count).collect();
@@ -125,7 +130,8 @@ impl LaneState {
 }
 
 impl LocalUpload {
-    /// Opens all targets; one that refuses is lost alone.
+    /// Begins an upload on each target. A target that refuses is lost, without affecting the
+    /// others.
     pub fn begin(shared: &NodeShared, targets: Vec<UploadTarget>) -> Self {
         let routes = shared.routes();
         let spare = targets.first().map_or(0, |one| share_of_spare(targets.len(), &one.geometry));
@@ -178,24 +184,26 @@ async fn write_paused_runs(lanes: Weak<[Arc<ShardQueue>]>) {
     }
 }
 
-/// Of the drives that an upload of this shape can do without, those of a node that has `count` of all. None where it can do without
-/// the whole node: then its sender leaves that behind when enough others are done.
+/// How many drives a node with `count` targets may give up early: its proportional share of the
+/// drives that an upload of this geometry can do without. It is 0 if the upload can do without the
+/// whole node, because the sender then drops the node once enough others are done.
 fn share_of_spare(count: usize, shape: &Geometry) -> usize {
-    // Who sent it has yet to be believed.
+    // The geometry comes from the sender and has not been validated yet.
     if !(1..=DRIVES_MAX).contains(&shape.total_shards) {
         return count;
     }
     let quorum = Quorum::of(shape.total_shards);
-    // A version is narrower by the drives that are down already.
+    // The version has one data shard fewer for each drive that is already offline.
     let down = quorum.data().saturating_sub(shape.data_shards);
     let spare = quorum.n().saturating_sub(quorum.acknowledged(shape.data_shards) + down);
     let (spare, all) = (usize::from(spare), usize::from(quorum.n()));
-    // One at least, or each upload would feel each drive that hangs.
+    // At least one, because otherwise any hung drive would delay every upload.
     if count <= spare { 0 } else { (spare * count / all).max(1) }
 }
 
-/// Whether drives that hang are at fault themselves. Several that hang at once share a device or a controller that stands
-/// still for a moment: to give them all up would fail the upload, which they will take.
+/// Whether few enough drives hang that they can be given up. Several drives that hang at once
+/// probably share a device or controller that has stalled briefly. Giving them all up would fail an
+/// upload that they are about to complete.
 fn are_few(hanging: usize, lost: usize, spare: usize, all: usize, waited: Duration) -> bool {
     if waited < TIMEOUT { hanging + lost <= spare } else { hanging * 2 <= all }
 }
@@ -221,7 +229,8 @@ impl ReceivingDrive {
     async fn queue(&self, lane: &Arc<ShardQueue>, block: VerifiedBlock) -> Result<(), DriveError> {
         lane.state.lock().failed.clone().map_or(Ok(()), Err)?;
         let count = u32::try_from(block.size().min(RUN_BYTES)).expect("a run is short");
-        // The node's last: who waits for a drive that hangs holds nothing that others need.
+        // Acquire the node's permit last, so that waiting for a hung drive holds no memory that
+        // other drives need.
         let all = async {
             let window = Arc::clone(&self.window).acquire_many_owned(count).await?;
             let share = Arc::clone(&self.share).acquire_many_owned(count).await?;
@@ -241,7 +250,7 @@ impl ReceivingDrive {
         })
     }
 
-    /// What comes of `work` at the drive; `None` when it is lost to the upload.
+    /// Waits for `work`. Returns `None` if the drive stalls and has to be given up.
     async fn in_time<T>(&self, lane: &ShardQueue, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         let mut waited = Duration::ZERO;
@@ -308,7 +317,7 @@ impl ShardQueue {
         })
     }
 
-    /// Whether all that was sent is done.
+    /// Whether the lane has successfully written everything that it was sent.
     fn is_idle(&self) -> bool {
         let state = self.state.lock();
         !state.is_running && state.queue.is_empty() && state.failed.is_none()
@@ -367,7 +376,7 @@ impl ShardQueue {
         }
     }
 
-    /// Gives the lane up and drops what waits. Returns the first reason for which it was lost.
+    /// Marks the lane as lost, and drops its queued blocks. Returns the lane's first error.
     fn fail(&self, error: &DriveError) -> DriveError {
         let (first, dropped) = {
             let mut state = self.state.lock();

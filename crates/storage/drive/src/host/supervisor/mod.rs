@@ -1,16 +1,19 @@
-//! [`NodeSupervisor`]: opens a node's drives, starts an actor for each, replaces those that
-//! die, and tells [`crate::host::local::LocalNode`] where each drive is.
+//! [`NodeSupervisor`]: opens a node's drives, starts an actor for each, reopens those that die, and
+//! publishes the routes by which [`crate::host::local::LocalNode`] reaches them.
+//!
+//! A drive *dies* if its code or one of its jobs panics. Each seat is in one of three states:
 //!
 //! ```text
 //!            opened                    died
 //!  Opening ---------> Serving -------------------> Opening again, after a back-off
-//!     | cannot be opened                              | too often
+//!     | cannot be opened                              | died too often
 //!     v                                               v
-//!   Down (one line of cause and cure; answers Unavailable)
+//!   Down (requests get Unavailable, with the cause and the fix)
 //! ```
 //!
-//! Drives are opened and closed on threads of their own: one that hangs keeps nobody waiting but
-//! itself. The supervisor is never on the way of a request: routes are shared with the carrier.
+//! Each drive is opened and closed on a separate thread, so one that hangs delays no other.
+//! Requests never pass through the supervisor, because `LocalNode` reads the routes from shared
+//! memory.
 
 mod opening;
 mod progress;
@@ -50,30 +53,31 @@ use crate::{
     progress::DriveProgress,
 };
 
-/// A drive that died this often is faulty until its node restarts: opening it again does not help.
+/// A drive that has died this many times stays faulty, because reopening it does not help. A
+/// restart of the node or a [`Reseat`] resets the count.
 const FAILURES_MAX: u32 = 5;
 
-/// The wait before a drive that died is opened again; doubles with each time.
+/// The wait before a drive that died is reopened. It doubles with each death.
 const BACK_OFF: Duration = Duration::from_millis(200);
 
-/// Bytes of one upload's shard on their way to a drive: enough to keep it busy while the next chunk comes. Each drive has room for
-/// that much at least.
+/// The bytes that one upload may buffer for one drive: enough to keep the drive busy while the next
+/// chunk arrives. Each drive's share of the stream memory is at least this large.
 pub(crate) const TARGET_BYTES: usize = 8 * limits::CHUNK_BYTES;
 
-/// One place for a drive, as the layout names it.
+/// The configuration of one directory for a drive.
 #[derive(Clone)]
 pub struct Seat {
-    /// Its path, for people.
+    /// Its path, for messages.
     pub path: String,
     /// Opens its device.
     pub disk: DiskFactory,
-    /// The identity the layout expects there, when it says so; nil: none may be opened.
+    /// The drive that the layout expects here. `None` allows any drive, and the nil ID allows none.
     pub expected: Option<DriveId>,
-    /// Tells the drive's sizes each time it is opened, when they are not those of [`NodeConfig::options`].
+    /// Supplies the drive's options at each opening, instead of [`NodeConfig::options`].
     pub options: Option<OptionsFactory>,
 }
 
-/// Sizes of what each drive and the node as a whole may have under way.
+/// Limits on the work in progress, for each drive and for the node as a whole.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLimits {
     /// Requests admitted at once, over all drives.
@@ -84,22 +88,24 @@ pub struct NodeLimits {
     pub bulk_bytes: usize,
     /// Bytes of a shard that are read from a drive and sent at a time.
     pub read_chunk_bytes: usize,
-    /// One drive may have one such part of operations and stream bytes under way, so that one that
-    /// hangs leaves the rest to the others.
+    /// Each drive may use 1/`share` of the operations and stream bytes, so that a hung drive leaves
+    /// the rest to the others.
     pub share: usize,
     /// Each drive has this many I/O threads for reads, and as many for uploads and background jobs.
     pub io_threads: usize,
-    /// Jobs that wait for each drive and priority, at least: see [`Self::waiting_max`].
+    /// The minimum length of each of a drive's job queues: see [`Self::waiting_max`].
     pub io_depth: usize,
-    /// How long a drive's sled may make no progress before it is set aside; without it drives on real
-    /// file systems keep no index, and their runs alone answer.
+    /// How long a drive's sled may make no progress before the drive stops using it. With `None`,
+    /// sled is not turned on, and listings use the sorted runs.
     pub index_timeout: Option<Duration>,
 }
 
 impl Default for NodeLimits {
-    /// Operations: two batches of a thousand keys on sixteen drives. Inline bytes: what a node of 8 GiB can
-    /// spare. Stream bytes: what 200 Gbit/s bring in 5 ms, a hiccup of its drives; more only makes memory of
-    /// what clients could keep. Threads: a drive's queue is kept busy by a few requests of half a megabyte.
+    /// - `operations`: two batches of a thousand keys on sixteen drives.
+    /// - `inline_bytes`: as much as a node with 8 GiB can spare.
+    /// - `bulk_bytes`: 5 ms at 200 Gbit/s, which covers a short stall of the drives. More would
+    ///   only buffer data that can wait at the clients.
+    /// - `io_threads`: a few requests of half a megabyte keep a device busy.
     fn default() -> Self {
         Self {
             operations: 2 * holdfast_types::limits::BATCH_REQUESTS_MAX,
@@ -115,38 +121,38 @@ impl Default for NodeLimits {
 }
 
 impl NodeLimits {
-    /// What may wait for one drive: whoever was admitted finds a place in its queues.
+    /// The length of a drive's queues. It is large enough for every request that can be admitted.
     #[must_use]
     pub fn waiting_max(&self) -> usize {
         self.io_depth.max(self.operations / self.share.max(1))
     }
 }
 
-/// All that a node's drives need.
+/// The configuration of a node's drives.
 #[derive(Clone)]
 pub struct NodeConfig {
-    /// The node's name in messages to people: `http://storage-node1:9000`.
+    /// The node's name in messages, such as `http://storage-node1:9000`.
     pub name: String,
     /// The cluster; drives of another one are refused.
     pub cluster: ClusterId,
     /// Its drives.
     pub seats: Vec<Seat>,
-    /// Sizes of a drive.
+    /// The options of each drive whose seat has none of its own.
     pub options: DriveOptions,
     /// The progress that others have seen of a drive.
     pub remembered: KnownProgress,
-    /// Sizes of the node.
+    /// The limits of the node.
     pub limits: NodeLimits,
     /// Threads for the drives' actors; one for each drive when `None`.
     pub arbiters: Option<usize>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 
 /// The progress that others have seen of a drive: see [`DriveOptions::opened_before`].
 pub type KnownProgress = Arc<dyn Fn(DriveId) -> DriveProgress + Send + Sync>;
 
-/// Where a seat's drive is in its life.
+/// The state of a seat; see the module's drawing.
 enum SeatStatus {
     Opening,
     Serving { id: DriveId },
@@ -155,23 +161,25 @@ enum SeatStatus {
 
 struct SeatState {
     seat: Seat,
-    /// Where the actors of its drives run, if not beside the supervisor.
+    /// The thread for its drive's actor; `None` for the supervisor's own thread.
     arbiter: Option<ArbiterHandle>,
-    /// The owner of the drive that serves.
+    /// The actor of the drive that serves.
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
     failures: u32,
     /// Whether the next opening, and only that one, accepts a loss (INV-ACCEPT-1).
     accepts_loss: bool,
-    /// Rises whenever the drive is opened; late news of an earlier one is ignored.
+    /// Incremented at each opening, reseating and removal from service, so that late messages about
+    /// an earlier drive can be ignored.
     incarnation: u64,
-    /// How many threads open or close a drive in its folder. Another one that began meanwhile would write over the first one's log.
+    /// The number of [`FolderHold`]s. A reopening waits until there is none, because it would
+    /// overwrite the log that another thread is still writing.
     holders: Arc<AtomicUsize>,
-    /// What is measured of the drive that serves, and whether it is slow against its siblings.
+    /// The latency measurements of the drive that serves, and whether it is suspect.
     judged: Option<(Arc<Meter>, Suspicion)>,
 }
 
-/// Somebody opens or closes a drive in a seat's folder, until this is dropped.
+/// Marks a seat's directory as busy while a drive in it is being opened or closed.
 pub struct FolderHold(Arc<AtomicUsize>);
 
 impl FolderHold {
@@ -192,7 +200,7 @@ pub(crate) struct NodeSupervisor {
     config: NodeConfig,
     shared: Arc<NodeShared>,
     seats: Vec<SeatState>,
-    /// Which seat holds which identity: two paths must not serve the same drive.
+    /// The seat in which each drive was found, so that two seats never serve the same drive.
     claims: Arc<Mutex<HashMap<DriveId, usize>>>,
     closing: Option<Closing>,
 }
@@ -222,7 +230,8 @@ impl NodeSupervisor {
         Self { config, shared, seats, claims: Arc::default(), closing: None }
     }
 
-    /// Compares the drives that serve with each other (docs/internals/drive.md).
+    /// Compares the latencies of the serving drives, to find the suspect ones
+    /// (docs/internals/drive.md).
     fn judge(&mut self) {
         let serving = |state: &&mut SeatState| matches!(state.status, SeatStatus::Serving { .. });
         let mut seats: Vec<_> = self
@@ -245,7 +254,7 @@ impl NodeSupervisor {
         }
     }
 
-    /// Opens a seat's drive on a thread of its own; the news comes as [`OpeningNews`].
+    /// Opens a seat's drive on a new thread, which sends the result as [`OpeningNews`].
     fn open(&mut self, at: usize, ctx: &mut Context<Self>) {
         let state = &mut self.seats[at];
         state.incarnation += 1;
@@ -271,7 +280,7 @@ impl NodeSupervisor {
         }
     }
 
-    /// The seat's drive does not serve, for this reason.
+    /// Marks a seat as down, with the reason that operators see.
     fn give_up(&mut self, at: usize, reason: &str, trouble: Trouble) {
         let state = &mut self.seats[at];
         tracing::error!(path = state.seat.path, reason, "a drive is out of service");
@@ -280,8 +289,7 @@ impl NodeSupervisor {
         self.shared.set_seat(at, view.with_trouble(trouble));
     }
 
-    /// Takes a seat's drive out of its actor and closes it on a thread of its own, then calls `then`
-    /// from there.
+    /// Takes a seat's drive from its actor and closes it on a new thread, which then calls `then`.
     fn close(&mut self, at: usize, then: impl FnOnce() + Send + 'static) {
         let state = &mut self.seats[at];
         let hold = FolderHold::new(&state.holders);
@@ -353,7 +361,7 @@ impl Handler<OpeningNews> for NodeSupervisor {
         match opened.result {
             Ok(parts) if current && self.closing.is_none() => self.opened(opened.seat, parts),
             Ok(parts) => {
-                // Opened too late for anybody: close it where that may block.
+                // The drive is not wanted any more. Close it on a thread that may block.
                 let hold = opened.hold;
                 let _ = opening::spawn("hf-close", async move {
                     parts.close().await;
@@ -368,7 +376,7 @@ impl Handler<OpeningNews> for NodeSupervisor {
     }
 }
 
-/// News from a seat's drive.
+/// An event from a seat's drive.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct News {
@@ -406,7 +414,7 @@ impl Handler<News> for NodeSupervisor {
     }
 }
 
-/// A seat's drive is to be opened after the back-off, unless something else became of the seat since.
+/// Opens a seat's drive after the back-off, unless the seat's incarnation has changed by then.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct OpenAgain {

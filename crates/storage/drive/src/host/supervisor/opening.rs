@@ -1,4 +1,4 @@
-//! Opening a drive, on a thread that may hang with it.
+//! Opens one drive. This runs on a separate thread, because it blocks if the device hangs.
 
 use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Arc};
 
@@ -24,31 +24,35 @@ use super::{FolderHold, NodeConfig, Seat};
 /// Opens the device of a seat.
 pub type DiskFactory = Arc<dyn Fn() -> Result<Arc<dyn Disk>, DiskError> + Send + Sync>;
 
-/// Tells the sizes of a seat's drive. What is mounted there may have changed since it was opened last.
+/// Supplies the options of a seat's drive. It is called at each opening, because another disk may
+/// be mounted there by then.
 pub type OptionsFactory = Arc<dyn Fn() -> DriveOptions + Send + Sync>;
 
-/// Why a drive does not serve.
+/// Why a drive could not be opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenRefusal {
-    /// One line of cause and cure.
+    /// The cause and the fix, in one line.
     pub reason: String,
-    /// What kind of trouble it is.
+    /// The kind of problem.
     pub trouble: Trouble,
 }
 
-/// What is the matter with a seat, as far as it decides what may be done about it.
+/// The kind of problem that keeps a seat from serving. The daemon's reconciler chooses its action
+/// by this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Trouble {
-    /// Nothing, or something that may pass: its folder is in use, its disk is full, its device failed once.
+    /// No problem, or one that may be temporary: the directory is in use, the disk is full, or the
+    /// device failed once.
     #[default]
     Other,
-    /// Opening it again does not help: it died too often, or it is not to be read here.
+    /// Reopening does not help. For example, the drive died too often, belongs to another cluster,
+    /// or has an unknown format.
     Lasting,
-    /// Nothing is there: a blank drive.
+    /// The directory is missing or contains no drive.
     Blank,
-    /// What was there is not what the others were promised: its memory is lost.
+    /// The drive may have lost writes that it had acknowledged.
     Amnesic,
-    /// Bad sectors hide a part of its log. They may be read the next time.
+    /// Bad sectors hide a part of the log. They may be readable at the next attempt.
     Unread,
 }
 
@@ -61,8 +65,8 @@ impl OpenRefusal {
         Self { reason: reason.into(), trouble: Trouble::Lasting }
     }
 
-    /// Why a drive did not open. A full disk looks like a broken one to who cannot write there: `space` tells them apart,
-    /// when a drive needs `segment_bytes` of it.
+    /// Converts a fault for operators. A full disk fails writes just as a broken one does, so this
+    /// reports a lack of space if `space` has no inodes or less than `segment_bytes` free.
     fn of(fault: DriveFault, path: &str, space: Option<Space>, segment_bytes: u64) -> Self {
         let cause = match &fault {
             DriveFault::Disk(error) if error.kind == DiskErrorKind::Full => error.to_string(),
@@ -98,21 +102,21 @@ impl From<DriveFault> for OpenRefusal {
     }
 }
 
-/// News of an opening.
+/// The result of an opening, sent to the supervisor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct OpeningNews {
     /// The seat.
     pub seat: usize,
-    /// Which opening it was.
+    /// The seat's incarnation when the opening began.
     pub incarnation: u64,
     /// The drive, or why there is none.
     pub result: Result<DriveParts, OpenRefusal>,
-    /// While nobody has taken the drive over or closed it.
+    /// Keeps the directory busy until the drive has been given to an actor or closed.
     pub hold: FolderHold,
 }
 
-/// One opening.
+/// One attempt to open a seat's drive.
 pub(crate) struct Opening {
     pub seat: Seat,
     pub at: usize,
@@ -138,7 +142,7 @@ impl Opening {
         let path = &self.seat.path;
         let refuse = |cause: &dyn std::fmt::Display| OpenRefusal::new(cause.to_string());
         let disk = (self.seat.disk)().map_err(|e| match e.is_not_found() {
-            // A folder that is not there is as good as an empty one.
+            // A missing directory is treated like an empty one.
             true => DriveFault::Blank { path: path.clone() }.into(),
             false => {
                 refuse(&format_args!("cannot open drive {path}: {e}; is its file system mounted?"))
@@ -146,7 +150,7 @@ impl Opening {
         })?;
         disk.delay().wait().await;
         let mut options = self.options(&*disk);
-        // Before anything is written: a drive that is not ours stays as it is.
+        // Check the identity before anything is written, so that a wrong drive stays unchanged.
         if let Some(found) = Identity::load(&*disk)? {
             self.claim(found.drive)?;
             let seen = (self.config.remembered)(found.drive);
@@ -169,7 +173,7 @@ impl Opening {
         .map_err(|e| refuse(&format_args!("cannot open drive {path}: cannot start threads: {e}")))
     }
 
-    /// The options of this drive: its cluster, and sled where there is a file system for it.
+    /// The options for this opening. They turn sled on if the disk is a real directory.
     fn options(&self, disk: &dyn Disk) -> DriveOptions {
         let own = self.seat.options.as_ref().map(|options| options());
         let mut options = own.unwrap_or_else(|| self.config.options.clone());
@@ -211,7 +215,7 @@ impl Opening {
     }
 }
 
-/// Starts a thread that nobody waits for.
+/// Starts a detached thread.
 pub(crate) fn spawn(
     name: &str,
     body: impl Future<Output = ()> + Send + 'static,
@@ -246,8 +250,8 @@ mod tests {
         assert_eq!(of(amnesic(), 0), amnesic().into());
     }
 
-    /// Goal: whoever is admitted to a drive finds a place in its queues. Method: the limits of a small node, and of one whose clients
-    /// ask for a hundred times as much.
+    /// Goal: every request that is admitted to a drive fits into its queues. Method: the limits of
+    /// a small node, and of one whose clients request a hundred times as much.
     #[test]
     fn who_is_admitted_finds_a_place() {
         let waiting_max = |operations| {

@@ -1,5 +1,5 @@
-//! Reads the progress of a node's drives, and closes those that went back in time. Nothing here
-//! waits for a drive.
+//! Reads the progress marks of a node's drives, and closes drives that were rolled back. Nothing
+//! here waits for a drive.
 
 use holdfast_types::{DriveId, DriveState};
 use tokio::sync::futures::Notified;
@@ -15,9 +15,9 @@ pub struct SeatProgress {
     pub drive: DriveId,
     /// Its directory.
     pub path: String,
-    /// The end of its previous opening.
+    /// The mark at which its previous opening ended.
     pub previous: DriveProgress,
-    /// A point that every later opening of the intact drive recovers.
+    /// A mark that every later opening recovers, unless the drive is damaged or rolled back.
     pub current: DriveProgress,
 }
 

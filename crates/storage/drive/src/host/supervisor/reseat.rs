@@ -1,4 +1,4 @@
-//! A seat gets another drive, or loses the one it has, while the node runs.
+//! Replaces a seat's drive, or takes it out of service, while the node runs.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use holdfast_types::{DriveId, DriveState};
 
 use super::{NodeSupervisor, OpenAgain, SeatStatus, SeatView};
 
-/// Another drive is in a seat's folder now: it is opened. The one that serves is closed first.
+/// Opens the drive that is now in a seat's directory, after closing any drive that serves there.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reseat {
     /// The seat.
     pub seat: usize,
-    /// Who has to be there.
+    /// The drive that must be in the directory; `None` allows any.
     pub expected: Option<DriveId>,
-    /// Whether it is opened although it has lost writes.
+    /// Whether to open the drive even if it has lost writes.
     pub accepts_loss: bool,
 }
 
@@ -33,7 +33,7 @@ impl Handler<Reseat> for NodeSupervisor {
         state.accepts_loss = reseat.accepts_loss;
         let serving = matches!(state.status, SeatStatus::Serving { .. });
         state.status = SeatStatus::Opening;
-        // News of the drive that was there says nothing any more.
+        // Ignore all further messages about the previous drive.
         state.incarnation += 1;
         let reason = "another drive is taking its place";
         let incarnation = state.incarnation;
@@ -49,17 +49,17 @@ impl Handler<Reseat> for NodeSupervisor {
     }
 }
 
-/// What a seat's drive lies on is not its own any more: it is closed, and does not serve.
+/// Takes a drive out of service and closes it, for example because its disk was unmounted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Fail {
     /// The seat.
     pub seat: usize,
-    /// Who served there: one that came later stays.
+    /// The drive to close. If another drive serves in the seat by now, nothing happens.
     pub drive: DriveId,
-    /// What it is from then on: faulty, or offline by an operator's wish.
+    /// The state to report from now on: faulty, or offline if an operator requested this.
     pub state: DriveState,
-    /// One line of cause and cure.
+    /// The cause and the fix, in one line.
     pub reason: String,
 }
 
@@ -85,7 +85,7 @@ impl Handler<Fail> for NodeSupervisor {
     }
 }
 
-/// A drive that failed is closed: its folder is free.
+/// Reports that a drive has been closed after a [`Fail`], so its directory is free.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Left {

@@ -1,4 +1,5 @@
-//! What the supervisor tells the carrier: where each drive is, and what may be under way.
+//! The state that the supervisor shares with `LocalNode`: the route to each drive, and the
+//! semaphores that limit the work in progress.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -23,20 +24,20 @@ use crate::{
 
 use super::{NodeLimits, Seat, Trouble};
 
-/// What is said of a drive that no folder of the node has.
+/// The error message for a drive that is in none of the node's seats.
 const NOWHERE: &str =
     "it is not in any directory of this node; mount its disk, or mount a new disk to replace it";
 
-/// How shards get to a drive and from it, past its actor.
+/// The resources for streaming shards to and from a drive. The streams bypass its actor.
 #[derive(Clone)]
 pub struct Bulk {
-    /// Where they come in.
+    /// Begins uploads.
     pub uploads: UploadPort,
-    /// Whose threads move them.
+    /// The I/O threads that write uploads.
     pub io: IoPool,
-    /// Its threads for reads.
+    /// The I/O threads for reads.
     pub reads: IoPool,
-    /// Measures what they wait for.
+    /// Times these threads' calls to the device.
     pub meter: Arc<Meter>,
     /// Admits bytes of streams to this drive: its share of the node's.
     pub bytes: Arc<Semaphore>,
@@ -46,28 +47,28 @@ pub struct Bulk {
     pub(crate) cache_misses: Arc<std::sync::atomic::AtomicUsize>,
 }
 
-/// Where a serving drive is.
+/// Everything needed to send requests and streams to a serving drive.
 #[derive(Clone)]
 pub struct DriveRoute {
-    /// Its owner.
+    /// Its actor.
     pub(crate) actor: Addr<DriveActor>,
-    /// The drive itself, for who finds it idle.
+    /// The drive itself, for callers that find it idle.
     pub drive: DriveHandle,
-    /// Its bulk side.
+    /// The resources for its streams.
     pub bulk: Bulk,
-    /// The end of its previous opening.
+    /// The progress mark at which its previous opening ended.
     pub(crate) previous: DriveProgress,
-    /// Admits requests to this drive: its share of the node's. A permit is given back when the drive
-    /// has answered or dropped the request, whether anybody waits for that or not.
+    /// This drive's share of the node's requests. A permit is released only when the drive has
+    /// replied to the request or dropped it, even if the caller stopped waiting earlier.
     pub(crate) under_way: Arc<DriveShare>,
 }
 
-/// A seat as operators and the carrier see it.
+/// A seat as operators and `LocalNode` see it.
 #[derive(Clone)]
 pub(crate) struct SeatView {
     /// The path.
     pub path: String,
-    /// Who is there, as far as known.
+    /// The drive that serves there or is expected there, if known.
     pub drive: Option<DriveId>,
     /// The state, when it is not serving.
     pub state: DriveState,
@@ -75,13 +76,13 @@ pub(crate) struct SeatView {
     pub reason: String,
     /// What other nodes learn about that reason.
     pub cause: DriveCause,
-    /// What kind of trouble that is.
+    /// The kind of problem behind that reason.
     pub trouble: Trouble,
-    /// Whether the drive that was there is still being closed: its folder is not free.
+    /// Whether the previous drive is still being closed, so that the directory is not free.
     pub is_closing: bool,
-    /// Whether it is still being opened for the first time.
+    /// Whether a drive is being opened.
     pub is_opening: bool,
-    /// The way there, when it serves.
+    /// The route to the drive, if it serves.
     pub route: Option<DriveRoute>,
 }
 
@@ -129,7 +130,7 @@ impl SeatView {
         Self { drive: Some(drive), ..self }
     }
 
-    /// What is known of a drive that does not serve.
+    /// The facts to report when the drive itself cannot be asked.
     pub fn facts(&self) -> DriveFacts {
         DriveFacts {
             drive: self.drive.unwrap_or(DriveId::NIL),
@@ -150,7 +151,7 @@ impl SeatView {
     }
 }
 
-/// The drives of the node at one moment.
+/// An immutable snapshot of the node's seats.
 #[derive(Clone, Default)]
 pub struct DriveRoutes {
     /// Seats, in the order of the configuration.
@@ -164,7 +165,7 @@ impl DriveRoutes {
         self.seats.get(*self.by_drive.get(&drive)?)?.as_ref()
     }
 
-    /// The way to a drive that serves.
+    /// The route to a serving drive.
     ///
     /// # Errors
     /// Class `Unavailable`, with the reason.
@@ -189,11 +190,11 @@ impl DriveRoutes {
     }
 }
 
-/// What supervisor and carrier share.
+/// The state that the supervisor and `LocalNode` share.
 pub(crate) struct NodeShared {
     /// The node's name.
     pub name: String,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Admits requests.
     pub operations: Arc<Semaphore>,
@@ -201,7 +202,7 @@ pub(crate) struct NodeShared {
     pub inline_bytes: Arc<Semaphore>,
     /// Admits bytes of streams.
     pub bulk_bytes: Arc<Semaphore>,
-    /// The sizes of these.
+    /// The sizes of these semaphores, and the node's other limits.
     pub limits: NodeLimits,
     /// Woken whenever a seat changes.
     pub changed: Notify,
@@ -228,12 +229,12 @@ impl NodeShared {
         }
     }
 
-    /// The drives as they are now.
+    /// The current snapshot of the seats.
     pub fn routes(&self) -> Arc<DriveRoutes> {
         Arc::clone(&self.routes.read())
     }
 
-    /// Whether no seat is being opened for the first time.
+    /// Whether every seat has a view, and none is being opened.
     pub fn is_settled(&self) -> bool {
         let settled = |seat: &Option<SeatView>| seat.as_ref().is_some_and(|seat| !seat.is_opening);
         self.routes().seats.iter().all(settled)
@@ -247,7 +248,7 @@ impl NodeShared {
         self.changed.notify_waiters();
     }
 
-    /// A better reason for a seat that does not serve and is not about to.
+    /// Replaces the reason of a seat, unless it serves or is being opened.
     pub(crate) fn explain(&self, at: usize, reason: &str, cause: DriveCause) {
         self.change(|routes| {
             let seat = routes.seats.get_mut(at).and_then(Option::as_mut);
@@ -275,7 +276,7 @@ impl NodeShared {
         withdrawn
     }
 
-    /// No drive is reached any more; what is under way goes on.
+    /// Removes all routes, so that no new request reaches a drive. Requests in progress continue.
     pub(crate) fn close(&self) {
         self.change(|routes| {
             for seat in routes.seats.iter_mut().flatten() {

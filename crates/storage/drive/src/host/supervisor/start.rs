@@ -1,5 +1,5 @@
-//! [`start_supervisor`]: the actix system of a node on an operating system thread of its own, and the
-//! handle that tokio code uses.
+//! [`start_supervisor`] runs a node's actix system on its own thread. Code on tokio controls it
+//! through [`NodeHandle`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use super::{Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatView, Shut
 /// Why a node's drives cannot be started at all.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The system gives no thread.
+    /// A thread could not be started.
     #[error("cannot start the drive threads: {0}")]
     Thread(#[from] std::io::Error),
-    /// The actor system ended before it began.
+    /// The actor system's thread ended before the supervisor had started.
     #[error("cannot start the drive actors: their thread ended")]
     System,
 }
@@ -50,7 +50,7 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
             let count = config.arbiters.unwrap_or(drives).clamp(1, drives);
             let arbiters: Vec<_> = (0..count).map(|_| Arbiter::new().handle()).collect();
             let supervisor = NodeSupervisor::new(config, given, &arbiters).start();
-            // The starter waits for it.
+            // `start_supervisor` is waiting on the receiver, so this cannot fail.
             let _ = started.send((supervisor, System::current()));
         });
         if let Err(error) = system.run() {
@@ -63,29 +63,29 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
     Ok(NodeHandle { shared, supervisor, system: Some(system), thread })
 }
 
-/// A seat of a running node, without asking its drive.
+/// The supervisor's view of a seat. Getting it sends no request to the drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeatReport {
     /// Its path.
     pub path: String,
-    /// Who serves there; else who is expected.
+    /// The drive that serves there, or else the one that is expected.
     pub drive: Option<DriveId>,
     /// Whether a drive serves there.
     pub serves: bool,
-    /// Whether one is being opened, or closed: its folder is not free.
+    /// Whether a drive is being opened or closed there, so that the directory is not free.
     pub is_busy: bool,
-    /// What is the matter, when none does.
+    /// The kind of problem, if no drive serves.
     pub trouble: Trouble,
-    /// Why, in words.
+    /// The problem as a message for operators.
     pub reason: String,
 }
 
-/// What is measured of a seat.
+/// The metrics of a seat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeatFigures {
-    /// What operators see of its drive.
+    /// The status of its drive, as operators see it.
     pub facts: DriveFacts,
-    /// What is measured of the drive that serves.
+    /// The metrics of the drive, if one serves.
     pub drive: Option<DriveFigures>,
     /// The calls to its device since it was opened.
     pub calls: DeviceCalls,
@@ -98,13 +98,13 @@ pub struct SeatFigures {
 pub struct NodeHandle {
     pub(super) shared: Arc<NodeShared>,
     supervisor: Addr<NodeSupervisor>,
-    /// A simulation has none.
+    /// `None` in a simulation.
     system: Option<System>,
     thread: Arc<Mutex<Option<std::thread::JoinHandle<()>>>>,
 }
 
 impl NodeHandle {
-    /// The carrier to its drives.
+    /// The `Node` through which requests reach this node's drives.
     #[must_use]
     pub fn node(&self) -> Arc<LocalNode> {
         Arc::new(LocalNode::new(Arc::clone(&self.shared)))
@@ -124,8 +124,8 @@ impl NodeHandle {
         self.shared.routes().seats.iter().flatten().map(report).collect()
     }
 
-    /// What is measured of the seats, in the order of the configuration. Blocks while a drive decides, but never for a
-    /// device.
+    /// The metrics of the seats, in the order of the configuration. This waits for each drive's
+    /// lock, but never for a device.
     #[must_use]
     pub fn figures(&self) -> Vec<SeatFigures> {
         let figures = |seat: &SeatView| {
@@ -145,7 +145,7 @@ impl NodeHandle {
         self.shared.routes().seats.iter().flatten().map(figures).collect()
     }
 
-    /// Another drive is in a seat's folder: opens it, after closing the one that serves.
+    /// Opens the drive `expected` in a seat, after closing any drive that serves there.
     pub fn reseat(&self, seat: usize, expected: DriveId) {
         self.supervisor.do_send(Reseat { seat, expected: Some(expected), accepts_loss: false });
     }
@@ -157,25 +157,25 @@ impl NodeHandle {
         let _ = self.supervisor.send(reseat).await;
     }
 
-    /// Says of a seat that does not serve what is the matter and what is to be done.
+    /// Replaces the reason that a seat which does not serve reports to operators.
     pub fn explain(&self, seat: usize, reason: &str, cause: DriveCause) {
         self.shared.explain(seat, reason, cause);
     }
 
-    /// What `drive` lies on is gone from under it: it serves no more.
+    /// Takes `drive` out of service and closes it, in the background. See [`Fail`].
     pub fn fail(&self, seat: usize, drive: DriveId, state: DriveState, reason: String) {
         self.supervisor.do_send(Fail { seat, drive, state, reason });
     }
 
-    /// Waits until each drive serves or is known not to, at most for `timeout`. `false` when some
-    /// are still being opened: they join when they are.
+    /// Waits up to `timeout` until no drive is being opened. Returns `false` if some still are;
+    /// those start serving when they are ready.
     #[dyn_async]
     pub async fn opened(&self, timeout: Duration) -> bool {
         let wait = async {
             loop {
                 let changed = self.shared.changed.notified();
                 tokio::pin!(changed);
-                // Listening begins before the look, so that no change falls between.
+                // Subscribe before the check, so that no change between the two is missed.
                 changed.as_mut().enable();
                 if self.shared.is_settled() {
                     return;
@@ -186,8 +186,8 @@ impl NodeHandle {
         tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
-    /// Facts of every seat, in the order of the configuration; a drive that does not answer within
-    /// `timeout` is listed with what is known of it.
+    /// The facts of every seat, in the order of the configuration. A drive that does not reply
+    /// within `timeout` is listed as suspect, with only the supervisor's information.
     #[dyn_async]
     pub async fn drives(&self, timeout: Duration) -> Vec<DriveFacts> {
         let routes = self.shared.routes();
@@ -220,9 +220,9 @@ impl NodeHandle {
         seats.into_iter().map(facts_of).collect()
     }
 
-    /// Ends the node: new requests are refused, what is under way has `timeout` to end, each drive's
-    /// log gets a last flush. `false` when some drive did not close in time: what it acknowledged is
-    /// safe all the same.
+    /// Shuts the node's drives down. New requests are refused, and those in progress get half of
+    /// `timeout` to finish. The drives then get `timeout` to flush their logs and close. Returns
+    /// `false` if either step timed out; acknowledged writes are durable even then.
     #[dyn_async]
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         self.shared.close();
@@ -239,7 +239,7 @@ impl NodeHandle {
         }
         let thread = self.thread.lock().take();
         if let (true, Some(thread)) = (closed, thread) {
-            // It ends by itself now; waiting for it is not this runtime's work.
+            // The thread is about to end. Joining blocks, so do it outside this runtime's workers.
             let _ = holdfast_blocking::spawn(move || thread.join()).await;
         }
         drained && closed
