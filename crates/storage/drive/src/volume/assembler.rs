@@ -1,7 +1,7 @@
 //! Turns the bytes of an arriving shard into verified blocks that `O_DIRECT` can write.
 //!
-//! A whole block in aligned memory is shared, as those of this node's encoder are. Other bytes are
-//! copied once, and verified while they are in the CPU cache.
+//! A whole block that is already in aligned memory, as those from this node's encoder are, is used
+//! without a copy. Other bytes are copied once, and verified while they are in the CPU cache.
 
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_drive_api::DriveError;
@@ -13,7 +13,7 @@ const _: () = assert!(BUFFER_ALIGN.is_multiple_of(BLOCK));
 
 /// A block whose checksum is right (INV-BLOCK-1).
 pub(crate) struct VerifiedBlock {
-    /// With zeros up to a multiple of [`BLOCK`], if it is a shard's short last block.
+    /// The block. A shard's short last block is padded with zeros to a multiple of [`BLOCK`].
     padded: Bytes,
     len: usize,
 }
@@ -29,12 +29,12 @@ impl VerifiedBlock {
     }
 }
 
-/// The position in one shard.
+/// Splits the bytes of one shard into blocks, and verifies each.
 pub(crate) struct BlockAssembler {
     salt: Salt,
     block_bytes: usize,
     verified: u64,
-    /// The beginning of a block whose end has not come.
+    /// The start of a block whose remaining bytes have not arrived yet.
     partial: Option<BytesMut>,
 }
 

@@ -1,22 +1,24 @@
-//! [`VolumeBlocks`] and [`RecordedBlocks`]: which blocks are taken, of one volume and of all.
+//! Copy-on-write maps of taken blocks: [`VolumeBlocks`] for one volume, and [`RecordedBlocks`] for
+//! all.
 //!
 //! ```text
 //! RecordedBlocks -> groups of 64 volumes -> VolumeBlocks -> leaves of 65,536 blocks
 //!                   shared                   shared          shared
 //! ```
 //!
-//! A copy shares all that does not change afterwards: to set one aside for a checkpoint costs as much with a full drive as
-//! with an empty one, and what changed between two copies is what they do not share.
+//! A clone shares every part until that part changes. A snapshot for a checkpoint is therefore
+//! cheap even on a full drive, and the changes between two snapshots are in the parts that they do
+//! not share.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use super::leaf::{LEAF_BLOCKS, Leaf};
 use crate::value::Extent;
 
-/// Volumes of a group.
+/// The number of volumes in a group.
 const GROUP_VOLUMES: u32 = 64;
 
-/// The parts of a range of blocks, by leaf.
+/// Splits a range of blocks into the number of each leaf that it touches and the range within it.
 pub(crate) fn by_leaf(range: Range<u32>) -> impl Iterator<Item = (usize, Range<u32>)> {
     let mut at = range.start;
     std::iter::from_fn(move || {
@@ -34,7 +36,7 @@ pub struct VolumeBlocks {
     taken: u32,
 }
 
-/// Equal when the same blocks are taken: what only one has leaves of is free then.
+/// Two maps are equal if the same blocks are taken, even if one has additional empty leaves.
 impl PartialEq for VolumeBlocks {
     fn eq(&self, other: &Self) -> bool {
         self.taken == other.taken && self.leaves.iter().zip(&other.leaves).all(|(a, b)| a == b)
@@ -44,14 +46,14 @@ impl PartialEq for VolumeBlocks {
 impl Eq for VolumeBlocks {}
 
 impl VolumeBlocks {
-    /// Of leaves, from the first on.
+    /// Creates the map from its leaves, in order.
     #[must_use]
     pub fn new(leaves: Vec<Arc<Leaf>>) -> Self {
         let taken = leaves.iter().map(|leaf| leaf.taken()).sum();
         Self { leaves, taken }
     }
 
-    /// Its leaves; blocks behind the last one are free.
+    /// Its leaves. All blocks after the last leaf are free.
     #[must_use]
     pub fn leaves(&self) -> &[Arc<Leaf>] {
         &self.leaves
@@ -70,7 +72,7 @@ impl VolumeBlocks {
             .all(|(leaf, part)| self.leaves.get(leaf).is_none_or(|leaf| leaf.taken_in(part) == 0))
     }
 
-    /// Takes a range. Returns how many of it were free.
+    /// Marks a range as taken. Returns how many of its blocks were free.
     pub fn take(&mut self, range: Range<u32>) -> u32 {
         let mut came = 0;
         for (leaf, part) in by_leaf(range) {
@@ -83,7 +85,7 @@ impl VolumeBlocks {
         came
     }
 
-    /// Frees a range. Returns how many of it were taken.
+    /// Frees a range. Returns how many of its blocks were taken.
     pub fn give(&mut self, range: Range<u32>) -> u32 {
         let mut went = 0;
         for (leaf, part) in by_leaf(range) {
@@ -94,7 +96,7 @@ impl VolumeBlocks {
         went
     }
 
-    /// The first run of taken blocks at or behind `from`.
+    /// The first run of taken blocks at or after `from`.
     #[must_use]
     pub(crate) fn next_run(&self, from: u32) -> Option<Range<u32>> {
         let first = self.next(from, Leaf::next_taken)?;
@@ -115,7 +117,7 @@ impl VolumeBlocks {
         None
     }
 
-    /// Puts `other` in the place of a leaf that says the same.
+    /// Replaces a leaf with the equal leaf `other`, so that the two share their memory.
     pub(super) fn share(&mut self, leaf: usize, other: &Arc<Leaf>) {
         debug_assert_eq!(self.leaves[leaf], *other, "what is shared says the same");
         self.leaves[leaf] = other.clone();
@@ -124,26 +126,27 @@ impl VolumeBlocks {
 
 type VolumeGroup = BTreeMap<u32, Arc<VolumeBlocks>>;
 
-/// Which blocks the state of a drive says are taken, by volume: kept by the drive's tables alone, so
-/// that a checkpoint never holds an upload that no record names. Volumes that hold nothing are not in it.
+/// The blocks that the drive's records assign to shards, by volume. Only the drive's `Table`
+/// changes it, so a checkpoint never includes the blocks of an upload that no record refers to.
+/// Volumes without such blocks have no entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecordedBlocks {
     groups: BTreeMap<u32, Arc<VolumeGroup>>,
 }
 
 impl RecordedBlocks {
-    /// What is taken of a volume.
+    /// The recorded blocks of a volume.
     #[must_use]
     pub fn volume(&self, volume: u32) -> Option<&Arc<VolumeBlocks>> {
         self.groups.get(&(volume / GROUP_VOLUMES))?.get(&volume)
     }
 
-    /// The volumes that hold something, by number.
+    /// The volumes that have recorded blocks, in ascending order.
     pub fn volumes(&self) -> impl Iterator<Item = (u32, &Arc<VolumeBlocks>)> {
         self.groups.values().flat_map(|group| group.iter().map(|(id, blocks)| (*id, blocks)))
     }
 
-    /// Says what is taken of a volume.
+    /// Replaces the recorded blocks of a volume.
     pub fn put(&mut self, volume: u32, blocks: VolumeBlocks) {
         if blocks.taken() == 0 {
             return self.forget(volume);
@@ -152,8 +155,8 @@ impl RecordedBlocks {
         Arc::make_mut(group).insert(volume, Arc::new(blocks));
     }
 
-    /// A record names the extent from now on. `false` when a block of it was taken already, or lies
-    /// beyond what a volume can hold.
+    /// Records an extent. Returns `false` if one of its blocks was already taken, or is beyond the
+    /// largest possible volume.
     pub fn take(&mut self, extent: Extent) -> bool {
         let Some(range) = range_of(&extent) else { return false };
         let group = self.groups.entry(extent.volume / GROUP_VOLUMES).or_default();
@@ -168,7 +171,7 @@ impl RecordedBlocks {
         self.volume(extent.volume).is_none_or(|blocks| blocks.is_free(range))
     }
 
-    /// No record names the extent any more.
+    /// Removes an extent that no record refers to any more.
     pub fn give(&mut self, extent: Extent) {
         let (Some(range), Some(_)) = (range_of(&extent), self.volume(extent.volume)) else {
             return;
@@ -181,20 +184,20 @@ impl RecordedBlocks {
         }
     }
 
-    /// The first run of taken blocks of a volume at or behind `from`.
+    /// The first run of taken blocks of a volume at or after `from`.
     #[must_use]
     pub(crate) fn next_run(&self, volume: u32, from: u32) -> Option<Extent> {
         let run = self.volume(volume)?.next_run(from)?;
         Some(Extent { volume, block: run.start, blocks: run.end - run.start })
     }
 
-    /// Whether a record names a block.
+    /// Whether a record refers to a block.
     #[must_use]
     pub fn is_taken(&self, volume: u32, block: u32) -> bool {
         !self.is_free(&Extent { volume, block, blocks: 1 })
     }
 
-    /// A volume is not there any more.
+    /// Removes all recorded blocks of a volume.
     pub fn forget(&mut self, volume: u32) {
         let number = volume / GROUP_VOLUMES;
         let Some(group) = self.groups.get_mut(&number) else { return };
@@ -204,8 +207,9 @@ impl RecordedBlocks {
         }
     }
 
-    /// Runs of blocks that are taken, and that `other` does not take: of the first `most` runs from a volume's block on, and where
-    /// the next one begins.
+    /// The runs of blocks that are taken here but not in `other`. It examines at most `most` runs
+    /// of this map, starting at `from`, a volume and block. If more remain, it also returns where
+    /// to continue.
     #[must_use]
     pub fn without(
         &self,
@@ -247,7 +251,7 @@ impl RecordedBlocks {
     }
 }
 
-/// Its blocks; `None` when they lie beyond what a volume can hold.
+/// An extent's range of blocks; `None` if its end overflows.
 fn range_of(extent: &Extent) -> Option<Range<u32>> {
     Some(extent.block..extent.block.checked_add(extent.blocks)?)
 }

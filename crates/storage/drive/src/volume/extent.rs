@@ -1,11 +1,13 @@
-//! The header an extent begins with: enough to tell, without log and runs, what its bytes were.
+//! The header in the first block of each extent. It identifies the extent's shard without the log
+//! or the sorted runs.
 //!
 //! ```text
 //! magic 8 "HFEXTNT\x01" | operation 16 | drive 16 | shard u8 | ordinal u32 | geometry
 //!   | register key blob (without version) | XXH3-128 of all before, 16 | zeros up to 4096
 //! ```
 //!
-//! For salvage only: dead extents have headers too, so what they say never counts by itself.
+//! Headers exist for salvage. Freed extents keep theirs, so a header never proves that its shard is
+//! live.
 
 use holdfast_types::{
     DriveId, Geometry, OperationId, RegisterKey, ShardIndex,
@@ -15,23 +17,23 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::device::BLOCK;
 
-/// Begins every extent; the last byte is the version of the format.
+/// The first bytes of every extent. The last of them is the version of the format.
 const MAGIC: [u8; 8] = *b"HFEXTNT\x01";
 
-/// What a header says.
+/// A decoded extent header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtentHeader {
-    /// Whose bytes.
+    /// The operation that wrote the shard.
     pub operation: OperationId,
-    /// Written by which drive.
+    /// The drive that wrote the extent.
     pub drive: DriveId,
-    /// Which shard.
+    /// The shard's index.
     pub shard: ShardIndex,
-    /// Which extent of the shard, from 0.
+    /// The extent's position in the shard, from 0.
     pub ordinal: u32,
-    /// The shape, as announced.
+    /// The geometry that the upload announced.
     pub geometry: Geometry,
-    /// The key whose body it is.
+    /// The key that the shard's body belongs to.
     pub key: RegisterKey,
 }
 
@@ -57,7 +59,7 @@ impl ExtentHeader {
     /// Reads the header of the extent that begins with `block`.
     ///
     /// # Errors
-    /// [`CodecError`] when there is none.
+    /// [`CodecError`] if the block is not a valid header.
     pub fn decode(block: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(block);
         if input.array()? != MAGIC {

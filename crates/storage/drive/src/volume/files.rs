@@ -1,4 +1,4 @@
-//! [`VolumeFiles`]: the files of the volumes, of which few are open at a time.
+//! [`VolumeFiles`]: the files of the volumes. Only a limited number of them are open at a time.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ struct VolumeFile {
     group: Arc<SyncGroup>,
 }
 
-/// The files of the volumes there are.
+/// The files of the existing volumes.
 pub(super) struct VolumeFiles {
     open: Arc<OpenFiles>,
     files: Mutex<BTreeMap<u32, VolumeFile>>,
@@ -28,7 +28,8 @@ pub(super) struct VolumeFiles {
 }
 
 impl VolumeFiles {
-    /// Finds the volumes there are, and the length of each in blocks; removes unfinished ones. One that is lost has none.
+    /// Finds the existing volumes, and removes unfinished ones. Also returns the number and the
+    /// length in blocks of each volume that is not lost.
     ///
     /// # Errors
     /// When the device fails.
@@ -38,7 +39,7 @@ impl VolumeFiles {
     ) -> Result<(Self, Vec<(u32, u32)>), DiskError> {
         let found = match list_numbered(&*disk, VOLUME_FOLDER, SUFFIX) {
             Err(error) if error.is_not_found() => {
-                // Lost as a whole: new volumes need it.
+                // The whole directory is lost. Recreate it for new volumes.
                 disk.create_dir(VOLUME_FOLDER)?;
                 disk.sync_dir("")?;
                 Vec::new()
@@ -70,28 +71,28 @@ impl VolumeFiles {
         &self.sparse_at_open
     }
 
-    /// Whether there is such a volume, be it lost.
+    /// Whether the volume exists, even if its file is unreadable.
     pub fn has(&self, volume: u32) -> bool {
         self.files.lock().contains_key(&volume)
     }
 
-    /// The highest number.
+    /// The highest volume number.
     pub fn last(&self) -> Option<u32> {
         self.files.lock().last_key_value().map(|(id, _)| *id)
     }
 
-    /// Adds a new one.
+    /// Adds a volume whose file exists.
     pub fn add(&self, volume: u32) {
         let file = self.open.file(&volume_path(volume), Access::Direct);
         self.files.lock().insert(volume, VolumeFile { file, group: Arc::default() });
     }
 
-    /// A volume is not there any more.
+    /// Forgets a volume, without closing or removing its file.
     pub fn remove(&self, volume: u32) {
         self.files.lock().remove(&volume);
     }
 
-    /// Closes the file of one that is not there any more.
+    /// Closes the file of a volume that is being removed.
     pub fn close(&self, volume: u32) {
         self.open.let_go(&volume_path(volume));
     }
@@ -112,7 +113,7 @@ impl VolumeFiles {
         self.find(volume).map(|found| found.file)
     }
 
-    /// fdatasync of a volume, one for all who wait.
+    /// Syncs a volume. Concurrent callers share one fdatasync.
     ///
     /// # Errors
     /// When there is no such volume; when the device fails.

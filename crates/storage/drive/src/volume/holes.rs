@@ -19,7 +19,7 @@ use crate::{
 
 use super::{VolumeSet, leaf::LEAF_BLOCKS, maps::USEFUL_RUN_BLOCKS};
 
-/// Ranges that one step punches or allocates at most, because uploads may wait for it.
+/// The most ranges that one step punches or allocates, because uploads may be waiting for it.
 const RANGES_PER_STEP: usize = 256;
 
 /// The size of the shortest run that any shard can use.
@@ -42,8 +42,8 @@ impl VolumeSet {
         self.inner.lock().maps.has_assumed_holes()
     }
 
-    /// Punches holes towards `floor` free bytes in the file system, in one step. Returns its free
-    /// bytes afterwards. Blocks.
+    /// Punches one step's worth of holes, with the aim of `floor` free bytes in the file system.
+    /// Returns the free bytes afterwards. This call blocks.
     ///
     /// # Errors
     /// When the device fails.
@@ -57,8 +57,8 @@ impl VolumeSet {
     }
 
     /// Frees space for an upload that found neither blocks nor space for a volume. Runs that are
-    /// too short for it go back to the file system, which joins them in a new volume. The caller
-    /// holds `resizing`.
+    /// too short for it are punched out, so that a new volume can be created from their space. The
+    /// caller holds `resizing`.
     pub(super) fn make_space_for_volume(&self, floor: u64) -> Result<(), DiskError> {
         let least = self.least_bytes().max(USEFUL_RUN_BYTES);
         loop {
@@ -101,7 +101,8 @@ impl VolumeSet {
         self.sync_all(volumes).map(|()| left < bytes / BLOCK_U64)
     }
 
-    /// Punches up to `bytes` in up to `runs_max` runs, the longest first. Returns the bytes.
+    /// Punches up to `bytes` in up to `runs_max` free runs, preferring long ones. Returns the bytes
+    /// punched.
     fn punch_free_runs(&self, bytes: u64, runs_max: usize) -> Result<u64, DiskError> {
         let mut punched = 0;
         let mut volumes = BTreeSet::new();
@@ -136,8 +137,8 @@ impl VolumeSet {
         self.sync_all(volumes)
     }
 
-    /// Some file systems free a hole's space only at a commit, and a changed file stays open until
-    /// it is synced.
+    /// Syncs volumes whose holes have changed. Some file systems free a hole's space only at a
+    /// commit, and a changed file stays open until it is synced.
     fn sync_all(&self, volumes: BTreeSet<u32>) -> Result<(), DiskError> {
         for volume in volumes {
             match self.sync(volume) {

@@ -1,25 +1,28 @@
-//! [`Leaf`]: which of 65,536 blocks are taken, in the shorter of two forms.
+//! [`Leaf`]: records which of 65,536 consecutive blocks are taken, in the more compact of two
+//! forms.
 //!
-//! Where whole stretches are taken or free, as on an empty or a full drive, a leaf is a few runs of four bytes; where many
-//! small shards came and went it is one bit a block. So maps grow with what is stored, not with the drive.
+//! If long stretches are taken or free, as on an empty or a full drive, a leaf is a list of taken
+//! runs of four bytes each. If it is fragmented by many small shards, it is a bitmap. The maps'
+//! memory therefore depends on the stored data, not on the size of the drive.
 
 use std::ops::Range;
 
-/// Blocks of a leaf: 256 MiB.
+/// The blocks that a leaf covers: 256 MiB.
 pub(crate) const LEAF_BLOCKS: u32 = 1 << 16;
 
-/// Bytes of a leaf with one bit a block.
+/// The size of a leaf's bitmap.
 pub(crate) const LEAF_BYTES: usize = LEAF_BLOCKS as usize / 8;
 
 const WORDS: usize = LEAF_BYTES / 8;
 
-/// With more runs than these, bits are shorter.
+/// With more runs than this, the bitmap is smaller.
 const RUNS_MAX: usize = LEAF_BYTES / size_of::<TakenRange>();
 
-/// With fewer runs than these, bits become runs again; half of [`RUNS_MAX`], so that it is not done over and over.
+/// With fewer runs than this, a bitmap becomes a list again. It is half of [`RUNS_MAX`], so that a
+/// leaf does not keep switching between the forms.
 const RUNS_FEW: u32 = RUNS_MAX as u32 / 2;
 
-/// Taken blocks from the first to the last.
+/// A run of taken blocks. Both ends are inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct TakenRange {
     first: u16,
@@ -45,9 +48,10 @@ type BitmapWords = [u64; WORDS];
 
 #[derive(Clone, Debug)]
 enum LeafForm {
-    /// Rising, with free blocks between them.
+    /// The taken runs in ascending order, with at least one free block between any two.
     Runs(Vec<TakenRange>),
-    /// Bit `b % 64` of word `b / 64`, and how many runs that makes.
+    /// The bitmap, in which block `b` is bit `b % 64` of word `b / 64`, and the number of taken
+    /// runs.
     Bits(Box<BitmapWords>, u32),
 }
 
@@ -64,7 +68,7 @@ impl Default for Leaf {
     }
 }
 
-/// Equal when the same blocks are taken, in whichever form.
+/// Two leaves are equal if the same blocks are taken, regardless of their forms.
 impl PartialEq for Leaf {
     fn eq(&self, other: &Self) -> bool {
         self.taken == other.taken
@@ -79,7 +83,8 @@ impl PartialEq for Leaf {
 impl Eq for Leaf {}
 
 impl Leaf {
-    /// From the form of a manifest: bit `b % 8` of byte `b / 8`; what is missing at the end is free.
+    /// Decodes a manifest's bitmap, in which block `b` is bit `b % 8` of byte `b / 8`. Blocks
+    /// beyond the end of `bytes` are free.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let (whole, rest) = bytes[..bytes.len().min(LEAF_BYTES)].as_chunks::<8>();
@@ -96,7 +101,7 @@ impl Leaf {
         Self { form: LeafForm::Bits(Box::new(words), starts(&words, 0..LEAF_BLOCKS)), taken }
     }
 
-    /// Writes the form of a manifest: [`LEAF_BYTES`].
+    /// Writes the manifest's bitmap, which has [`LEAF_BYTES`] bytes.
     pub fn write_to(&self, bytes: &mut [u8]) {
         for (word, bytes) in self.words().iter().zip(bytes.chunks_exact_mut(8)) {
             bytes.copy_from_slice(&word.to_le_bytes());
@@ -116,7 +121,7 @@ impl Leaf {
         }
     }
 
-    /// The blocks that are taken here or there, and not in both.
+    /// The runs of blocks that are taken in exactly one of the two leaves.
     #[must_use]
     pub fn differences(&self, other: &Self) -> Vec<Range<u32>> {
         let mut words = self.words();
@@ -146,7 +151,7 @@ impl Leaf {
         }
     }
 
-    /// Takes a range. Returns how many of it were free.
+    /// Marks a range as taken. Returns how many of its blocks were free.
     pub fn take(&mut self, range: Range<u32>) -> u32 {
         let came = range.len() as u32 - self.taken_in(range.clone());
         if came == 0 {
@@ -155,7 +160,7 @@ impl Leaf {
         self.taken += came;
         match &mut self.form {
             LeafForm::Runs(runs) => {
-                // Whatever the range meets or touches becomes one run with it.
+                // Merge the range with all runs that overlap or adjoin it.
                 let from = runs.partition_point(|run| run.end() < range.start);
                 let to = runs.partition_point(|run| run.first() <= range.end);
                 let met = &runs[from..to];
@@ -174,7 +179,7 @@ impl Leaf {
         came
     }
 
-    /// Frees a range. Returns how many of it were taken.
+    /// Frees a range. Returns how many of its blocks were taken.
     pub fn give(&mut self, range: Range<u32>) -> u32 {
         let went = self.taken_in(range.clone());
         if went == 0 {
@@ -201,7 +206,7 @@ impl Leaf {
         went
     }
 
-    /// Changes the form when the other one is much shorter.
+    /// Switches to the other form if the number of runs has crossed its threshold.
     fn settle(&mut self) {
         match &self.form {
             LeafForm::Runs(runs) if runs.len() > RUNS_MAX => {
@@ -215,7 +220,7 @@ impl Leaf {
         }
     }
 
-    /// The first taken block at or behind `from`; [`LEAF_BLOCKS`] when there is none.
+    /// The first taken block at or after `from`; [`LEAF_BLOCKS`] when there is none.
     #[must_use]
     pub(crate) fn next_taken(&self, from: u32) -> u32 {
         match &self.form {
@@ -227,7 +232,7 @@ impl Leaf {
         }
     }
 
-    /// The first free block at or behind `from`; [`LEAF_BLOCKS`] when there is none.
+    /// The first free block at or after `from`; [`LEAF_BLOCKS`] when there is none.
     #[must_use]
     pub(crate) fn next_free(&self, from: u32) -> u32 {
         match &self.form {
@@ -239,7 +244,7 @@ impl Leaf {
         }
     }
 
-    /// The free blocks around `block`, which is one, below `len`.
+    /// The free run that contains `block`, cut off at `len`. `block` must be free.
     #[must_use]
     pub(crate) fn free_around(&self, block: u32, len: u32) -> Range<u32> {
         let first = match &self.form {
@@ -252,7 +257,7 @@ impl Leaf {
         first..self.next_taken(block).min(len)
     }
 
-    /// The runs of free blocks below `len`, rising.
+    /// The runs of free blocks below `len`, in ascending order.
     pub(crate) fn free_runs(&self, len: u32) -> impl Iterator<Item = Range<u32>> + '_ {
         let (mut at, mut number) = (0, 0);
         std::iter::from_fn(move || {
@@ -286,11 +291,11 @@ impl Leaf {
     }
 }
 
-/// Turns what is looked for into ones.
+/// XOR masks for [`next`], which turn the bits of the wanted kind of block into ones.
 const TAKEN: u64 = 0;
 const FREE: u64 = u64::MAX;
 
-/// The first block of a kind at or behind `from`.
+/// The first block of a kind, `TAKEN` or `FREE`, at or after `from`.
 fn next(words: &BitmapWords, from: u32, kind: u64) -> u32 {
     let mut at = from;
     while at < LEAF_BLOCKS {
@@ -312,17 +317,19 @@ fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
     std::iter::successors(run_from(0), move |run| run_from(run.end))
 }
 
-/// The runs of ones, when there are fewer than [`RUNS_FEW`]. In one pass: a full drive has 57,000 leaves to open.
+/// The runs of ones, if there are fewer than [`RUNS_FEW`]. This takes a single optimized pass,
+/// because a full drive loads 57,000 leaves when it opens.
 fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
-    // Where runs begin and end, in turn.
+    // The starts and ends of the runs, alternating.
     let mut edges = [0; 2 * RUNS_FEW as usize + 64];
     let (mut count, mut before) = (0, 0);
-    // A free word behind the last ends a run that reaches there.
+    // An extra word of free blocks ends a run that reaches the end of the leaf.
     for (word, first) in words.iter().copied().chain([0]).zip((0_u32..).step_by(64)) {
         let mut changes = word ^ (word << 1 | before);
         before = word >> 63;
-        // Most words have up to two. These are written whether they are there or not, and counted when they are: a branch for
-        // each would be guessed wrong. The highest bit spares the one by which old processors count the zeros of nothing.
+        // Most words have at most two edges. Two are always written, and counted only if they
+        // exist, because a branch for each would be mispredicted. Setting the top bit avoids the
+        // branch that `trailing_zeros` needs for an input of 0 on old processors.
         loop {
             for _ in 0..2 {
                 edges[count] = first + (changes | 1 << 63).trailing_zeros();
@@ -342,7 +349,7 @@ fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
     Some(runs.iter().map(|[first, end]| TakenRange::new(*first, *end)).collect())
 }
 
-/// The block behind the last taken one before `block`.
+/// The block after the last taken block before `block`; 0 if none is taken.
 fn behind_taken(words: &BitmapWords, block: u32) -> u32 {
     let mut at = (block / 64) as usize;
     let mut word = words[at] & ((1 << (block % 64)) - 1);
@@ -354,7 +361,7 @@ fn behind_taken(words: &BitmapWords, block: u32) -> u32 {
     at as u32 * 64 + 64 - word.leading_zeros()
 }
 
-/// The words of a range that is not empty, and its bits in them.
+/// The index of each word that a non-empty range touches, and the mask of the range's bits in it.
 fn masks(range: Range<u32>) -> impl Iterator<Item = (usize, u64)> {
     (range.start / 64..=(range.end - 1) / 64).map(move |at| {
         let from = range.start.max(at * 64) - at * 64;
@@ -363,7 +370,7 @@ fn masks(range: Range<u32>) -> impl Iterator<Item = (usize, u64)> {
     })
 }
 
-/// Where runs may begin that a change of `range` adds or takes away.
+/// The blocks at which a change of `range` can add or remove the start of a run.
 fn around(range: &Range<u32>) -> Range<u32> {
     range.start..(range.end + 1).min(LEAF_BLOCKS)
 }

@@ -1,8 +1,9 @@
-//! [`VolumeMaps`]: which blocks of the volumes are taken now, and where some can be had. Pure.
+//! [`VolumeMaps`]: the allocator for the blocks of volumes. It does no I/O.
 //!
-//! A run of free blocks is found in three steps: [`Rooms`] names the first leaf with a run that is long enough, the leaf the
-//! first such run. So blocks are taken from the front, and volumes at the end empty out; what it takes does not grow with
-//! the drive. No extent crosses the border of leaves, which are four times as long as the longest extent.
+//! Allocation is first fit: [`Rooms`] finds the first leaf with a free run that is long enough, and
+//! that leaf finds its first such run. Blocks are therefore taken from the front, the last volumes
+//! tend to empty, and no allocation scans the whole drive. An allocated extent never crosses from
+//! one leaf to the next. A leaf is four times as long as the longest extent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,8 @@ use super::{
 };
 use crate::value::Extent;
 
-/// A piece of a shard below 256 KiB is not worth a header and a seek, unless it is the last.
+/// The shortest run, 256 KiB, that is worth an extent header and a seek. Only a shard's last extent
+/// may be shorter.
 pub(super) const USEFUL_RUN_BLOCKS: u32 = 64;
 
 /// One volume.
@@ -30,7 +32,7 @@ struct Map {
     holes: VolumeBlocks,
     /// The longest free run of each leaf.
     rooms: Vec<u32>,
-    /// Nothing is put there: it is being emptied.
+    /// Whether the volume is being emptied, so that nothing may be allocated in it.
     closed: bool,
 }
 
@@ -50,7 +52,7 @@ impl Map {
         map
     }
 
-    /// Blocks of a leaf that are blocks of the volume.
+    /// The number of the volume's blocks in a leaf. Only the last leaf can be partial.
     fn len(&self, leaf: usize) -> u32 {
         (self.blocks - leaf as u32 * LEAF_BLOCKS).min(LEAF_BLOCKS)
     }
@@ -59,13 +61,13 @@ impl Map {
         self.taken.leaves()[leaf].longest_free(self.len(leaf))
     }
 
-    /// What can be had of each leaf.
+    /// The longest run that can be allocated in each leaf, which is 0 if the volume is closed.
     fn open_rooms(&self) -> Vec<u32> {
         if self.closed { vec![0; self.rooms.len()] } else { self.rooms.clone() }
     }
 }
 
-/// The maps of all volumes that are there.
+/// The block maps of all usable volumes.
 #[derive(Debug, Default)]
 pub struct VolumeMaps {
     maps: BTreeMap<u32, Map>,
@@ -78,8 +80,8 @@ pub struct VolumeMaps {
 }
 
 impl VolumeMaps {
-    /// Of volumes with so many blocks, of which those are taken that a record names. A volume that is shorter than its records
-    /// say is left out.
+    /// Creates the maps for volumes with these `lengths` in blocks, with the recorded blocks taken.
+    /// A volume that is too short for its recorded blocks is left out.
     #[must_use]
     pub fn new(lengths: &[(u32, u32)], recorded: &RecordedBlocks) -> Self {
         let mut all = Self::default();
@@ -101,7 +103,7 @@ impl VolumeMaps {
         self.rooms = Rooms::new(open.iter().map(|(id, rooms)| (*id, &rooms[..])));
     }
 
-    /// Adds a volume above all there ever were, all free.
+    /// Adds an empty volume, whose number must be higher than any used before.
     pub fn add(&mut self, volume: u32, blocks: u32) {
         let last = self.fullness.last();
         assert!(last.is_none_or(|last| volume > last), "no number is used again (INV-VOL-3)");
@@ -114,26 +116,27 @@ impl VolumeMaps {
         }
     }
 
-    /// A volume is not there any more.
+    /// Forgets a volume that was removed or lost.
     pub fn remove(&mut self, volume: u32) {
         self.close(volume, true);
         self.maps.remove(&volume);
         self.fullness.remove(volume);
     }
 
-    /// The blocks of each.
+    /// The number of each volume, and its length in blocks.
     #[must_use]
     pub fn lengths(&self) -> Vec<(u32, u32)> {
         self.maps.iter().map(|(id, map)| (*id, map.blocks)).collect()
     }
 
-    /// How full they are.
+    /// How full the volumes are.
     #[must_use]
     pub const fn fullness(&self) -> &Fullness {
         &self.fullness
     }
 
-    /// Takes up to `wanted` blocks in one run, at least `least`: the first run that is long enough, else the longest.
+    /// Allocates `wanted` blocks from the first free run that is long enough. If there is none, it
+    /// takes the longest run, provided that this has at least `least` blocks.
     pub fn allocate(&mut self, wanted: u32, least: u32) -> Option<Extent> {
         let blocks = wanted.min(self.rooms.longest());
         if blocks < least.max(1) {
@@ -148,7 +151,8 @@ impl VolumeMaps {
         assert!(block + blocks <= map.blocks, "an extent lies within its volume");
         assert!(!map.closed, "nothing is put into a volume that is being emptied");
         map.taken.take(block..block + blocks);
-        // Of the others nothing became longer or shorter.
+        // The leaf's longest run can have changed only if the blocks came from a run of that
+        // length.
         if run.end - run.start == map.rooms[leaf] {
             let room = map.longest(leaf);
             map.rooms[leaf] = room;
@@ -158,7 +162,7 @@ impl VolumeMaps {
         Some(Extent { volume, block, blocks })
     }
 
-    /// Gives the blocks of an extent back.
+    /// Frees the blocks of an extent.
     pub fn free(&mut self, extent: Extent) {
         let Some(map) = self.maps.get_mut(&extent.volume) else { return };
         let end = extent.block.saturating_add(extent.blocks).min(map.blocks);
@@ -174,7 +178,7 @@ impl VolumeMaps {
         self.tell(extent.volume);
     }
 
-    /// Says whether nothing is put into a volume any more, so that it can be emptied.
+    /// Closes a volume to allocations so that it can be emptied, or reopens it.
     pub fn close(&mut self, volume: u32, closed: bool) {
         let Some(map) = self.maps.get_mut(&volume) else { return };
         map.closed = closed;
@@ -184,7 +188,7 @@ impl VolumeMaps {
         self.tell(volume);
     }
 
-    /// Tells how full a volume is now.
+    /// Updates `fullness` after a volume has changed.
     fn tell(&mut self, volume: u32) {
         let Some(map) = self.maps.get(&volume) else { return };
         let blocks = map.blocks - map.holes.taken();
@@ -271,7 +275,8 @@ impl VolumeMaps {
         None
     }
 
-    /// The leaves of a volume that may say the same as those of `blocks` and are held beside them.
+    /// The leaves of a volume that may equal those of `blocks`, but are separate copies. Only their
+    /// counts are compared, so the caller has to compare their content.
     #[must_use]
     pub(crate) fn unshared(&self, volume: u32, blocks: &VolumeBlocks) -> Vec<(usize, Arc<Leaf>)> {
         let leaves = self.maps.get(&volume).map_or(&[][..], |map| map.taken.leaves());
@@ -282,7 +287,7 @@ impl VolumeMaps {
         beside.map(|(leaf, (ours, _))| (leaf, ours.clone())).collect()
     }
 
-    /// Holds `same` in the place of `ours`, unless that has changed.
+    /// Replaces the leaf `ours` with the equal leaf `same`, unless the leaf has changed meanwhile.
     pub fn share(&mut self, volume: u32, leaf: usize, ours: &Arc<Leaf>, same: &Arc<Leaf>) {
         if let Some(map) = self.maps.get_mut(&volume)
             && map.taken.leaves().get(leaf).is_some_and(|held| Arc::ptr_eq(held, ours))

@@ -1,30 +1,34 @@
-//! Volumes: a few large pre-written files that hold the larger shards
+//! Volumes: large preallocated files that store the shards which are too large for the log
 //! (docs/internals/format/volume.md).
 //!
-//! Owns what is in `volumes/` and which blocks are taken in memory. What is durably taken follows
-//! from the log and the manifests; free space never comes from an index.
+//! This module owns the files in `volumes/`, and the in-memory map of their blocks. A block is
+//! *taken* if it is allocated. It is *recorded* if the drive's records assign it to a shard, which
+//! follows from the log and the manifest, never from the index. In this module, a *run* is a range
+//! of consecutive blocks, not a sorted run. A volume is *closed* if nothing may be allocated in it,
+//! because it is being emptied.
 //!
-//! INV-VOL-1: blocks are handed out again only after the record that dropped them is durable and no
-//! reader holds them. INV-VOL-2: an upload's blocks become a shard only by a log record; until then a
-//! crash leaves nothing of it.
+//! - INV-VOL-1: blocks are reused only after the record that freed them is durable and no reader is
+//!   using them.
+//! - INV-VOL-2: an upload becomes a shard only through a log record. A crash before that record
+//!   leaves its blocks free.
 //!
-//! Nothing that a request or the drive's owner asks grows with the volumes there are.
+//! Allocating and freeing blocks, and querying their totals, never scans all volumes.
 //!
-//! | module | holds |
+//! | Module | Content |
 //! |---|---|
-//! | [`leaf`] | which of 65,536 blocks are taken, as runs or as bits |
-//! | [`blocks`] | the same of a volume and of all, in copies that share what stays |
-//! | [`rooms`] | where the first long enough run of free blocks is |
-//! | [`maps`] | what is taken now; hands blocks out |
-//! | [`plan`] | how full the volumes are; which one goes back to the file system, and which is emptied for it |
-//! | [`extent`] | the header an extent begins with |
-//! | `assembler` | arriving bytes as verified, aligned blocks |
-//! | [`upload`] | [`upload::UploadPort`], how shards come in |
-//! | `files`, `sync` | the files, and one fdatasync for all who wait |
-//! | `holes` | free blocks that go back to the file system |
-//! | `room` | volumes that take no more, and volumes that go |
-//! | [`read`] | [`read::ShardReader`], how they go out |
-//! | `read_buffer` | reused memory for reads |
+//! | [`leaf`] | The taken blocks among 65,536, as a list of runs or a bitmap |
+//! | [`blocks`] | Copy-on-write maps of taken blocks, for one volume and for all |
+//! | [`rooms`] | A tree that finds the first free run of a given length |
+//! | [`maps`] | The allocator |
+//! | [`plan`] | How full the volumes are, and which one to remove or to empty |
+//! | [`extent`] | The header at the start of each extent |
+//! | `assembler` | Turning arriving bytes into verified, aligned blocks |
+//! | [`upload`] | Writing shards: [`upload::UploadPort`] |
+//! | `files`, `sync` | The files, and sharing one fdatasync among concurrent uploads |
+//! | `holes` | Returning free blocks to the file system |
+//! | `room` | Space limits, and closing and removing volumes |
+//! | [`read`] | Reading shards: [`read::ShardReader`] |
+//! | `read_buffer` | Reused memory for reads |
 
 pub(crate) mod assembler;
 pub mod blocks;
@@ -63,10 +67,10 @@ use blocks::RecordedBlocks;
 use files::VolumeFiles;
 use maps::{USEFUL_RUN_BLOCKS, VolumeMaps};
 
-/// The folder of the volumes.
+/// The directory of the volumes.
 pub(crate) const VOLUME_FOLDER: &str = "volumes";
 
-/// Ends the name of a volume.
+/// The file name suffix of a volume.
 const SUFFIX: &str = ".vol";
 
 /// The path of a volume.
@@ -75,20 +79,21 @@ pub fn volume_path(volume: u32) -> String {
     format!("{VOLUME_FOLDER}/{volume:08}{SUFFIX}")
 }
 
-/// Who reads an extent.
+/// The readers of an extent.
 #[derive(Default)]
 struct Readers {
     count: u32,
-    /// Its blocks, when it was dropped meanwhile.
+    /// The extent's length, if it was freed while being read. The last reader then frees its
+    /// blocks.
     dropped: Option<u32>,
 }
 
 #[derive(Default)]
 struct Inner {
     maps: VolumeMaps,
-    /// Readers of each extent, by its first block.
+    /// The readers of each extent, by its volume and first block.
     readers: HashMap<(u32, u32), Readers>,
-    /// The highest number of a volume there was, be it lost.
+    /// The highest volume number ever used, including lost volumes.
     highest: u32,
 }
 
@@ -97,8 +102,9 @@ struct Inner {
 pub struct VolumeSizes {
     /// Bytes of the first volume.
     pub first: u64,
-    /// Each volume is twice as large as the one before, up to this. The larger, the fewer files there are; and the more is
-    /// moved before one can go back to the file system: some hundredths of a drive at most.
+    /// Each new volume is twice as large as the largest so far, up to this size. Larger volumes
+    /// mean fewer files, but more data to move before one can be removed. It should be at most a
+    /// few percent of the drive.
     pub max: u64,
     /// Bytes of the file system that stay free (INV-SPACE-1).
     pub reserve: u64,
@@ -117,8 +123,8 @@ pub(crate) struct VolumeLimits {
     pub allows_holes: bool,
 }
 
-/// No volume is made that is smaller than this part of the largest: what is left of a nearly full file system would become
-/// ever more files.
+/// A new volume is at least 1/`SMALLEST_SHARE` of the largest one. Otherwise the last space of a
+/// nearly full file system would be split into more and more small files.
 const SMALLEST_SHARE: u64 = 64;
 
 /// The volumes of a drive; shared by its owner and by the threads that move bytes.
@@ -133,21 +139,22 @@ pub(crate) struct VolumeSet {
     allows_holes: AtomicBool,
     /// The file system cannot punch holes.
     lacks_holes: AtomicBool,
-    /// What new volumes leave free.
+    /// See [`VolumeLimits::floor`].
     reserve: AtomicU64,
-    /// What a new volume for a document of the cluster leaves free.
+    /// See [`VolumeLimits::document_floor`].
     document_reserve: AtomicU64,
-    /// Uploads are refused.
+    /// See [`VolumeLimits::is_full`].
     full: AtomicBool,
-    /// An upload found no room, and nothing was freed since.
+    /// See [`Self::is_cramped`].
     cramped: AtomicBool,
-    /// The manifest whose map is shared.
+    /// The sequence number of the last manifest passed to [`Self::is_shared`].
     shared: AtomicU64,
     syncs: Arc<AtomicU64>,
 }
 
 impl VolumeSet {
-    /// Opens the volumes there are, all blocks free, and removes unfinished ones. So many files are open at a time.
+    /// Finds the existing volumes, with all blocks free until [`Self::adopt`], and removes
+    /// unfinished ones. `open_files_max` limits the files that are open at a time.
     ///
     /// # Errors
     /// When the device fails.
@@ -176,8 +183,9 @@ impl VolumeSet {
         })
     }
 
-    /// Takes the blocks that records name, and no others (recovery). Returns the volumes that do not hold them: what is left
-    /// of these is read, and nothing is put there any more.
+    /// During recovery, marks exactly the recorded blocks as taken. Returns the volumes that are
+    /// lost, or too short for their recorded blocks. Their remains can still be read, but nothing
+    /// is allocated in them.
     pub fn adopt(&self, recorded: &RecordedBlocks) -> Vec<u32> {
         let maps = VolumeMaps::new(&self.lengths(), recorded);
         let mut named: Vec<u32> = recorded.volumes().map(|(volume, _)| volume).collect();
@@ -188,19 +196,19 @@ impl VolumeSet {
         named
     }
 
-    /// Takes up to `wanted` blocks in one run, at least `least`.
+    /// Allocates one run of at least `least` and at most `wanted` blocks.
     pub fn allocate(&self, wanted: u32, least: u32) -> Option<Extent> {
         self.inner.lock().maps.allocate(wanted, least)
     }
 
-    /// Whether a volume was there once and was given back: the highest one never is (INV-VOL-3).
+    /// Whether a volume once existed and has been removed. The highest one never is (INV-VOL-3).
     #[must_use]
     pub(crate) fn gave_back(&self, volume: u32) -> bool {
         !self.files.has(volume) && volume < self.inner.lock().highest
     }
 
-    /// Gives an extent's blocks back: at once, or when its last reader is gone (INV-VOL-1; the caller
-    /// has seen to it that the record that dropped it is durable).
+    /// Frees an extent, at once or when its last reader is done. The caller must ensure that the
+    /// record that dropped it is durable (INV-VOL-1).
     pub fn free(&self, extent: Extent) {
         self.cramped.store(false, Ordering::Relaxed);
         let mut inner = self.inner.lock();
@@ -210,8 +218,9 @@ impl VolumeSet {
         }
     }
 
-    /// Gives back blocks that no record names, unless somebody still reads there: these are free at the next
-    /// open. Runs of them may be several extents that were.
+    /// Frees a run of leaked blocks, which no record refers to. The run may span several former
+    /// extents. If any of them is still being read, the whole run stays taken until the next
+    /// opening.
     pub(crate) fn reclaim(&self, run: Extent) {
         let mut inner = self.inner.lock();
         let inside = |(volume, block): &(u32, u32)| {
@@ -223,7 +232,7 @@ impl VolumeSet {
         }
     }
 
-    /// Gives back the end of an extent that turned out too long; nobody reads it yet.
+    /// Shortens an extent to `blocks`, and frees the rest. The extent must have no readers yet.
     pub fn trim(&self, extent: &mut Extent, blocks: u32) {
         debug_assert!(blocks >= 1 && blocks <= extent.blocks);
         let (block, rest) = (extent.block + blocks, extent.blocks - blocks);
@@ -241,7 +250,7 @@ impl VolumeSet {
         }
     }
 
-    /// Takes a reader off each extent.
+    /// Removes a reader from each extent, and completes any free that was waiting for it.
     pub(crate) fn unhold(&self, extents: &[Extent]) {
         let mut inner = self.inner.lock();
         for extent in extents {
@@ -259,12 +268,14 @@ impl VolumeSet {
         }
     }
 
-    /// Whether the map of this manifest is shared, or being shared from now on.
+    /// Whether the previous call was for the same manifest. If not, the caller should now pass that
+    /// manifest's map to [`Self::share`].
     pub(crate) fn is_shared(&self, manifest: u64) -> bool {
         self.shared.swap(manifest, Ordering::Relaxed) == manifest
     }
 
-    /// Holds what a checkpoint's map says the same of once, not beside it. Takes a while; blocks nobody for long.
+    /// Saves memory by replacing each leaf of the allocator with the equal leaf of a checkpoint's
+    /// map, if there is one. This takes a while, but holds the lock only briefly at a time.
     pub fn share(&self, recorded: &RecordedBlocks) {
         for (volume, blocks) in recorded.volumes() {
             let beside = self.inner.lock().maps.unshared(volume, blocks);
@@ -285,10 +296,10 @@ impl VolumeSet {
         self.files.file(volume)
     }
 
-    /// fdatasync of a volume, one for all who wait.
+    /// Syncs a volume. Concurrent callers share one fdatasync.
     ///
     /// # Errors
-    /// When the device fails: the drive is to be fenced.
+    /// When the device fails. The caller must then fence the drive.
     pub fn sync(&self, volume: u32) -> Result<(), DiskError> {
         self.files.sync(volume, &self.syncs)
     }
@@ -305,17 +316,17 @@ impl VolumeSet {
         self.inner.lock().maps.fullness().blocks() * BLOCK_U64
     }
 
-    /// The length of each volume in blocks.
+    /// The number of each volume, and its length in blocks.
     #[must_use]
     pub fn lengths(&self) -> Vec<(u32, u32)> {
         self.inner.lock().maps.lengths()
     }
 
-    /// Adds free blocks: those of a volume that was being emptied, or holes, or a new volume twice
-    /// as large as the largest. Blocks. Of several callers, one does it and the others wait.
+    /// Adds free blocks by reopening a closed volume, filling holes, or creating a volume. This
+    /// call blocks. If several threads call it, one does the work and the others wait.
     ///
     /// # Errors
-    /// [`DiskErrorKind::Full`] when the reserve would be touched; when the device fails.
+    /// [`DiskErrorKind::Full`] if it would need the reserve, or another kind if the device fails.
     pub fn grow(&self) -> Result<(), DiskError> {
         self.grow_within(self.reserve.load(Ordering::Relaxed), u64::MAX)
     }
@@ -360,7 +371,7 @@ impl VolumeSet {
         add()
     }
 
-    /// Whether any upload can allocate an extent.
+    /// Whether there is a free run that is long enough for every upload.
     fn has_useful_run(&self) -> bool {
         self.inner.lock().maps.longest_run() >= USEFUL_RUN_BLOCKS
     }
@@ -389,14 +400,14 @@ impl VolumeSet {
         Ok(())
     }
 
-    /// Bytes of the next volume beside ones of up to `largest` bytes, and the fewest that it may have.
+    /// The desired and the minimum size of the next volume, if the largest has `largest` bytes.
     fn next_bytes(&self, largest: u64) -> (u64, u64) {
         let wanted = (largest * 2).max(self.sizes.first).min(self.sizes.max);
         let least = (self.sizes.first / 4).max(largest / SMALLEST_SHARE).max(BLOCK_U64);
         (wanted, least.min(wanted))
     }
 
-    /// What the file system has to have beyond the reserve for another volume.
+    /// The free space beyond the reserve that the file system needs for another volume.
     #[must_use]
     pub(crate) fn least_bytes(&self) -> u64 {
         let largest = self.inner.lock().maps.fullness().largest();

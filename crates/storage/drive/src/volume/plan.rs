@@ -1,10 +1,11 @@
-//! [`Fullness`]: how full the volumes are; from it, which one goes back to the file system, and which is emptied for it. Pure.
+//! [`Fullness`]: tracks how full the volumes are, and chooses the volume to remove or to empty. It
+//! does no I/O, and is updated at each change, so that no query has to scan all volumes.
 //!
-//! It is told of each change, so that no question grows with the volumes there are.
+//! The parameter `tight` means that the file system has no space for another volume.
 //!
-//! INV-VOL-3: the volume with the highest number always stays: the next one gets the number behind it, so that no
-//! number is ever used twice. It is the pre-written spare, too, for blocks are taken from the lowest
-//! volume first.
+//! INV-VOL-3: the volume with the highest number is never chosen. The next volume's number follows
+//! from it, so no number is used twice. It also serves as the preallocated spare, because blocks
+//! are taken from the lowest volume first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +16,9 @@ pub struct Fill {
     pub volume: u32,
     /// Its blocks, without holes.
     pub blocks: u32,
-    /// Those that are taken.
+    /// The number of those blocks that are taken.
     pub taken: u32,
-    /// Nothing is put there any more: it is being emptied.
+    /// Whether the volume is being emptied, so that nothing may be allocated in it.
     pub closed: bool,
 }
 
@@ -28,51 +29,53 @@ impl Fill {
         self.blocks - self.taken
     }
 
-    /// Those that can be had.
+    /// Blocks that can be allocated.
     const fn open(&self) -> u64 {
         if self.closed { 0 } else { self.free() as u64 }
     }
 
-    /// 0 when nothing is taken, else the percent that are, rounded up.
+    /// The percentage of taken blocks, rounded up, so that only an empty volume has 0.
     fn percent(&self) -> u8 {
         (u64::from(self.taken) * 100).div_ceil(u64::from(self.blocks.max(1))) as u8
     }
 }
 
-/// A volume is worth emptying when at most this share of it is taken: less is moved than is gained.
+/// A volume is worth emptying if at most this share of it is taken. Far less is then moved than the
+/// file system gets back.
 const SPARSE_PERCENT: u8 = 60;
 
-/// The same when the file system has nothing left for another volume.
+/// The same limit when the file system has no space for another volume.
 const SPARSE_PERCENT_TIGHT: u8 = 90;
 
-/// The same on a full drive, which cannot use its free blocks until the log has space again.
+/// The same limit on a full drive, which cannot use its free blocks until the log has space again.
 const SPARSE_PERCENT_FULL: u8 = 97;
 
-/// Blocks that are moved for one volume at most while the file system has room, 4 GiB on a drive that is no small stand-in: a
-/// large one goes when it is nearly empty.
+/// The most blocks that are moved to empty one volume while the file system has space. This is 4
+/// GiB, divided by the drive's `scale`, so a large volume is emptied only when it is nearly empty.
 const MOVED_BLOCKS_MAX: u32 = 1 << 20;
 
-/// So many of the sparsest volumes are asked whether they can be emptied: where none of these can, hardly any can.
+/// Only this many of the sparsest volumes are considered for emptying. If none of them qualifies, a
+/// denser one hardly will.
 const LOOKED_AT_MAX: usize = 256;
 
 /// How full the volumes of a drive are.
 #[derive(Clone, Debug, Default)]
 pub struct Fullness {
     fills: BTreeMap<u32, Fill>,
-    /// The volumes by how much of them is taken.
+    /// The volumes, ordered by their percentage of taken blocks.
     by_percent: BTreeSet<(u8, u32)>,
-    /// Those that are being emptied.
+    /// The volumes that are being emptied.
     closed: BTreeSet<u32>,
-    /// How many volumes have so many blocks.
+    /// The number of volumes of each size in blocks.
     sizes: BTreeMap<u32, u32>,
     blocks: u64,
     free: u64,
-    /// Free blocks of those that are not closed.
+    /// The free blocks of volumes that are not closed.
     open: u64,
 }
 
 impl Fullness {
-    /// Takes note of a volume that comes, or of what changed of one.
+    /// Adds or updates a volume.
     pub fn set(&mut self, fill: Fill) {
         debug_assert!(fill.taken <= fill.blocks, "{fill:?}");
         let old = self.fills.insert(fill.volume, fill);
@@ -100,7 +103,7 @@ impl Fullness {
         );
     }
 
-    /// A volume is not there any more.
+    /// Forgets a volume.
     pub fn remove(&mut self, volume: u32) {
         let Some(old) = self.fills.remove(&volume) else { return };
         self.count_size(old.blocks, false);
@@ -125,18 +128,18 @@ impl Fullness {
         }
     }
 
-    /// One of them.
+    /// How full one volume is.
     #[must_use]
     pub fn fill(&self, volume: u32) -> Option<Fill> {
         self.fills.get(&volume).copied()
     }
 
-    /// Those that are being emptied.
+    /// The volumes that are being emptied.
     pub fn closed(&self) -> impl Iterator<Item = u32> {
         self.closed.iter().copied()
     }
 
-    /// The highest number.
+    /// The highest volume number.
     #[must_use]
     pub fn last(&self) -> Option<u32> {
         self.fills.last_key_value().map(|(id, _)| *id)
@@ -148,13 +151,13 @@ impl Fullness {
         self.blocks
     }
 
-    /// Those that are not taken.
+    /// The free blocks of all volumes.
     #[must_use]
     pub const fn free(&self) -> u64 {
         self.free
     }
 
-    /// Those that are free in volumes that are not being emptied.
+    /// The free blocks of volumes that are not being emptied.
     #[must_use]
     pub const fn open(&self) -> u64 {
         self.open
@@ -166,8 +169,9 @@ impl Fullness {
         self.sizes.last_key_value().map_or(0, |(blocks, _)| u64::from(*blocks))
     }
 
-    /// Blocks that stay free when a volume goes: a whole one, far more than makes a new one be written; a
-    /// quarter of one when the file system is short of space.
+    /// The blocks that must stay free after a volume is removed. This is the size of the largest
+    /// volume, far above the threshold of [`Self::wants_more`], or a quarter of that size if
+    /// `tight`.
     fn kept_free(&self, tight: bool) -> u64 {
         if tight { self.largest() / 4 } else { self.largest() }
     }
@@ -178,22 +182,24 @@ impl Fullness {
         self.free * 4 < self.largest()
     }
 
-    /// The volumes of which so many percent are taken, but for the last one.
+    /// The volumes with `from` to `to` percent taken, sparsest first, except the highest-numbered
+    /// one.
     fn taken(&self, from: u8, to: u8) -> impl Iterator<Item = &Fill> {
         let last = self.last();
         let volumes = self.by_percent.range((from, 0)..=(to, u32::MAX));
         volumes.filter_map(|(_, id)| self.fills.get(id)).filter(move |f| Some(f.volume) != last)
     }
 
-    /// A volume that holds nothing and is not missed. Those that are missed are few: together they hold no more than has to
-    /// stay free.
+    /// An empty volume that can be removed while enough blocks stay free. The search is short,
+    /// because if many volumes are empty, the first of them already qualifies.
     #[must_use]
     pub(crate) fn surplus(&self, tight: bool) -> Option<u32> {
         let enough = |fill: &&Fill| self.open - fill.open() >= self.kept_free(tight);
         self.taken(0, 0).find(enough).map(|fill| fill.volume)
     }
 
-    /// The volume to be emptied: the sparsest whose shards fit the others with room to spare.
+    /// The volume to empty: the sparsest one whose shards fit into the others with enough blocks to
+    /// spare, and that is not `barred`.
     #[must_use]
     pub fn victim(&self, tight: bool, scale: u32, barred: impl Fn(u32) -> bool) -> Option<u32> {
         let (percent, moved) = match tight {

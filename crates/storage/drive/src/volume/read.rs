@@ -1,4 +1,5 @@
-//! Shards on their way out. Runs on bulk I/O threads.
+//! Reads and verifies stored shards, both inline ones and those in volumes. Reads block and belong
+//! on I/O threads, except for those whose names begin with `try_`.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::{
 /// Bytes read at once while a whole shard is verified; one block when that is longer.
 const VERIFY_BYTES: u32 = 1 << 20;
 
-/// Reads blocks of one shard. While it lives, the shard's bytes stay where they are.
+/// Reads blocks of one shard. The shard's space is not reused while the reader lives.
 pub struct ShardReader {
     pub(crate) drive: DriveId,
     pub(crate) salt: Salt,
@@ -31,7 +32,7 @@ pub struct ShardReader {
 /// Where bytes are read from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Medium {
-    /// The system's cache, where it has them.
+    /// The page cache, which reads from the device on a miss.
     Cache,
     /// The device itself, where the system allows it.
     Device,
@@ -51,7 +52,8 @@ impl Medium {
     }
 }
 
-/// Where a shard lies, held against reuse.
+/// A shard's location, held against reuse. Extents are released by dropping the [`ShardReader`]
+/// that owns this value, not by dropping the value itself.
 pub(crate) enum HeldPlace {
     /// In a segment of the log; `file` is a lease of that segment.
     Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64 },
@@ -60,7 +62,7 @@ pub(crate) enum HeldPlace {
 }
 
 impl HeldPlace {
-    /// Holds the extents of a place.
+    /// Holds the extents of a location; `None` if it is not in volumes.
     pub(crate) fn hold(volumes: &Arc<VolumeSet>, place: &Place) -> Option<Self> {
         let Place::Extents { len, extents } = place else { return None };
         Some(Self::hold_extents(volumes, *len, extents.clone()))
@@ -108,7 +110,8 @@ impl HeldPlace {
         Ok(bytes.into())
     }
 
-    /// What each extent says of itself, from the device; none inline. `None` for what is rotten.
+    /// Reads the header of each extent from the device, with `None` for a corrupt one. An inline
+    /// shard has no headers.
     fn headers(&self) -> Result<Vec<Option<ExtentHeader>>, DiskError> {
         let Self::Extents { volumes, extents, .. } = self else { return Ok(Vec::new()) };
         let header = |extent: &Extent| {
@@ -123,7 +126,7 @@ impl HeldPlace {
         extents.iter().map(header).collect()
     }
 
-    /// Writes the header of one extent anew, over the old one.
+    /// Overwrites the header of one extent.
     fn write_header(&self, number: usize, header: &ExtentHeader) -> Result<(), DiskError> {
         let Self::Extents { volumes, extents, .. } = self else { return Ok(()) };
         let Some(extent) = extents.get(number) else { return Ok(()) };
@@ -134,7 +137,8 @@ impl HeldPlace {
 }
 
 impl HeldPlace {
-    /// Fills `buf` from the beginning, if that needs no wait for the device.
+    /// Fills `buf` from the start of an inline shard, if that needs no wait for the device. Returns
+    /// whether it did.
     fn try_read(&self, buf: &mut [u8]) -> bool {
         match self {
             Self::Inline { file, offset, .. } => file.try_read_at(*offset, buf) == Ok(true),
@@ -157,7 +161,7 @@ fn sole_extent(extents: &[Extent], offset: u64, len: u64) -> Option<(&Extent, u6
     None
 }
 
-/// Reads across extents; each begins with a block of header that is not part of the shard.
+/// Reads across extents, skipping the header block at the start of each.
 fn read_extents(
     volumes: &VolumeSet,
     extents: &[Extent],
@@ -194,7 +198,7 @@ impl ShardReader {
         self.geometry.stripe_count()
     }
 
-    /// The whole shard, verified, if that needs no wait for the device.
+    /// The whole verified shard, if it is inline and can be read without waiting for the device.
     #[must_use]
     pub(crate) fn try_whole(&self) -> Option<Bytes> {
         let len = self.geometry.shard_len();
@@ -212,7 +216,7 @@ impl ShardReader {
         fill(buffer.as_mut()).then(|| buffer.freeze())
     }
 
-    /// Verifies the blocks from `first` to before `end`, which `bytes` begins with.
+    /// Verifies the blocks `first..end`. `bytes` starts at block `first`.
     pub(crate) fn verify(&self, first: u64, end: u64, bytes: &[u8]) -> Result<(), DriveError> {
         let mut at = 0;
         for block in first..end {
@@ -227,7 +231,7 @@ impl ShardReader {
     /// Reads the whole shard and verifies every block, with bounded memory.
     ///
     /// # Errors
-    /// As [`Self::read`]: the first block that is not right.
+    /// As [`Self::read`], for the first block that fails.
     pub(crate) fn verify_all(&self) -> Result<(), DriveError> {
         let step = (VERIFY_BYTES / self.geometry.block_bytes.max(1)).max(1);
         let mut first = 0;
@@ -239,21 +243,21 @@ impl ShardReader {
         Ok(())
     }
 
-    /// Reads the same shard where a copy of it lies.
+    /// A reader for a copy of the same shard at another location.
     pub(crate) const fn elsewhere(&self, source: HeldPlace) -> Self {
         Self { drive: self.drive, salt: self.salt, geometry: self.geometry, source }
     }
 
-    /// Bytes as they lie there, for a copy that verifies them itself.
+    /// Reads the shard's bytes without verifying them, for a copy that verifies them itself.
     pub(crate) fn read_raw(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.source.read(Medium::Cache, offset, buf)
     }
 
-    /// The first header of its extents that reads as one of this shard, from the device, and whether all of them
-    /// do; inline shards have none, and none that is wrong.
+    /// Reads the extent headers from the device. Returns the first one that is valid for this
+    /// shard, and whether all are. An inline shard gives `(None, true)`.
     ///
     /// # Errors
-    /// As [`Self::read`], but for rot.
+    /// As [`Self::read`], except that corruption is not an error.
     pub(crate) fn headers(&self) -> Result<(Option<ExtentHeader>, bool), DriveError> {
         let (mut found, mut all_right) = (None, true);
         let headers = self.source.headers().map_err(|e| unread(self.drive, &e))?;
@@ -266,15 +270,16 @@ impl ShardReader {
         Ok((found, all_right))
     }
 
-    /// Whether a header is what the extent of this number begins with.
+    /// Whether `header` is the correct one for this shard's extent `number`.
     fn owns(&self, number: usize, header: &ExtentHeader) -> bool {
         let Salt { operation, drive, shard } = self.salt;
         (header.operation, header.drive, header.shard) == (operation, drive, shard)
             && usize::try_from(header.ordinal) == Ok(number)
     }
 
-    /// Writes headers anew that do not read as those of this shard; returns how many. To be called for a shard that
-    /// verified. Nothing rests on a header, so none of it is synced: one that is lost is found and written again.
+    /// Rewrites the headers that are not valid for this shard, and returns their number. Call it
+    /// only after the shard was verified. The writes are not synced, because serving never depends
+    /// on a header, and one that is lost is found and rewritten again.
     ///
     /// # Errors
     /// When the device fails.
@@ -297,13 +302,13 @@ impl ShardReader {
     /// Reads whole blocks with their checksums, each verified.
     ///
     /// # Errors
-    /// `Damaged` when a block is rotten or is not there; `Unavailable` when it cannot be read for another reason; `Invalid` when
-    /// there are no such blocks.
+    /// `Damaged` if a block is corrupt or missing, `Unavailable` if it cannot be read for another
+    /// reason, and `Invalid` if the shard has no such blocks.
     pub fn read(&self, first: u64, count: u64) -> Result<Bytes, DriveError> {
         self.read_from(Medium::Cache, first, count)
     }
 
-    /// As [`Self::read`], from where it is told.
+    /// As [`Self::read`], from the given medium.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -313,10 +318,10 @@ impl ShardReader {
         Ok(bytes)
     }
 
-    /// Reads whole blocks with their checksums as they lie there, for a reader who verifies them.
+    /// Reads whole blocks with their checksums, and leaves their verification to the caller.
     ///
     /// # Errors
-    /// As [`Self::read`], but for what only a checksum tells.
+    /// As [`Self::read`], except that a wrong checksum is not detected.
     pub fn read_sealed(&self, medium: Medium, first: u64, count: u64) -> Result<Bytes, DriveError> {
         let (offset, len) = self.locate(first, count)?;
         self.source.read_new(medium, offset, len).map_err(|e| unread(self.drive, &e))
@@ -360,8 +365,8 @@ impl ShardReader {
     }
 }
 
-/// Why bytes of a shard were not read. Only what is lost is rot: that a process has no descriptor left, or a device fails, says
-/// nothing of what lies there (INV-DISK-2).
+/// Converts the error of a shard read. Only lost data counts as corruption. A lack of descriptors
+/// or a failed device says nothing about the stored bytes (INV-DISK-2).
 pub(crate) fn unread(drive: DriveId, error: &DiskError) -> DriveError {
     let class = if error.means_rot() { ErrorClass::Damaged } else { ErrorClass::Unavailable };
     DriveError::failed(drive, class, error.to_string())

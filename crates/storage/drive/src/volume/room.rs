@@ -1,4 +1,4 @@
-//! Volumes that take no more, and volumes that go.
+//! The space limits of a [`VolumeSet`], and the closing and removal of its volumes.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use crate::device::{DiskError, DiskErrorKind, discard};
 use super::{VOLUME_FOLDER, VolumeLimits, VolumeSet, plan::Fill, volume_path};
 
 impl VolumeSet {
-    /// What new volumes leave free, and whether uploads are refused.
+    /// Sets how much of the file system uploads may use.
     pub(crate) fn set_limits(&self, limits: VolumeLimits) {
         self.reserve.store(limits.floor, Ordering::Relaxed);
         self.document_reserve.store(limits.document_floor, Ordering::Relaxed);
@@ -15,20 +15,21 @@ impl VolumeSet {
         self.allows_holes.store(limits.allows_holes, Ordering::Relaxed);
     }
 
-    /// Whether uploads are refused: their Accepts would be.
+    /// Whether the drive is so full that uploads are refused, because their Accepts would be too.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// An upload found no run of blocks, and no volume could be added.
+    /// Records that an upload found no free run, and that growing the volumes failed with `error`.
     pub(super) fn refused(&self, error: &DiskError) {
         if error.kind == DiskErrorKind::Full {
             self.cramped.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether an upload found no room, and nothing was freed since: blocks may be free, too scattered to be used.
+    /// Whether an upload was refused for lack of space, and nothing was freed or added since. There
+    /// may still be free blocks that are too scattered to use.
     #[must_use]
     pub(crate) fn is_cramped(&self) -> bool {
         self.cramped.load(Ordering::Relaxed)
@@ -52,13 +53,14 @@ impl VolumeSet {
         self.inner.lock().maps.fullness().wants_more()
     }
 
-    /// A volume that holds nothing and is not missed; `tight` when the file system is short of space.
+    /// An empty volume that can be removed, if any. `tight` means that the file system is short of
+    /// space.
     #[must_use]
     pub(crate) fn surplus(&self, tight: bool) -> Option<u32> {
         self.inner.lock().maps.fullness().surplus(tight)
     }
 
-    /// Closes the volume that is to be emptied, if there is one: nothing is put there any more.
+    /// Chooses a volume to empty, if one qualifies, and closes it to allocations.
     pub(crate) fn close_victim(
         &self,
         tight: bool,
@@ -76,7 +78,7 @@ impl VolumeSet {
         Some(volume)
     }
 
-    /// Puts shards into closed volumes again. Whether there were any.
+    /// Reopens all closed volumes for allocations. Returns whether there were any.
     pub(crate) fn open_closed(&self) -> bool {
         let mut inner = self.inner.lock();
         let closed: Vec<u32> = inner.maps.fullness().closed().collect();
@@ -84,11 +86,11 @@ impl VolumeSet {
         !closed.is_empty()
     }
 
-    /// Forgets a volume that holds nothing, unless it is the last one, whose number the next one's
-    /// follows. Whether it is forgotten: then its file is to be removed.
+    /// Forgets an empty volume, and returns whether it did. The caller must then remove the file.
+    /// The volume stays if a resize is in progress, or if it has the highest number (INV-VOL-3).
     ///
-    /// Nothing durable names a block of it: its blocks are free, so the records that dropped what lay
-    /// there are durable (INV-VOL-1), and whichever manifest a replay starts from, it ends behind them.
+    /// This is safe in a crash. The volume's blocks are free, so the records that dropped its
+    /// shards are durable (INV-VOL-1), and a replay from either manifest includes those records.
     pub fn take_out(&self, volume: u32) -> bool {
         let mut inner = self.inner.lock();
         let fullness = inner.maps.fullness();
@@ -102,13 +104,14 @@ impl VolumeSet {
         goes
     }
 
-    /// The file of a volume cannot be opened any more: nothing is put there, and what lies there is rot.
+    /// Stops allocations in a volume whose file is lost. Its shards count as corrupt when they are
+    /// read.
     pub(super) fn lose(&self, volume: u32) {
         self.inner.lock().maps.remove(volume);
     }
 
-    /// Removes the file of a volume that was taken out. A crash before the folder is synced may leave
-    /// it: then it is a volume without a taken block again.
+    /// Removes the file of a volume after [`Self::take_out`]. A crash before the directory is
+    /// synced may leave the file, which the next opening finds as an empty volume.
     ///
     /// # Errors
     /// When the device fails.

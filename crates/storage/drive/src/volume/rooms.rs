@@ -1,4 +1,8 @@
-//! [`Rooms`]: where the first run of so many free blocks is, without a look at each volume.
+//! [`Rooms`]: a max segment tree that finds the first free run of a given length without scanning
+//! the volumes.
+//!
+//! The *room* of a volume's leaf is the length of its longest free run. The bottom row of the tree
+//! has one *slot* with the room of each leaf, in the order of the volumes.
 //!
 //! ```text
 //!                      9                 each node: the longest free run below it
@@ -11,17 +15,18 @@
 /// The longest run of free blocks of each leaf, in a tree.
 #[derive(Debug, Default)]
 pub(crate) struct Rooms {
-    /// Node `n` is above nodes `2n` and `2n + 1`; slot `s` is node `width + s`.
+    /// The children of node `n` are `2n` and `2n + 1`. Slot `s` is node `width + s`.
     nodes: Vec<u32>,
     width: usize,
-    /// The first slot of each volume, rising by both.
+    /// The first slot and the number of each volume. Both ascend.
     firsts: Vec<(usize, u32)>,
-    /// Slots that were given to volumes.
+    /// The number of slots that are assigned to volumes.
     used: usize,
 }
 
 impl Rooms {
-    /// Of these volumes, by rising number, each with the room of its leaves; with place for half as many more.
+    /// Builds the tree from volumes in ascending order, each with the rooms of its leaves. It has
+    /// spare slots for at least 50 % more leaves.
     #[must_use]
     pub fn new<'a>(volumes: impl Iterator<Item = (u32, &'a [u32])> + Clone) -> Self {
         let used: usize = volumes.clone().map(|(_, rooms)| rooms.len()).sum();
@@ -39,7 +44,8 @@ impl Rooms {
         rooms
     }
 
-    /// Adds a volume above all there ever were. `false` when there is no place for it: then they are to be made anew.
+    /// Adds a volume with a higher number than all before. Returns `false` if there are too few
+    /// slots, and the caller then has to rebuild the tree.
     pub fn add(&mut self, volume: u32, of_leaves: &[u32]) -> bool {
         assert!(self.firsts.last().is_none_or(|last| last.1 < volume), "INV-VOL-3: numbers rise");
         if self.used + of_leaves.len() > self.width {
@@ -53,7 +59,7 @@ impl Rooms {
         true
     }
 
-    /// The longest free run of a leaf is another one. A volume that takes nothing has none.
+    /// Updates the room of a leaf. The caller passes 0 for the leaves of a closed volume.
     pub fn set(&mut self, volume: u32, leaf: usize, room: u32) {
         let at = self.firsts.partition_point(|first| first.1 < volume);
         let mut node = self.width + self.firsts[at].0 + leaf;
@@ -68,13 +74,13 @@ impl Rooms {
         }
     }
 
-    /// The longest free run of all.
+    /// The length of the longest free run in any volume.
     #[must_use]
     pub fn longest(&self) -> u32 {
         self.nodes.get(1).copied().unwrap_or(0)
     }
 
-    /// The first volume and leaf with a run of so many free blocks.
+    /// The first volume and leaf with a free run of at least `blocks`.
     #[must_use]
     pub fn find(&self, blocks: u32) -> Option<(u32, usize)> {
         if self.longest() < blocks {
@@ -94,8 +100,9 @@ impl Rooms {
 mod tests {
     use super::*;
 
-    /// Goal: the first leaf with enough room is found, whatever came and went. Method: drawn changes against a search one
-    /// by one; volumes are added until there is no place, and all is made anew.
+    /// Goal: the first leaf with a long enough run is found after any changes. Method: random
+    /// changes, compared with a linear search; volumes are added until the slots run out and the
+    /// tree is rebuilt.
     #[test]
     fn the_first_with_enough_is_found() {
         let mut volumes: Vec<(u32, Vec<u32>)> = Vec::new();

@@ -1,4 +1,4 @@
-//! [`SyncGroup`]: one fdatasync for all who wait for one.
+//! [`SyncGroup`]: group commit for the syncs of one volume.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,8 +6,8 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::device::{DiskError, DiskFile};
 
-/// Lets one fdatasync serve all who wait for one: a caller is served by a sync that began after it
-/// asked.
+/// Lets concurrent callers share one fdatasync. A caller returns only after a sync that began after
+/// its call, so that the sync covers its writes.
 #[derive(Default)]
 pub(crate) struct SyncGroup {
     state: Mutex<SyncState>,
@@ -26,7 +26,8 @@ impl SyncGroup {
     /// Makes durable what was written before the call.
     ///
     /// # Errors
-    /// When the device failed, ever; when there was no descriptor for the file, and then nothing was synced, and nothing is known.
+    /// If this or any earlier sync failed. Also if the file could not be opened, in which case
+    /// nothing was synced and a later call may succeed.
     pub fn sync(&self, file: &dyn DiskFile, syncs: &AtomicU64) -> Result<(), DiskError> {
         let mut state = self.state.lock();
         let mine = state.started + 1;
@@ -52,7 +53,7 @@ impl SyncGroup {
             match result {
                 Ok(()) => state.finished = number,
                 Err(error) if error.did_nothing() => {
-                    // Who waits tries for himself.
+                    // This error is not stored, so each waiting caller makes its own attempt.
                     self.done.notify_all();
                     return Err(error);
                 }

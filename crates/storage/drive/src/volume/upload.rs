@@ -1,13 +1,15 @@
-//! Shards on their way into volumes. Runs on bulk I/O threads.
+//! Writes streamed shards into volumes. The writes block, so they run on I/O threads.
 //!
-//! How a shard comes in, and what a crash after each step leaves:
+//! An upload has these steps. A crash before step 4 leaves its blocks free, and after step 5 the
+//! shard is durable (INV-VOL-2).
 //!
-//! 1. Allocate in memory: nothing.
-//! 2. Write through O_DIRECT from aligned blocks: nothing that anything names.
-//! 3. fdatasync of the volumes, one for all who wait; the handle is known: nothing, handles are
-//!    volatile.
-//! 4. Log record of the Accept that names the handle, 5. its fdatasync: the shard.
-//! 6. Memtable, 7. index: speed.
+//! 1. Blocks are allocated, in memory only.
+//! 2. The data is written with `O_DIRECT` from aligned buffers.
+//! 3. The volumes are synced, and the sender gets a handle, which exists only in memory.
+//! 4. An Accept names the handle, and its record is appended to the log.
+//! 5. That record is flushed.
+//! 6. The memtable is updated.
+//! 7. A later checkpoint writes the shard's location to a sorted run.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -34,33 +36,35 @@ use crate::{
     },
 };
 
-/// Blocks of the first extent of a shard whose length is not known, 1 MiB; the next ones double.
+/// The blocks, 1 MiB, in the first extent of a shard of unknown length. Each further one doubles.
 const FIRST_EXTENT_BLOCKS: u32 = 256;
 
-/// Blocks of the longest extent, 64 MiB: a longer shard is cut, so that a fragmented volume serves.
+/// The blocks, 64 MiB, in the longest extent. Longer shards are split, so that fragmented volumes
+/// can store them.
 pub(crate) const EXTENT_BLOCKS_MAX: u32 = 16_384;
 
-/// A finished upload that no Accept names within this time is dropped: longer than any request lives.
+/// A finished upload is dropped if no Accept names it within this time, which is longer than any
+/// request lasts.
 pub(crate) const UPLOAD_TTL_MICROS: u64 = 10 * holdfast_types::limits::REQUEST_MICROS_MAX;
 
-/// A shard that is wholly written and synced, and that no record names yet.
+/// A shard that is completely written and synced, but that no record refers to yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadedShard {
-    /// Whose bytes.
+    /// The operation that wrote the shard.
     pub operation: OperationId,
-    /// Which shard.
+    /// The shard's index.
     pub shard: ShardIndex,
-    /// Bytes.
+    /// The shard's length in bytes.
     pub len: u64,
     /// Bytes of a full block.
     pub block_bytes: u32,
-    /// Where.
+    /// The extents that store it, in order.
     pub extents: Vec<Extent>,
     /// When it was finished, on the monotonic clock.
     pub at: u64,
 }
 
-/// Opens uploads and keeps finished ones for their Accepts. Cloned freely.
+/// Begins uploads, and keeps the finished ones until their Accepts arrive. Clones share the state.
 #[derive(Clone)]
 pub struct UploadPort {
     pub(crate) shared: Arc<PortShared>,
@@ -96,7 +100,8 @@ impl PortShared {
         }
     }
 
-    /// The error for a call to a volume that failed. One that is lost takes no more.
+    /// As [`Self::report`], for a call to one volume. If the volume is lost, allocations in it
+    /// stop.
     fn report_of(&self, volume: u32, error: &DiskError, fence: bool) -> DriveError {
         if error.means_rot() {
             self.volumes.lose(volume);
@@ -104,7 +109,8 @@ impl PortShared {
         self.report(error, fence)
     }
 
-    /// The error for a failed disk call; fences the drive when nothing is known any more.
+    /// Converts the error of a disk call. With `fence`, it also fences the drive, unless the call
+    /// had no effect.
     fn report(&self, error: &DiskError, fence: bool) -> DriveError {
         if fence && !error.did_nothing() {
             self.commits.fence(&error.to_string());
@@ -121,7 +127,7 @@ impl UploadPort {
     /// Begins an upload. Nothing is written yet.
     ///
     /// # Errors
-    /// When the drive is fenced or the target's shape is none.
+    /// If the drive is fenced or full, or the target's geometry is invalid.
     pub fn begin(&self, target: &UploadTarget) -> Result<VolumeUpload, DriveError> {
         if let Some(cause) = self.shared.commits.fenced() {
             return Err(self.shared.commits.fence_error(&cause));
@@ -147,17 +153,18 @@ impl UploadPort {
         Ok(VolumeUpload::new(self.shared.clone(), header, geometry.shard_len(), true))
     }
 
-    /// Begins a copy of a shard of `len` bytes that is here: into what is free, never into a new volume.
+    /// Begins a copy of one of this drive's shards, of `len` bytes. The copy uses only blocks that
+    /// are already free, and never adds a volume.
     pub(crate) fn begin_copy(&self, header: ExtentHeader, len: u64) -> VolumeUpload {
         VolumeUpload::new(self.shared.clone(), header, len, false)
     }
 
-    /// Where shards go.
+    /// The drive's volumes.
     pub(crate) fn volumes(&self) -> &Arc<VolumeSet> {
         &self.shared.volumes
     }
 
-    /// Gives a finished upload's blocks back.
+    /// Frees the blocks of a finished upload.
     pub(crate) fn discard(&self, handle: UploadHandle) {
         for extent in self.take(handle).into_iter().flat_map(|uploaded| uploaded.extents) {
             self.shared.volumes.free(extent);
@@ -188,7 +195,7 @@ impl UploadPort {
         (handle.open == shared.open).then(|| shared.finished.lock().get(&handle.upload).cloned())?
     }
 
-    /// Takes a finished upload out: its extents are the caller's.
+    /// Removes a finished upload from the list. The caller then owns its extents.
     pub(crate) fn take(&self, handle: UploadHandle) -> Option<UploadedShard> {
         assert_eq!(handle.open, self.shared.open, "an upload ends with the open it began in");
         self.shared.finished.lock().remove(&handle.upload)
@@ -208,7 +215,7 @@ impl UploadPort {
     }
 }
 
-/// One shard being written. Dropped unfinished, it leaves nothing.
+/// One shard that is being written. Dropping it before it is finished frees its blocks.
 pub struct VolumeUpload {
     shared: Arc<PortShared>,
     header: ExtentHeader,
@@ -325,8 +332,8 @@ impl VolumeUpload {
         usize::try_from(bytes - self.at).expect("extents are short")
     }
 
-    /// Step 1: blocks for what comes next; a volume is added when none has room. Returns the header
-    /// that the extent has to begin with.
+    /// Step 1: allocates the next extent, and grows the volumes if they have no space for it.
+    /// Returns the header that the extent has to begin with.
     fn add_extent(&mut self) -> Result<BytesMut, DriveError> {
         let announced = self.announced.saturating_sub(self.len);
         let blocks = if announced > 0 {
@@ -388,7 +395,7 @@ impl Drop for VolumeUpload {
     }
 }
 
-/// Whether an upload is the shard that an entry of this shape needs.
+/// Whether an upload is the shard that an entry with this operation and geometry needs.
 #[must_use]
 pub(crate) fn fits(
     uploaded: &UploadedShard,
