@@ -1,4 +1,5 @@
-//! [`DriveFault`]: why a drive cannot be formatted, opened or used, by what an operator does next.
+//! [`DriveFault`]: why a drive cannot be formatted, opened or used. The variants differ in what the
+//! operator has to do next.
 
 use holdfast_types::{ClusterId, DriveId, codec::CodecError};
 
@@ -10,87 +11,89 @@ pub enum DriveFault {
     /// The device failed.
     #[error("drive I/O failed: {0}")]
     Disk(#[from] DiskError),
-    /// There is no identity: the drive was never formatted, or was wiped.
+    /// The directory has no identity file: the drive was never formatted, or was wiped.
     #[error(
         "cannot open drive {path}: it is blank; if it replaces a lost drive, its set admits it \
          automatically, otherwise check that the correct file system is mounted"
     )]
     Blank {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
     },
-    /// It is formatted already.
+    /// The directory to be formatted already contains a drive.
     #[error("cannot format drive {path}: it is already formatted as drive {drive}")]
     Formatted {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// Its identity.
+        /// The drive that it contains.
         drive: DriveId,
     },
-    /// It belongs to another cluster.
+    /// The drive belongs to another cluster.
     #[error(
         "cannot open drive {path}: it belongs to cluster {found}, not {expected}; remove it, or \
          move its files aside and create a new drive here with `adminctl drive replace {path}`"
     )]
     Foreign {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// The cluster it says it belongs to.
+        /// The cluster in its identity file.
         found: ClusterId,
-        /// The cluster that opened it.
+        /// The cluster that tried to open it.
         expected: ClusterId,
     },
-    /// What it remembers is incomplete: an acknowledged record may be gone.
+    /// The drive may have lost a record that it had acknowledged.
     #[error(
         "cannot open drive {path}: it may have lost acknowledged writes ({cause}); its files are \
          left untouched; its set rebuilds it if it can, and otherwise `adminctl drive accept` \
          continues with what it has"
     )]
     Amnesic {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// What shows it.
+        /// The evidence of the loss.
         cause: String,
     },
-    /// Its medium does not give back what it cannot do without.
+    /// Data that the drive needs to open, its log's tail or its manifests, cannot be read.
     #[error(
         "cannot open drive {path}: {cause}; to save its data, unmount it, copy the device and \
          mount the copy; or move its files aside and create a new drive here with `adminctl \
          drive replace {path}`"
     )]
     Unread {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// What is missing.
+        /// A description of the unreadable data.
         cause: String,
-        /// Whether bad sectors in its log are the reason. Of all else a person decides: a newer version may have written it.
+        /// Whether the cause is bad sectors in the log. Only then may the drive be replaced
+        /// automatically, because other unreadable files may have been written by a newer version.
         is_log: bool,
     },
-    /// Bytes on it are of a format this version does not know, or contradict each other.
+    /// Stored bytes have a format that this version does not know, or contradict each other.
     #[error("cannot read {what} of drive {path}: {cause}; was it written by a newer version?")]
     Unreadable {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// What was read.
+        /// The structure that was being read.
         what: &'static str,
-        /// What was wrong.
+        /// The problem that was found in it.
         cause: String,
     },
-    /// A sync failed: nothing is known of the media any more.
+    /// A write or sync failed, so the content of the medium is unknown, or the log had no segment
+    /// for the records of the opening.
     #[error(
         "drive {path} is fenced: {cause}; check the device and restart its node, or replace the \
          drive"
     )]
     Fenced {
-        /// Its folder.
+        /// The drive's directory.
         path: String,
-        /// The failed call.
+        /// A description of the failure.
         cause: String,
     },
 }
 
 impl DriveFault {
-    /// Unreadable bytes of `what`.
+    /// The fault for bytes of `what` that could not be decoded.
     pub(crate) fn unreadable(path: &str, what: &'static str, cause: CodecError) -> Self {
         Self::Unreadable { path: path.to_owned(), what, cause: cause.to_string() }
     }

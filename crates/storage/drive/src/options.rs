@@ -1,4 +1,4 @@
-//! [`DriveOptions`]: sizes and bounds of a drive.
+//! [`DriveOptions`]: the sizes, limits and settings with which a drive is formatted and opened.
 
 use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
 
@@ -7,52 +7,57 @@ use crate::{
     state::promises::REMEMBERED_MAX, volume::VolumeSizes,
 };
 
-/// Sizes and bounds of a drive, for real ones and laptops: a first start writes two segments, the first large shard a small volume.
+/// The sizes and limits of a drive. The defaults suit both servers and laptops: formatting writes
+/// only two log segments, and the first large shard creates a small volume.
 #[derive(Clone, Debug)]
 pub struct DriveOptions {
-    /// The cluster that opens it; a drive of another one is refused. `None` opens any.
+    /// The cluster that opens the drive. A drive of another cluster is refused; `None` accepts any.
     pub cluster: Option<ClusterId>,
     /// The cluster level that the drive is to be marked with. It may rise while the drive is open.
     pub level: SharedLevel,
-    /// How often others know it was opened: an opening not behind those is of an older drive, its memory is lost (INV-MEMBER-3).
+    /// The highest open count that the nodes have stored for this drive. A drive that is behind
+    /// this progress mark is an older copy, and is refused as amnesic (INV-MEMBER-3).
     pub opened_before: u64,
-    /// A batch that others know to have been durable under that open count.
+    /// The batch number of that progress mark: a batch known to be durable under `opened_before`.
     pub batch_before: u64,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// Segments written when a drive is formatted.
     pub segments_first: u32,
-    /// Segments kept ready, so that the log goes on while the next one is written.
+    /// Segments that are kept ready, so that the log can continue while another one is created.
     pub segments_spare: usize,
-    /// Bytes of a log batch, unless one record is longer.
+    /// The maximum size of a log batch, unless a single record is longer.
     pub batch_bytes_max: usize,
     /// Bytes that may wait for the log before requests are refused as overloaded.
     pub pending_bytes_max: usize,
-    /// Requests that may wait for a look-up at once.
+    /// The most requests that may wait for a lookup at the same time.
     pub waiting_max: usize,
-    /// Segments, and volumes, that are open at a time.
+    /// The most segment files that are open at a time. Volume files have the same limit separately.
     pub open_files_max: usize,
-    /// Bytes of the memtable at which it is written out as a run.
+    /// The size at which the memtable is written out as a sorted run.
     pub memtable_bytes_max: u64,
-    /// Processor time that a replay of the memtable would take, at which it is written out, too.
+    /// The memtable is also written out once its replay would take this much CPU time.
     pub replay_micros_max: u64,
-    /// Segments behind the last checkpoint at which the next one is due: bounds what a replay reads.
+    /// A checkpoint is due this many segments after the last one, which limits what a replay reads.
     pub tail_segments_max: usize,
-    /// Segments beyond which live shards are moved out of sparse ones.
+    /// With more segments than this, log compaction moves live shards out of sparse ones.
     pub segments_soft_max: usize,
-    /// Bytes a second that are moved out of fragmented volumes; none are when it is 0.
+    /// The rate at which shards are moved out of fragmented volumes; 0 turns that off.
     pub move_bytes_per_second: u64,
-    /// What sizes are divided by that no other option tells; 1 but for small drives that stand for large ones.
+    /// Divides the sizes that have no option of their own. It is 1, except on small drives that
+    /// stand in for large ones in tests (`HOLDFAST_SCALE`).
     pub scale: u32,
     /// Bytes of the cache of run blocks.
     pub run_cache_bytes: usize,
-    /// Accepts that are remembered for as long as somebody may ask for them; of older ones beyond it little is known.
+    /// The most recent Accepts that the drive remembers, so that it can tell a coordinator whether
+    /// it accepted an operation. Beyond this number the oldest are forgotten early.
     pub accepts_max: usize,
     /// Sizes of runs and of the steps of their merges.
     pub runs: RunSizes,
-    /// How long after the begin of a scrub the next one begins by itself; `None`: only when told to.
+    /// The time from the start of one scrub to the automatic start of the next. With `None`, a
+    /// scrub is never started by the schedule.
     pub scrub_every_micros: Option<u64>,
-    /// What the index is kept in; without one the runs alone answer.
+    /// The store for the index. Without one, all listings are served from the sorted runs.
     pub index: IndexBackend,
     /// Sizes of volumes, and the reserve.
     pub volumes: VolumeSizes,
@@ -77,7 +82,8 @@ impl Default for DriveOptions {
             waiting_max: 4096,
             open_files_max: OPEN_FILES_MAX,
             memtable_bytes_max: 32 << 20,
-            // Of the 5 s that an opening may take, the runs and maps of a full drive need 3. Some 45,000 new objects, or 6,000 deletes.
+            // An opening may take 5 s, of which a full drive needs 3 s to load its runs and block
+            // maps. This value allows about 45,000 new objects, or 6,000 deletes.
             replay_micros_max: 700_000,
             tail_segments_max: 4,
             segments_soft_max: 12,

@@ -1,6 +1,6 @@
 //! [`DriveProgress`]: how far a drive has written (INV-MEMBER-3).
 
-/// A point in a drive's life. A higher open count is later, whatever the batch numbers are.
+/// A progress mark: a point in a drive's life. Marks are ordered by open count, then by batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct DriveProgress {
     /// How often the drive had been opened.
@@ -14,7 +14,8 @@ impl DriveProgress {
     /// records of its progress.
     pub const SKIPPED: u64 = u64::MAX;
 
-    /// The end of the opening before `open_count`, on a drive that was recovered up to `self`.
+    /// The mark at which the opening before `open_count` ended, for a drive whose log was recovered
+    /// up to `self`.
     pub(crate) const fn before_opening(self, open_count: u64) -> Self {
         if self.open_count + 1 == open_count {
             return self;

@@ -1,49 +1,49 @@
-//! What is measured of a drive, for metrics: read from memory, without waiting for the device.
+//! A drive's metrics. They are read from memory, without waiting for the device.
 
 use holdfast_drive_api::{DriveFacts, scrub::ScrubStatus};
 use holdfast_types::ClusterLevel;
 
 use crate::{maintenance::scrub, state::core::Core};
 
-/// What is measured of a drive.
+/// The metrics of a drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DriveFigures {
-    /// What operators see of it.
+    /// Its status, as operators see it.
     pub facts: DriveFacts,
     /// The cluster level that it is durably marked with.
     pub level: ClusterLevel,
-    /// How its scrub stands.
+    /// The status of its scrub.
     pub scrub: ScrubStatus,
-    /// Sectors that its device does not give back.
+    /// The number of known unreadable sectors.
     pub bad_sectors: u64,
     /// Reads, writes and flushes that its device failed since it was opened.
     pub errors: u64,
-    /// Files that its file system can still take; `None` where only space bounds them.
+    /// The number of files that can still be created; `None` if only space limits them.
     pub free_inodes: Option<u64>,
     /// Bytes without live data that some objects can use only after other data has been moved.
     pub stranded_bytes: u64,
-    /// Requests that wait for a look-up or for room.
+    /// Requests that wait for a lookup or for space.
     pub waiting: u64,
     /// Its log.
     pub log: LogFigures,
-    /// Its index.
+    /// Its memtable and sorted runs.
     pub index: IndexFigures,
 }
 
-/// What is measured of a drive's log.
+/// The metrics of a drive's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogFigures {
-    /// Batches written since the drive was made; each took one flush.
+    /// Batches written since the drive was formatted; each took one flush.
     pub batches: u64,
     /// Bytes of records that wait to be written.
     pub waiting_bytes: u64,
     /// Segments, free ones included.
     pub segments: u64,
-    /// Segments that nothing lives in.
+    /// Segments that are free for reuse.
     pub free_segments: u64,
 }
 
-/// What is measured of the records that a drive finds its shards by.
+/// The metrics of a drive's memtable and sorted runs. They do not cover the sled index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct IndexFigures {
     /// Bytes of records that are in no run yet.
@@ -52,7 +52,7 @@ pub struct IndexFigures {
     pub runs: u64,
     /// Their bytes on the drive.
     pub run_bytes: u64,
-    /// Bytes of them that are in memory.
+    /// The bytes of memory that the runs occupy.
     pub cached_bytes: u64,
 }
 

@@ -1,16 +1,18 @@
-//! [`Drive`]: one drive's state machine. Synchronous, one owner, no threads inside.
+//! [`Drive`]: the state machine of one drive. It is synchronous, has one owner at a time, and has
+//! no threads. It returns its blocking work as jobs, which the owner runs elsewhere.
 //!
 //! ```text
-//! request -> handle: decide (holdfast-register) -> log record -> table -> answer waits for its commit
-//!            (waits first when what it looks at is not in memory: see `requests::parked`)
-//!            take_batch -> BatchJob on the log's thread: write, fdatasync, answers leave
-//!            batch_done -> blocks of dropped shards become free
-//!            tick       -> background jobs, one component each: see `maintenance`
+//! handle       evaluates a request (holdfast-register), appends a log record and applies it;
+//!              a request whose data is not in memory is parked first (requests::parked)
+//! take_batch   returns a BatchJob for the log's thread: write, fdatasync, send the replies
+//! batch_done   frees the blocks of the shards that the batch dropped
+//! tick         returns the background jobs of the components in maintenance
 //! ```
 //!
-//! INV-DRIVE-GATE: no answer leaves before every record it looked at is durable, but for what repeats the safe: Settle, Purge, Move.
-//! INV-DRIVE-REPLAY: the state after a restart follows from the log by the code that made it.
-//! INV-DRIVE-FENCE: after a failed sync nothing is answered but facts.
+//! - INV-DRIVE-GATE: no reply is sent before every record that it depends on is durable. Settle,
+//!   Purge and Move are exempt, because they only restate what is already safe.
+//! - INV-DRIVE-REPLAY: replay rebuilds the state with the same code that first produced it.
+//! - INV-DRIVE-FENCE: after a failed sync, the drive serves only `Facts` requests.
 
 mod figures;
 mod open;
@@ -54,7 +56,8 @@ use crate::{
 use self::parts::Parts;
 pub(crate) use self::replies::Replies;
 
-/// How often a drive looks after itself: leases, spare segments, batches that are due.
+/// The interval of a drive's maintenance, such as expiring leases, preparing spare segments and
+/// writing batches that are due.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// One drive.
@@ -64,7 +67,7 @@ pub struct Drive {
     parts: Parts,
 }
 
-/// What was given back to the file system, or moved for it, since the drive was opened.
+/// Counts the work of returning space to the file system since the drive was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GivenBack {
     /// Log segments removed.
@@ -76,18 +79,18 @@ pub struct GivenBack {
 }
 
 impl Drive {
-    /// The name of the job that writes a checkpoint, for a shutdown that does this alone.
+    /// The name of the job that writes a checkpoint. A shutdown runs only this job.
     pub const CHECKPOINT_JOB: &'static str = lsm::CHECKPOINT_JOB;
 
-    /// Who it is.
+    /// The drive's identity.
     #[must_use]
     pub const fn identity(&self) -> &Identity {
         &self.parts.core.identity
     }
 
-    /// Decides a request, now or when what it looks at is in memory. `done` is called with the answer
-    /// when it may leave: at once, or by the thread that completes the batch it rests on, or by a
-    /// [`ReadJob`].
+    /// Processes a request, now or as soon as the data that it needs is in memory. `done` gets the
+    /// reply at once, or from the thread that flushes the batch on which the reply depends, or from
+    /// a [`ReadJob`].
     pub fn handle(&mut self, request: DriveRequest, done: Completion) {
         let deadline = self.parts.core.micros().saturating_add(limits::CALL_MICROS);
         self.handle_by(request, None, deadline, done);
@@ -111,26 +114,27 @@ impl Drive {
         RunSearcher(self.parts.core.table.layers.published_base())
     }
 
-    /// Opens a shard for reading blocks on an I/O thread. `done` is called once what it rests on is
-    /// durable; while the reader lives the shard's bytes stay.
+    /// Opens a shard for reading on an I/O thread. `done` gets the reader once the records that it
+    /// depends on are durable. The shard's bytes are not reused while the reader lives.
     pub fn open_shard(&mut self, read: &ShardRead, done: ShardDone) {
         let deadline = self.parts.core.micros().saturating_add(limits::STREAM_IDLE_MICROS);
         let task = Task::Shard(Box::new(read.clone()), done);
         self.parked.begin(&mut self.parts, task, deadline);
     }
 
-    /// Requests that wait for a look-up or for room.
+    /// The number of requests that wait for a lookup or for space.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.parked.len()
     }
 
-    /// Look-ups to be run on I/O threads.
+    /// Takes the lookups that have to be run on I/O threads.
     pub fn take_load_jobs(&mut self) -> Vec<LoadJob> {
         self.parked.take_jobs()
     }
 
-    /// Takes note of a look-up; whoever waited for it is decided anew, and those behind it.
+    /// Delivers the result of a lookup, and retries the requests that waited for it or behind
+    /// those.
     pub fn on_loaded(&mut self, outcome: LoadOutcome) {
         self.parked.on_loaded(&mut self.parts, outcome);
         if self.parts.recount.goes_on() && self.parts.core.commits.fenced().is_none() {
@@ -138,7 +142,7 @@ impl Drive {
         }
     }
 
-    /// No thread took a look-up: too much waits for the device.
+    /// Reports that a lookup was rejected because the queue of the I/O threads is full.
     pub(crate) fn load_refused(&mut self, number: u64) {
         self.parked.load_refused(&mut self.parts, number);
     }
@@ -160,7 +164,7 @@ impl Drive {
         Some(Replies { commits: self.parts.core.commits.clone(), replies })
     }
 
-    /// Where shards come in; for bulk I/O threads.
+    /// The entry point for streamed shards. It can be used from any thread.
     #[must_use]
     pub fn upload_port(&self) -> UploadPort {
         self.parts.core.uploads.clone()
@@ -173,13 +177,13 @@ impl Drive {
         core.commits.fenced().is_none() && core.log.is_due(core.micros())
     }
 
-    /// The log batch to write next, if its time has come: run it on the log's thread, and hand its
-    /// outcome to [`Self::batch_done`]. One is out at a time.
+    /// The next log batch, if one is due. Run it on the log's thread, and pass its outcome to
+    /// [`Self::batch_done`]. Only one batch is in flight at a time.
     pub fn take_batch(&mut self) -> Option<BatchJob> {
         self.parts.core.take_batch()
     }
 
-    /// Takes note of a written batch: shards that it drops give their blocks back.
+    /// Delivers the outcome of a batch, which frees the blocks of the shards that it dropped.
     pub fn batch_done(&mut self, outcome: BatchOutcome) {
         let Parts { core, lsm, .. } = &mut self.parts;
         if core.batch_done(&outcome) {
@@ -187,7 +191,8 @@ impl Drive {
         }
     }
 
-    /// Writes every pending batch here and now: for tests, and for a shutdown that leaves no Settle behind.
+    /// Writes all pending batches on this thread. Opening and tests use this, and so does a
+    /// shutdown, so that no Settle is lost.
     pub fn flush(&mut self) {
         self.parts.core.log.hurry();
         while let Some(job) = self.take_batch() {
@@ -196,37 +201,38 @@ impl Drive {
         }
     }
 
-    /// Sets the memtable aside to become a run. Nothing happens while one is under way. Called when
-    /// it is due; tests and shutdowns may call it any time.
+    /// Starts a checkpoint, which writes the memtable out as a run, unless one is in progress. The
+    /// drive does this by itself when one is due, but tests and shutdowns may call it at any time.
     pub fn begin_checkpoint(&mut self) {
         self.parts.lsm.begin_checkpoint(&mut self.parts.core);
     }
 
-    /// Whose verdict the drive tells when it is asked for its facts, and how much waits for its device.
+    /// Sets the sources from which the drive's facts report whether it is suspect, and how many
+    /// jobs wait for its device.
     pub(crate) fn judged_by(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
         self.parts.meter = Some(meter);
         self.parts.threads = threads;
     }
 
-    /// What an operator sees.
+    /// The drive's status, as operators see it.
     #[must_use]
     pub fn facts(&self) -> DriveFacts {
         self.parts.facts()
     }
 
-    /// What is measured of it.
+    /// The drive's metrics.
     #[must_use]
     pub fn figures(&self) -> DriveFigures {
         DriveFigures::new(&self.parts.core, self.facts(), self.waiting())
     }
 
-    /// How the scrub stands.
+    /// The status of the scrub.
     #[must_use]
     pub fn scrub_status(&self) -> ScrubStatus {
         scrub::status(&self.parts.core)
     }
 
-    /// What was given back, or moved for it, since the drive was opened.
+    /// The work of returning space to the file system since the drive was opened.
     #[must_use]
     pub const fn given_back(&self) -> GivenBack {
         let Parts { log_segments, space, defragmentation, .. } = &self.parts;
@@ -237,34 +243,35 @@ impl Drive {
         }
     }
 
-    /// The facts a checkpoint would keep now.
+    /// The facts that a checkpoint would store now.
     #[must_use]
     pub const fn durable_facts(&self) -> DurableFacts {
         self.parts.core.table.facts
     }
 
-    /// Walks over all records and compares counters, pending items, references and blocks with them. Takes
-    /// as long as that takes.
+    /// Checks the counters, pending items, references and block maps against all records. This
+    /// reads every record on the calling thread, so it can take long.
     ///
     /// # Errors
-    /// The first disagreement, in words.
+    /// A description of the first mismatch.
     pub fn audit(&self) -> Result<(), String> {
         audit::records(&self.parts.core.table)
     }
 
-    /// Whether every block that is taken belongs to a shard: holds when nothing is being uploaded,
-    /// read, pinned or dropped.
+    /// Checks that as many blocks are allocated as the shards use. That is true only while no shard
+    /// is being uploaded, read, pinned or dropped.
     ///
     /// # Errors
-    /// How many are taken, and how many should be.
+    /// The actual and the expected number of allocated blocks.
     pub fn audit_blocks(&self) -> Result<(), String> {
         audit::taken_blocks(&self.parts.core.table, &self.parts.core.volumes)
     }
 
-    /// Whether no block belongs to two shards, as far as rot lets places be known.
+    /// Checks that no block belongs to two shards, among the shard locations that corruption has
+    /// not hidden.
     ///
     /// # Errors
-    /// The first that does, or that there is rot that no merge has passed by yet.
+    /// The first such block, or a corrupt part of a run that no merge has removed yet.
     pub fn audit_claims(&self) -> Result<(), String> {
         audit::claims(&self.parts.core.table)
     }

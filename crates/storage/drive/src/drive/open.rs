@@ -1,4 +1,4 @@
-//! Formatting and recovery.
+//! Formats a drive, and recovers its state from the manifest and the log when it is opened.
 
 use std::sync::{
     Arc,
@@ -53,15 +53,16 @@ use crate::{
 
 use super::{Drive, parts::Parts};
 
-/// Where the log of a drive without a manifest begins.
+/// The position at which the log of a newly formatted drive begins.
 const BEGINNING: LogPosition =
     LogPosition { segment: 0, offset: 0, batch: 1, chain: 0, is_ordered: true };
 
 impl Drive {
-    /// Makes a blank folder a drive of a fresh cluster.
+    /// Formats a blank directory as a drive of a new cluster.
     ///
-    /// 1. Folders, segments, an empty manifest: a crash leaves files that the next attempt replaces.
-    /// 2. The identity, last: from here the drive is formatted, and is never formatted again.
+    /// 1. Creates the directories, the first segments and an empty manifest. After a crash here,
+    ///    the next attempt replaces these files.
+    /// 2. Writes the identity. From then on the drive is formatted, and is never formatted again.
     ///
     /// # Errors
     /// [`DriveFault::Formatted`]; when the device fails.
@@ -73,7 +74,8 @@ impl Drive {
         Self::format_as(disk, identity, options, Standing::Counting)
     }
 
-    /// As [`Self::format`], for a drive that is to stand elsewhere: joining a set that has a past.
+    /// As [`Self::format`], with a given standing, such as that of a drive that joins an existing
+    /// set.
     ///
     /// # Errors
     /// [`DriveFault::Formatted`]; when the device fails.
@@ -118,11 +120,11 @@ impl Drive {
         identity.store(&**disk, options.level.get())
     }
 
-    /// Opens a formatted drive: replays its log, and raises its open count durably before anything is
-    /// answered.
+    /// Opens a formatted drive. It replays the log, and durably raises the open count before the
+    /// drive serves any request.
     ///
     /// # Errors
-    /// [`DriveFault`], by what an operator does next.
+    /// A [`DriveFault`] that tells the operator what to do.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: DriveOptions,
@@ -140,13 +142,14 @@ impl Drive {
         Ok(drive)
     }
 
-    /// The end of the previous opening.
+    /// The progress mark at which the previous opening ended.
     pub(crate) const fn previous_progress(&self) -> DriveProgress {
         self.parts.core.previous
     }
 
-    /// Raises the floor above the promises that an accepted drive has forgotten, and requests a
-    /// scrub, because the lost records may have freed and reused blocks of its shards.
+    /// After an operator has accepted a loss, raises the floor above the promises that the drive
+    /// has forgotten. Also requests a scrub, because the lost records may have freed and reused
+    /// blocks of its shards.
     fn cover_loss(&mut self) -> Result<(), DriveFault> {
         let core = &mut self.parts.core;
         let now = Ballot::ceiling(core.table.highest.generation.max(1), core.now());
@@ -159,7 +162,8 @@ impl Drive {
         Ok(())
     }
 
-    /// The first batch of this open: its generation was never used before.
+    /// Writes the first batch of this opening, which makes its new open count durable. That count
+    /// is also the generation in the opening's batch headers.
     fn raise_open_count(&mut self) -> Result<(), DriveFault> {
         let Parts { core, log_segments, .. } = &mut self.parts;
         let open_count = core.log.generation();
@@ -178,7 +182,7 @@ impl Drive {
     }
 }
 
-/// The state that manifest and log tell of, on a drive that has written nothing yet in this open.
+/// Rebuilds the drive's state from its manifest and log. It appends no record to the log.
 fn recover(
     disk: Arc<dyn Disk>,
     options: DriveOptions,
@@ -200,7 +204,8 @@ fn recover(
         table.footprints.reset();
     }
     table.layers.set_base(saved.base());
-    // Blocks and segments are as the manifest has them: they are to be counted again.
+    // Block and segment usage come from the manifest, so any recount after corruption has to start
+    // again.
     (table.tallied, table.is_named_right) = (None, false);
     syncs.fetch_add(replayed.visited.len() as u64, Ordering::Relaxed);
     let has_lost_volumes = adopt_volumes(&volumes, &table, &identity, level);
@@ -248,7 +253,7 @@ fn recover(
     })
 }
 
-/// Marks the blocks that shards and holes take. Returns whether a volume with shards is lost.
+/// Marks the blocks of shards and holes as allocated. Returns whether a volume with shards is lost.
 fn adopt_volumes(
     volumes: &VolumeSet,
     table: &Table,
@@ -266,21 +271,25 @@ fn adopt_volumes(
     !lost.is_empty()
 }
 
-/// An accepted drive skips a count, which voids all that the nodes remember of its progress.
+/// The count of this opening. A drive whose loss was accepted skips a count, which voids all
+/// progress marks that the nodes store for it.
 fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
     if options.accepts_loss { last.max(options.opened_before) + 2 } else { last + 1 }
 }
 
-/// What the drive knows of what it promised and accepted. Whoever is opened for the first time, in a set that was formed with it, has not
-/// forgotten anything: its silence about an operation is a no at once, and not only when clocks cannot have differed by as much.
+/// The drive's initial memory of promises and Accepts. After a restart it is complete only from
+/// `now` on, so the drive can deny having accepted an operation only if that is later by more than
+/// the clock skew. A founding drive of a set has forgotten nothing at its first opening, so it can
+/// deny any operation at once.
 fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     let memory = Promises::new(facts.floor.max(facts.ceiling), now);
     let is_new = open_count == 1 && facts.standing == Standing::Counting;
     if is_new { memory.since_ever() } else { memory }
 }
 
-/// Refuses a drive that is older than others remember it, before anything is written: an opening that counted
-/// would hide it from the next one. Returns the end of the previous opening.
+/// Refuses a drive that is behind the progress mark that the nodes store for it. This must come
+/// before the open count is raised, which would hide the rollback from the next opening. Returns
+/// the mark at which the previous opening ended.
 fn check_age(
     disk: &dyn Disk,
     facts: &DurableFacts,
@@ -325,8 +334,8 @@ fn identify(
     }
 }
 
-/// The state of the newest manifest that can be read, above the runs it names. The log of an
-/// accepted drive is cut at its gap.
+/// Loads the newest readable manifest and the runs that it lists. If a loss was accepted, it also
+/// cuts the log off at its gap.
 fn load(
     disk: &Arc<dyn Disk>,
     identity: &Identity,
@@ -350,7 +359,8 @@ fn load(
     Ok((table, Saved::new(manifests, checkpoint, runs, keeper)))
 }
 
-/// Applies one record of the log. What it drops is free at once: there are no readers yet.
+/// Replays one log record. The shards that it drops are freed at once, because there are no readers
+/// yet.
 fn apply(table: &mut Table, disk: &dyn Disk, item: Replay<'_>) -> Result<(), DriveFault> {
     let inline = match item.record {
         Record::Accept { shard: NewShard::Inline(bytes), .. }
@@ -373,8 +383,9 @@ fn runs_fault(disk: &dyn Disk, error: &BaseError) -> DriveFault {
     }
 }
 
-/// Without a manifest nothing is known of what the drive held. That there is none is lost memory. Where none can be read, for bad
-/// sectors or because a newer version wrote them, a person decides what becomes of the files.
+/// Converts a manifest error. Without a manifest, the drive's content is unknown. If there is none,
+/// the drive is amnesic. If none is readable, because of bad sectors or because a newer version
+/// wrote them, an operator decides what happens to the files.
 fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
     let path = disk.name().to_owned();
     match error {
@@ -390,7 +401,8 @@ fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
     }
 }
 
-/// Which segments were written, which are free, and in which the log goes on: those that were ready when the last open ended.
+/// Classifies the segment files as written, free or ready. The ready ones had been prepared when
+/// the last opening ended, and the log continues in them.
 fn sort_segments(
     (disk, files): (&dyn Disk, &Arc<OpenFiles>),
     log: &mut LogWriter,
@@ -402,12 +414,12 @@ fn sort_segments(
     for id in &replayed.there {
         let looked_at = replayed.lengths.get(id).copied();
         if looked_at.is_none() && segments.knows_length(*id) {
-            // As the manifest has it.
+            // Keep the state that the manifest has for this segment.
             continue;
         }
         let path = segment_path(*id);
         let bytes = match looked_at.map_or_else(|| files.file(&path, Access::Direct).len(), Ok) {
-            // A lost one is never free.
+            // A lost segment never becomes free.
             Ok(0) => continue,
             Err(error) if error.means_rot() => continue,
             length => length?,
@@ -420,7 +432,7 @@ fn sort_segments(
             let file = disk.open(&path, Access::Direct)?;
             log.add_segment(Segment { id: *id, bytes, file });
         } else {
-            // It was free; or its removal, or its new number, was lost with the power.
+            // The segment was free, or a power cut undid its removal or its renaming for reuse.
             segments.begin(*id, bytes);
             segments.recycle(*id);
         }
@@ -428,7 +440,7 @@ fn sort_segments(
     Ok(())
 }
 
-/// The ports that a drive hands out share this.
+/// Creates the drive's upload port.
 fn port(
     identity: &Identity,
     open: u64,

@@ -1,4 +1,5 @@
-//! [`Parts`]: the core of a drive and the components around it. They decide requests; [`super::Drive`] keeps those that have to wait.
+//! [`Parts`]: a drive's core and the components around it. They process requests, while
+//! [`super::Drive`] parks the requests that have to wait.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -39,11 +40,12 @@ use crate::{
 
 use super::replies::{DecidedReply, ReplyBody};
 
-/// What a drive says of itself before the others have taken it in.
+/// The reason that a new drive reports until its set has admitted it.
 const JOINING: &str =
     "it is new and is waiting for the other drives of its set to admit it; bring them back online";
 
-/// Everything that decides. Each component owns its state, and gets the core.
+/// All of a drive except its parked requests. Each component owns its state, and borrows `core` for
+/// each call.
 pub(crate) struct Parts {
     pub core: Core,
     pub membership: DriveMembership,
@@ -59,28 +61,28 @@ pub(crate) struct Parts {
     pub defragmentation: Defragmentation,
     pub verification: Verification,
     pub scrub: Scrub,
-    /// Views that wait for the device.
+    /// Replies that have to read inline shards from the device first.
     pub read_jobs: Vec<ReadJob>,
     /// Replies that the drive's owner sends; `None` if they are sent as they are decided.
     pub(super) deferred: Option<Vec<DecidedReply>>,
-    /// Tells whether the drive is slow against its siblings; set by who judges them all.
+    /// Holds the supervisor's verdict on whether the drive is suspect. Set by the drive's owner.
     pub meter: Option<Arc<Meter>>,
-    /// The threads that wait for its device.
+    /// The drive's I/O pools, whose queue lengths it reports.
     pub threads: Vec<IoPool>,
 }
 
-/// What a decision answers with.
+/// How a decided request gets its reply.
 enum DecisionReply {
-    /// This, once what it rests on is durable.
+    /// The reply is sent once the records that it depends on are durable.
     Durable(ReplyBody),
-    /// This, at once: it rests on nothing.
+    /// The reply depends on no record, and is sent at once.
     Now(DriveReply),
-    /// What a look at this shard finds.
+    /// The reply is the result of verifying this shard.
     Suspected(Suspect),
 }
 
 impl Parts {
-    /// A drive whose core has just been opened: nothing is under way.
+    /// The parts of a drive that has just been opened, with no work in progress.
     pub fn new(core: Core) -> Self {
         Self {
             membership: DriveMembership::default(),
@@ -154,7 +156,7 @@ impl Parts {
         }
     }
 
-    /// What an operator sees.
+    /// The drive's status, as operators see it.
     pub fn facts(&self) -> DriveFacts {
         let core = &self.core;
         let fenced = core.commits.fenced();
@@ -212,7 +214,7 @@ impl Parts {
         blocked.max(self.meter.as_ref().map_or(0, |meter| meter.stalled_micros()))
     }
 
-    /// What the device did, and what waits for it.
+    /// The device's I/O statistics, with the number of waiting jobs and calls.
     fn io(&self) -> DriveIo {
         let mut io = self.core.disk.io();
         io.waiting = self.threads.iter().map(|pool| pool.waiting() as u64).sum();

@@ -1,6 +1,6 @@
-//! [`Replies`]: what a drive has decided and not sent yet. Sending needs nothing of the drive's
-//! state, so it happens after the drive's lock is released. It includes reading and verifying
-//! inline shards, building the pages of scans, and waking the callers.
+//! [`Replies`]: the replies that a drive has decided but not sent yet. Sending does not need the
+//! drive's state, so it happens after the drive's lock is released. It includes reading and
+//! verifying inline shards, building the pages of scans, and waking the callers.
 //!
 //! A reply is fixed when it is decided, together with the log batch that it has to wait for
 //! (INV-DRIVE-GATE). Its shards are held against reuse from then on.

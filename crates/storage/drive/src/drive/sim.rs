@@ -34,7 +34,8 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 /// The shortest time between two rounds of maintenance, as for a drive's actor.
 const TICK_MICROS: u64 = TICK.as_micros() as u64;
 
-/// The most rounds that a drive makes up for after it was idle. Erasing a bucket takes three.
+/// The most missed rounds that a drive catches up on after it was idle. Erasing a bucket takes
+/// three.
 const MISSED_TICKS_MAX: u64 = 3;
 
 /// A drive, with ways to inspect and damage what it stores. Its methods panic if the drive fails.

@@ -1,5 +1,5 @@
-//! What the drive does by itself: names jobs for I/O threads, takes note of their outcomes, and lets components go on whose work
-//! has to look things up.
+//! Drives the components in `maintenance`. It collects their jobs for the I/O threads, delivers the
+//! outcomes, and runs the steps that may have to wait for a lookup.
 
 use crate::{
     log::record::Record,
@@ -19,10 +19,10 @@ use super::{Drive, parts::Parts};
 /// Work for an I/O thread; its outcome goes to [`Drive::job_done`].
 pub type BackgroundJob = Job<JobOutcome>;
 
-/// What became of a job.
+/// The outcome of a [`BackgroundJob`].
 pub struct JobOutcome(ComponentOutcome);
 
-/// Whose job it was, and what became of it.
+/// A job's outcome, tagged with the component that it goes to.
 enum ComponentOutcome {
     Space(space::SpaceOutcome),
     LevelMark(level_mark::MarkOutcome),
@@ -35,7 +35,7 @@ enum ComponentOutcome {
     Owners(Result<Vec<OwningRegister>, BaseError>),
 }
 
-/// The jobs of a component as jobs of the drive.
+/// Wraps a component's jobs as [`BackgroundJob`]s, whose outcomes are tagged by `into`.
 fn named<T: 'static>(
     jobs: impl IntoIterator<Item = Job<T>>,
     into: fn(T) -> ComponentOutcome,
@@ -44,8 +44,8 @@ fn named<T: 'static>(
 }
 
 impl Drive {
-    /// To be called some times a second: ends leases, forgets what is old, and names work to be done
-    /// on I/O threads. Call [`Self::take_batch`] afterwards.
+    /// Expires leases, uploads and parked requests, drops old cached state, and returns jobs for
+    /// the I/O threads. Call this several times a second, and [`Self::take_batch`] after it.
     pub fn tick(&mut self) -> Vec<BackgroundJob> {
         let core = &mut self.parts.core;
         core.table.layers.forget_lookups();
@@ -100,8 +100,9 @@ impl Drive {
         self.parts.scrub.keep_book(&mut self.parts.core);
     }
 
-    /// What the log needs at once, not only with the next tick: a fast writer fills a segment in
-    /// less time than lies between two ticks. And what was begun to free one, or a volume.
+    /// The next job that cannot wait for a tick. That is a new segment, because a fast writer fills
+    /// one between two ticks, or the release of space, or the next step of emptying a segment or
+    /// volume.
     pub fn log_jobs(&mut self) -> Option<BackgroundJob> {
         let Parts { core, log_segments, log_compaction, defragmentation, space, .. } =
             &mut self.parts;
@@ -119,7 +120,7 @@ impl Drive {
         })
     }
 
-    /// Takes note of what a job did.
+    /// Delivers a job's outcome to its component.
     pub fn job_done(&mut self, outcome: JobOutcome) {
         let core = &mut self.parts.core;
         match outcome.0 {
@@ -158,12 +159,13 @@ impl Drive {
         }
     }
 
-    /// Lets a component do work that may have to look things up, now or when they are there.
+    /// Runs a component's step. If it needs data that is not in memory, it is parked and run again
+    /// after the lookup.
     fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Rejection> + Send + 'static) {
         self.parked.work(&mut self.parts, work);
     }
 
-    /// Logs the ranges of rot met since.
+    /// Writes log records for the corrupt ranges that were found since the last call.
     pub(super) fn record_rot(&mut self) {
         for met in self.parts.core.table.layers.take_met() {
             if let Some(record) = rot_met::record_of(&self.parts.core, &met) {
@@ -172,7 +174,7 @@ impl Drive {
         }
     }
 
-    /// Takes ranges off the record that are healed.
+    /// Writes a log record that removes the healed ranges from the list of corrupt ones.
     fn retire_rot(&mut self) {
         let Some(ranges) = self.parts.lsm.take_retired() else { return };
         tracing::info!(drive = %self.parts.core.id(), ranges = ranges.len(), "corrupt key ranges \
@@ -181,7 +183,7 @@ impl Drive {
         self.work(move |parts| parts.core.record_or_leave(&record));
     }
 
-    /// Goes on with what rot left to be counted.
+    /// Continues rebuilding the records and counts that corruption has made unreliable.
     pub(super) fn recount(&mut self) {
         let Some(token) = self.parts.recount.begin(&self.parts.core) else { return };
         self.work(move |parts| {
@@ -219,7 +221,8 @@ impl Drive {
         });
     }
 
-    /// Lets shards be looked at that the scrub found rotten, now that it is known who names them.
+    /// Starts the verification of shards that the scrub found corrupt, once their registers are
+    /// known.
     fn accuse(&mut self) {
         for _ in 0..self.parts.scrub.owners.named() {
             let Parts { scrub, verification, .. } = &mut self.parts;
@@ -248,7 +251,7 @@ impl Drive {
     }
 }
 
-/// Runs every job a drive names until there is none: for tests and shutdowns.
+/// Runs a drive's jobs and lookups on this thread until it has none left. For tests.
 pub fn run_jobs(drive: &mut Drive) {
     loop {
         let mut jobs = drive.tick();
