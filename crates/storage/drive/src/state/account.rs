@@ -1,6 +1,9 @@
-//! What a manifest says of blocks and segments, counted anew. It lies in pages that are in both kept manifests, and so is a bad sector
-//! there. But it follows from the places in the runs, as of the manifest's position, and what came since is in the log
-//! (INV-MANIFEST-2).
+//! Recomputes the usage of volume blocks and log segments when a drive opens with a corrupt
+//! manifest page.
+//!
+//! Both manifests share the pages that store this usage, so one bad sector can affect both. The
+//! usage at the manifest's log position follows from the shard locations in the runs, and replay
+//! then adds the later changes (INV-MANIFEST-2).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,7 +25,7 @@ use crate::{
     volume::blocks::RecordedBlocks,
 };
 
-/// What places take.
+/// The volume blocks and log segments that live shards occupy.
 #[derive(Default)]
 struct SpaceAccount {
     blocks: RecordedBlocks,
@@ -30,10 +33,11 @@ struct SpaceAccount {
     segments: BTreeMap<u32, (u64, u64)>,
 }
 
-/// Completes a checkpoint whose manifest does not read in all its parts. Takes as long as a walk over all places.
+/// Fills in the block and segment usage of `checkpoint`, if the manifest's pages for them are
+/// unreadable. This scans all shard locations.
 ///
 /// # Errors
-/// When rot hides some of these, too: nothing says then which blocks are free.
+/// If the scan fails or finds a new corrupt block, because the free blocks are then unknown.
 pub(crate) fn complete(
     checkpoint: &mut Checkpoint,
     manifests: &ManifestStore,
@@ -49,7 +53,7 @@ pub(crate) fn complete(
         DriveFault::Unread { path, cause, is_log: false }
     };
     let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
-    // What is hidden on record is never answered as it was, and names nothing.
+    // Ranges that are already recorded do no harm: their old locations are never used again.
     if let Some(met) = layers.take_met().pop() {
         let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(
@@ -62,7 +66,8 @@ pub(crate) fn complete(
     }
     if manifests.lacks_segments() {
         let log = checkpoint.log;
-        // Whichever was written, all that a replay from the older manifest needs are among them; those in which nothing lives are free soon.
+        // These include every segment that a replay from the older manifest needs. Those without
+        // live shards are recycled soon.
         let written = list_segments(disk)?.into_iter();
         let written = written.filter(|id| !log.is_ordered || *id <= log.segment);
         checkpoint.segments = written.map(|id| (id, SegmentUse::default())).collect();
@@ -100,7 +105,7 @@ impl SpaceAccount {
             }
             Place::Extents { extents, .. } => {
                 for extent in extents {
-                    // Where rot is on record, some may be taken by two.
+                    // With recorded corrupt ranges, two locations may claim the same block.
                     let _is_free = self.blocks.take(*extent);
                 }
             }

@@ -1,4 +1,5 @@
-//! Whether a request may be decided at all: its set epoch, its bucket, and how the drive stands in its set.
+//! The checks that precede every decision: the request's set epoch and bucket stamp, and whether
+//! the drive has joined its set. This module also maintains the promise ceiling.
 
 use holdfast_drive_api::{DriveRequest, MemberRequest, Scope, Standing};
 use holdfast_register::{DriveContext, decide};
@@ -11,12 +12,12 @@ use super::{
     decision::{BasisBatch, Rejection},
 };
 
-/// How far the promise ceiling leads the clock: half the skew bound, so that after a restart writers
-/// with good clocks get above it within their retries.
+/// How far ahead of the clock the promise ceiling is set. At half the clock skew limit, writers
+/// with correct clocks can exceed the ceiling within their retries after the drive restarts.
 const CEILING_LEAD_MICROS: u64 = limits::CLOCK_SKEW_MICROS_MAX / 2;
 
 impl Core {
-    /// The facts that decisions on a request rest on.
+    /// The drive's time, floors and set epoch, as the rules of `holdfast-register` need them.
     pub fn view(&self, scope: &Scope) -> DriveContext {
         DriveContext {
             now: self.now(),
@@ -28,7 +29,8 @@ impl Core {
         }
     }
 
-    /// Checks the scope of a request, and installs its bucket stamp first when it is newer.
+    /// Checks a request's set epoch and bucket stamp. If either is newer than the drive's, the
+    /// drive adopts it first.
     pub fn admit(
         &mut self,
         scope: &Scope,
@@ -50,8 +52,9 @@ impl Core {
         Ok(decide::admit(&self.view(scope), stamp, asked.0, asked.1, write)?)
     }
 
-    /// Adopts the epoch of a request that is ahead: from here on older ones are refused. Without it
-    /// what one drive refuses could still be chosen by others (INV-MEMBER-1).
+    /// Adopts a request's set epoch if it is newer, so that the drive refuses older epochs from now
+    /// on. Otherwise, a write that one drive refuses could still be chosen by others
+    /// (INV-MEMBER-1).
     fn meet_epoch(&mut self, asked: SetEpoch, basis: &mut BasisBatch) -> Result<(), Rejection> {
         if asked > self.table.facts.set_epoch {
             self.adopt_epoch(asked, bytes::Bytes::new())?;
@@ -60,7 +63,7 @@ impl Core {
         Ok(())
     }
 
-    /// Adopts an epoch, with its membership document when that is known.
+    /// Logs a set epoch. `membership` is the epoch's document, or empty if that is unknown.
     pub(crate) fn adopt_epoch(
         &mut self,
         epoch: SetEpoch,
@@ -71,7 +74,8 @@ impl Core {
         Ok(())
     }
 
-    /// Makes sure that the ceiling covers a promise; returns the batch that the promise waits for.
+    /// Raises the promise ceiling to at least `ballot`. Returns the batch that must be durable
+    /// before a promise of `ballot` is sent.
     pub(crate) fn raise_ceiling(&mut self, ballot: Ballot) -> Result<u64, Rejection> {
         if ballot > self.table.facts.ceiling {
             let lead = self.clock.wall_micros() + CEILING_LEAD_MICROS;
@@ -85,20 +89,22 @@ impl Core {
         Ok(self.table.ceiling_basis)
     }
 
-    /// Whether its answers count, where rot hid nothing.
+    /// Whether this is a counting drive. For a single key, use [`Self::counts_for`].
     pub fn counts(&self) -> bool {
         self.table.facts.standing == Standing::Counting
     }
 
-    /// Whether its answers about a key count: it stands so, and no register of it lies in a range that is
-    /// still to be filled (INV-FILL-1).
+    /// Whether the drive's replies about `key` count towards a read quorum. They do not while any
+    /// register of the key is in a corrupt range that is not refilled yet (INV-FILL-1).
     pub(crate) fn counts_for(&self, key: &[u8]) -> bool {
         let rot = self.table.layers.rot();
         let hidden = || rot.first_unfilled_in(key, prefix_end(key).as_deref()).is_some();
         self.counts() && (rot.is_empty() || !hidden())
     }
 
-    /// A joining drive has no floor: whatever it said could contradict what it forgot.
+    /// Rejects the request if the drive is still joining its set, except for the requests that
+    /// joining needs. Such a drive has no floor yet, so it could contradict promises that it has
+    /// forgotten.
     pub(crate) fn check_joined(&self, request: &DriveRequest) -> Result<(), Rejection> {
         use DriveRequest::{Facts, Member};
         let may =

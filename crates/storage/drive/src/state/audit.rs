@@ -1,4 +1,5 @@
-//! Checks that what the drive counts is what it holds: for tests, and for an operator who doubts.
+//! Consistency checks for tests and the simulator. They recompute the drive's counters and other
+//! derived state from its records, and compare the results with what the drive maintains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::{
     volume::VolumeSet,
 };
 
-/// What a walk over all records counts.
+/// The values that the audit recomputes from the records.
 #[derive(Default)]
 struct AuditCount {
     registers: u64,
@@ -31,11 +32,11 @@ struct AuditCount {
     blocks: BTreeSet<(u32, u32)>,
 }
 
-/// Walks over all records and compares counters, pending items, references and blocks with them. Takes
-/// as long as that takes.
+/// Checks the counters, pending items, reference counts and block usage against a blocking scan of
+/// all records.
 ///
 /// # Errors
-/// The first disagreement, in words.
+/// A description of the first mismatch.
 pub(crate) fn records(table: &Table) -> Result<(), String> {
     let mut count = AuditCount::default();
     walk(table, &[1], &[PLACE_SPACE], |key, value| count.register(key, value))?;
@@ -66,21 +67,21 @@ pub(crate) fn records(table: &Table) -> Result<(), String> {
     same("blocks of volumes", &recorded, &count.blocks)
 }
 
-/// Whether every block that is taken belongs to a shard: holds when nothing is being uploaded,
-/// read, pinned or dropped.
+/// Checks that as many volume blocks are allocated as live shards occupy. This is true only while
+/// no shard is being uploaded, read, pinned or dropped.
 ///
 /// # Errors
-/// How many are taken, and how many should be.
+/// The two numbers, if they differ.
 pub(crate) fn taken_blocks(table: &Table, volumes: &VolumeSet) -> Result<(), String> {
     let recorded: u64 = table.usage.recorded.runs().map(|extent| u64::from(extent.blocks)).sum();
     let total = volumes.total_bytes() / BLOCK_U64;
     same("taken blocks", &(total - volumes.free_blocks()), &recorded)
 }
 
-/// Whether no block belongs to two shards, as far as rot lets places be known.
+/// Checks that no block belongs to two of the shard locations that can still be read.
 ///
 /// # Errors
-/// The first that does, or that there is rot that no merge has passed by yet.
+/// The first such block, or a corrupt block of a run that no merge has removed yet.
 pub(crate) fn claims(table: &Table) -> Result<(), String> {
     let mut count = AuditCount::default();
     walk(table, &[PLACE_SPACE], &[REPAIR_SPACE], |key, value| count.place(key, value))
@@ -109,7 +110,7 @@ fn walk(
 }
 
 impl AuditCount {
-    /// INV-USAGE-1, unless the drive is still counting.
+    /// Checks INV-USAGE-1, unless the drive is still counting.
     fn compare_usage(&self, table: &Table) -> Result<(), String> {
         let Some(kept) = table.bucket_usage.saved() else { return Ok(()) };
         let mut counted: BTreeMap<BucketId, BucketUsage> = BTreeMap::new();
@@ -132,7 +133,7 @@ impl AuditCount {
         same("footprints of buckets", &kept.into_iter().collect(), &counted)
     }
 
-    /// What the scrub owes is what lies ahead of it.
+    /// Checks that the scrub's ledger equals the shards that the pass has not reached yet.
     fn compare_ledger(&self, table: &Table) -> Result<(), String> {
         if table.usage.scrub.phase != ScrubPhase::Shards {
             return Ok(());

@@ -11,12 +11,13 @@ use holdfast_register::KeyState;
 use holdfast_types::{Ballot, VersionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Keys of one generation: both take about 6 MB.
+/// The number of keys in one generation of the map. Both generations together take about 6 MB.
 const KEYS_MAX: usize = 50_000;
 
 /// Ballots of the writes to existing versions.
 pub(crate) struct BallotBounds {
-    /// Covers all that is in neither generation, also what was written before this open.
+    /// The bound of the keys in neither generation, which also covers writes before the drive
+    /// opened.
     floor: Ballot,
     /// By the hash of the encoded key. A collision only raises a bound.
     newer: HashMap<u64, Ballot>,
@@ -45,8 +46,8 @@ impl BallotBounds {
         self.basis = self.basis.max(batch);
     }
 
-    /// Treats a key with versions as promised at its bound; other keys are not affected. Returns
-    /// the batch that a reply with this bound waits for.
+    /// Raises the promise in `state` to the key's bound, if the key has versions. Returns the batch
+    /// that a reply with this bound must wait for.
     pub fn apply(&self, key: &[u8], state: &mut KeyState) -> u64 {
         if state.registers.last().is_none_or(|(version, _)| version.is_null()) {
             return 0;

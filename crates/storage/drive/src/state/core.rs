@@ -1,9 +1,8 @@
-//! [`Core`]: what every decision of a drive needs. It logs records and applies them, lets answers out, and gives back the room of
-//! shards that are dropped.
+//! [`Core`]: the state that all requests and background jobs of a drive share. It logs and applies
+//! records, sends replies once they are durable, and frees the space of dropped shards.
 //!
-//! ```text
-//! record -> ready? -> log -> table -> dropped shards wait for the batch --durable--> pinned? --no--> their place is free
-//! ```
+//! A shard is *dropped* when a record removes its last reference or replaces its location. Its
+//! space is freed only after that record is durable and no reader has pinned it (INV-VOL-1).
 
 use std::sync::{Arc, atomic::AtomicU64};
 
@@ -44,33 +43,35 @@ use super::{
     unsynced::Unsynced,
 };
 
-/// How often the same failure is logged: a full disk fails the same job every second.
+/// The minimum interval between two log lines about the same failure. A full disk fails the same
+/// job every second.
 const REPEATED_MICROS: u64 = 60_000_000;
 
-/// What is said where no file can be opened: there may be room enough.
+/// The error text for running out of file descriptors, which must not be mistaken for a full disk.
 pub(crate) const NO_DESCRIPTOR: &str = "the process is out of file descriptors; raise its limit \
                                         of open files (`ulimit -n`, LimitNOFILE)";
 
-/// What is known of the device.
+/// The last known free space of the device, and whether the log can still get segments.
 pub(crate) struct DeviceRoom {
-    /// Its bytes.
+    /// The file system's capacity and free space.
     pub device: Space,
-    /// The size of all volumes when they were measured.
+    /// The total size of the volumes at the time when `device` was measured.
     pub measured_volume_bytes: u64,
-    /// Why there is no other segment for the log: the disk is full, or no descriptor is left.
+    /// Why the last attempt to prepare a log segment failed, such as a full disk or a lack of file
+    /// descriptors. `None` if it succeeded.
     pub no_segment: Option<DiskErrorKind>,
     /// Whether compaction was emptying a segment at the last tick.
     pub is_compacting: bool,
 }
 
 impl DeviceRoom {
-    /// Whether the device had no room for the last segment.
+    /// Whether the last attempt to prepare a log segment found the device full.
     pub fn is_refused(&self) -> bool {
         self.no_segment == Some(DiskErrorKind::Full)
     }
 }
 
-/// What every decision needs.
+/// The state that all requests and background jobs of a drive share.
 pub(crate) struct Core {
     pub identity: Identity,
     /// The level that the identity file is marked with. No newer format may be written.
@@ -80,7 +81,7 @@ pub(crate) struct Core {
     pub disk: Arc<dyn Disk>,
     pub log: LogWriter,
     pub log_files: LogFiles,
-    /// Who waits for a batch of the log.
+    /// The replies that are waiting for a log batch to become durable.
     pub commits: Arc<CommitWaiters>,
     /// Counts syncs of the device.
     pub syncs: Arc<AtomicU64>,
@@ -94,21 +95,23 @@ pub(crate) struct Core {
     pub volumes: Arc<VolumeSet>,
     pub uploads: UploadPort,
     pub room: DeviceRoom,
-    /// Buckets that were deleted since their registers were looked at last.
+    /// Newly deleted buckets, which `Erasing` has not queued yet.
     pub deleted_buckets: Vec<BucketId>,
     pub unsynced: Unsynced,
-    /// A file is lost in which shards live: a pass of the scrub finds them.
+    /// Requests a scrub pass to find lost shards, for example after a file with live shards is
+    /// lost.
     pub wants_scrub: bool,
-    /// While writes wait for room in the log: since when they do and no batch was written.
+    /// Set while writes wait for a log segment: the time at which they began to wait or, if later,
+    /// at which the last batch was written.
     pub log_blocked_since: Option<u64>,
-    /// The end of the previous opening.
+    /// How far the drive had got when its previous incarnation ended.
     pub previous: crate::progress::DriveProgress,
-    /// The last failure that was logged, and when.
+    /// The last failure that [`Self::noted`] logged, and when.
     pub last_failure: Option<(String, u64)>,
 }
 
 impl Core {
-    /// The drive's identity on the wire.
+    /// The drive's ID.
     pub const fn id(&self) -> DriveId {
         self.identity.drive
     }
@@ -120,17 +123,18 @@ impl Core {
         self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
     }
 
-    /// The drive's clock.
+    /// The current wall-clock time.
     pub fn now(&self) -> HybridTime {
         HybridTime::from_micros(self.clock.wall_micros())
     }
 
-    /// The monotonic clock, which deadlines are on.
+    /// The current time on the monotonic clock, which deadlines use.
     pub fn micros(&self) -> u64 {
         self.clock.monotonic_micros()
     }
 
-    /// Logs an event and applies it. What applying it looks at is in memory, or nothing is logged.
+    /// Appends a record to the log and applies it to the table. If applying it needs data that is
+    /// not in memory, this logs nothing and returns [`Rejection::Waits`].
     pub fn record(&mut self, record: &Record, urgent: bool) -> Result<Appended, Rejection> {
         self.table.ready_for(record)?;
         let appended = self.append(record, urgent)?;
@@ -148,14 +152,15 @@ impl Core {
                 Ok(appended)
             }
             Err(error) => {
-                // The log is ahead of the state now: only a restart brings them together.
+                // The log now has a record that the table lacks. Only a replay can fix that.
                 self.commits.fence(&error.to_string());
                 Err(Rejection::Failed(ErrorClass::Damaged, error.to_string()))
             }
         }
     }
 
-    /// As [`Self::record`], for work that nobody waits for: it is left when it fails, and tried again while it has to wait.
+    /// Like [`Self::record`], for background work without a caller to report to. Ignores a failure,
+    /// and returns an error only if the call has to be retried later.
     pub(crate) fn record_or_leave(&mut self, record: &Record) -> Result<(), Rejection> {
         match self.record(record, true) {
             Err(stop) if stop.is_for_now() => Err(stop),
@@ -170,8 +175,8 @@ impl Core {
         Ok(appended)
     }
 
-    /// Why a record has nowhere to go: who asked waits for the segment that is being written, unless
-    /// that is vain.
+    /// The rejection for a record that fits into no available log segment. The request waits for
+    /// the next segment, unless the record is too long or the last segment could not be prepared.
     fn no_room(&self, record: &Record) -> Rejection {
         let bytes = record.encoded_bytes() as u64 + BLOCK_U64;
         if bytes > self.options.segment_bytes {
@@ -190,7 +195,7 @@ impl Core {
         }
     }
 
-    /// Takes note of the segments that the log went on to.
+    /// Adds the segments that the log writer has moved on to to the segment inventory.
     pub(crate) fn note_begun(&mut self) {
         for begun in self.log.take_begun() {
             self.table.usage.segments.begin(begun.id, begun.bytes);
@@ -200,7 +205,7 @@ impl Core {
         }
     }
 
-    /// The log batch to write next, if its time has come. One is out at a time.
+    /// Returns the next log batch to write, if one is due. Only one batch is in flight at a time.
     pub fn take_batch(&mut self) -> Option<BatchJob> {
         if self.commits.fenced().is_some() {
             return None;
@@ -208,7 +213,8 @@ impl Core {
         self.log.take(self.clock.monotonic_micros(), &self.commits, &self.syncs)
     }
 
-    /// Takes note of a written batch: shards that it drops give their blocks back. Returns whether it is durable.
+    /// Handles the outcome of a batch, and releases the shards that the batch dropped. Returns
+    /// whether the batch is durable.
     pub fn batch_done(&mut self, outcome: &BatchOutcome) -> bool {
         self.log.done(outcome);
         if outcome.chain.is_err() {
@@ -220,8 +226,8 @@ impl Core {
         true
     }
 
-    /// Gives the blocks of dropped shards back, or keeps them while they are pinned. The records that dropped
-    /// them are durable.
+    /// Frees the blocks of dropped shards, except that pinned shards are kept until their pins end.
+    /// The records that dropped the shards must be durable.
     pub fn release(&mut self, dropped: Vec<Dropped>) {
         for dropped in dropped {
             if self.pins.holds(dropped.operation) {
@@ -232,12 +238,14 @@ impl Core {
         }
     }
 
-    /// Where a dropped operation's shard still is: it waits for its batch, or is pinned.
+    /// The location of a dropped shard that can still be read, because the drop is not durable yet
+    /// or the shard is pinned.
     pub(crate) fn dropped_place(&self, operation: OperationId) -> Option<&PlaceRecord> {
         self.unsynced.dropped(operation).or_else(|| self.pins.lingering(operation))
     }
 
-    /// A reader of a place; `None` when there is nothing or the shape has no blocks.
+    /// Creates a reader for the shard at a location. `None` if no shard is stored there, or if the
+    /// geometry describes no valid blocks.
     pub fn reader(
         &mut self,
         operation: OperationId,
@@ -250,7 +258,7 @@ impl Core {
         let source = match &record.place {
             Place::None => return None,
             Place::Inline { segment, offset, len } => HeldPlace::Inline {
-                // One that is lost shows when it is read.
+                // A lost segment causes an error only when it is read.
                 file: self.log_files.lease(*segment),
                 offset: *offset,
                 len: u64::from(*len),
@@ -261,8 +269,9 @@ impl Core {
         Some(ShardReader { drive: self.id(), salt, geometry, source })
     }
 
-    /// An entry that loses its shard before it is settled may be taken for lost by those who judge: the drive does not say from
-    /// memory that it had accepted it (INV-REG-4).
+    /// Forgets that the drive accepted `operation`, if its entry is not settled. Call this when the
+    /// entry loses its shard. A coordinator may then declare the entry lost, so the drive must stop
+    /// reporting that it accepted the entry (INV-REG-4).
     pub(crate) fn forget_open(
         &mut self,
         register: &Bytes,
@@ -276,19 +285,19 @@ impl Core {
         Ok(())
     }
 
-    /// Lets a decision out once what it rests on is durable.
+    /// Sends a reply or a refusal as soon as the batch that it depends on is durable.
     pub fn answer(&self, basis: BasisBatch, decision: DriveDecision, done: Completion) {
         // A failure says nothing about what is stored, so it need not wait.
         let batch = if matches!(decision, Err(Rejection::Failed(..))) { 0 } else { basis.batch() };
         self.commits.answer(batch, done, self.named(decision));
     }
 
-    /// Gives an error the drive's name.
+    /// Converts a rejection into a [`DriveError`] with this drive's ID.
     pub fn named<T>(&self, decision: DriveDecision<T>) -> Result<T, DriveError> {
         decision.map_err(|stop| match stop {
             Rejection::Refused(refusal) => DriveError::Refused { drive: self.id(), refusal },
             Rejection::Failed(class, message) => DriveError::failed(self.id(), class, message),
-            // Both are parked, not answered; should one slip through, the caller repeats.
+            // These requests should have been parked. If one was not, its sender retries.
             Rejection::Waits(_) | Rejection::NoRoom => {
                 debug_assert!(false, "a decision that waits is not answered");
                 let message = "it is waiting for its device";
@@ -297,8 +306,8 @@ impl Core {
         })
     }
 
-    /// A full disk is no fault of the drive, and a process without descriptors none of its device; any
-    /// other failed write or sync fences it.
+    /// Returns the value of a background job's disk operation, or logs its error. An error also
+    /// fences the drive, unless the disk is full or the process is out of file descriptors.
     pub fn noted<T>(&mut self, result: Result<T, DiskError>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
@@ -316,7 +325,7 @@ impl Core {
         None
     }
 
-    /// Fences the drive once nothing of its device can be read: not a sector is rotten then, all of it has failed.
+    /// Fences the drive if its device has failed completely, as opposed to having bad sectors.
     pub(crate) fn heed_device(&self) {
         if let Some(failure) = self.disk.health().failure {
             self.commits.fence(&failure);

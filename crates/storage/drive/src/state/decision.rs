@@ -1,4 +1,4 @@
-//! [`DriveDecision`]: what comes of a request, [`Rejection`]: why nothing comes of it yet, and [`BasisBatch`]: what the answer rests on.
+//! The outcome of deciding a request, and the log batch that its reply must wait for.
 
 use holdfast_drive_api::DriveReply;
 use holdfast_register::Refusal;
@@ -6,26 +6,26 @@ use holdfast_types::ErrorClass;
 
 use crate::lsm::layers::{BaseError, Missing};
 
-/// What was decided.
+/// The reply to a request, or the reason why the request was not carried out.
 pub(crate) type DriveDecision<T = DriveReply> = Result<T, Rejection>;
 
-/// Why a request is not carried out, before it becomes an error with the drive's name.
+/// Why a request was not carried out. `Core::named` converts it into the error that is sent.
 pub(crate) enum Rejection {
     Refused(Refusal),
     Failed(ErrorClass, String),
-    /// Not yet: this has to be brought up first.
+    /// The request must be retried after this data has been loaded into memory.
     Waits(Missing),
-    /// Not yet: the log has no room until the next segment comes.
+    /// The request must be retried after the log has got another segment.
     NoRoom,
 }
 
 impl Rejection {
-    /// The request is wrong.
+    /// The rejection of a malformed request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::Failed(ErrorClass::Invalid, message.into())
     }
 
-    /// Whether the same is to be decided again later, and nobody is told anything yet.
+    /// Whether the request is to be parked and retried, instead of getting a reply now.
     pub(crate) const fn is_for_now(&self) -> bool {
         matches!(self, Self::Waits(_) | Self::NoRoom)
     }
@@ -48,18 +48,18 @@ impl From<BaseError> for Rejection {
     }
 }
 
-/// The batch of the log that an answer rests on: the answer leaves once it is durable (INV-DRIVE-GATE). A refusal rests on what
-/// it looked at, as every other answer does.
+/// The newest log batch that a reply depends on. The reply is sent only after that batch is durable
+/// (INV-DRIVE-GATE). This also applies to a refusal, which depends on the state that caused it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct BasisBatch(u64);
 
 impl BasisBatch {
-    /// The answer rests on `batch`, too.
+    /// Notes that the reply also depends on `batch`.
     pub fn add(&mut self, batch: u64) {
         self.0 = self.0.max(batch);
     }
 
-    /// The last batch that it rests on.
+    /// The batch's number.
     pub const fn batch(self) -> u64 {
         self.0
     }

@@ -1,4 +1,8 @@
-//! What every decision of a drive rests on: the [`core::Core`], and what a restart forgets.
+//! The state of an open drive, which [`core::Core`] holds together. The durable part is the
+//! `table`. Other parts, such as `promises` and `pins`, exist only in memory.
+//!
+//! To *decide* a request is to evaluate it against this state and log its changes, synchronously.
+//! The *basis* of a value or a reply is the number of the newest log batch that it depends on.
 
 pub(crate) mod account;
 pub(crate) mod admission;

@@ -1,4 +1,4 @@
-//! What an operator is told of a drive that serves.
+//! The warnings that an operator sees in the status of a drive that is still serving.
 
 use holdfast_types::limits;
 
@@ -6,7 +6,7 @@ use crate::device::DiskErrorKind;
 
 use super::core::{Core, NO_DESCRIPTOR};
 
-/// All there is to tell, `of_runs` among it.
+/// Joins all current warnings into one text. `of_runs` is the warning about the sorted runs.
 pub(crate) fn notice(core: &Core, of_runs: Option<String>) -> Option<String> {
     let all =
         [of_files(core), of_space(core), of_sectors(core), of_rot(core), of_runs, of_clocks(core)];
@@ -14,7 +14,7 @@ pub(crate) fn notice(core: &Core, of_runs: Option<String>) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// A process that has no descriptor for the next segment.
+/// Warns that the process had no file descriptor for the next log segment.
 fn of_files(core: &Core) -> Option<String> {
     let is_exhausted = core.room.no_segment == Some(DiskErrorKind::Exhausted);
     is_exhausted.then(|| format!("it cannot accept writes: {NO_DESCRIPTOR}"))
@@ -37,7 +37,7 @@ fn of_space(core: &Core) -> Option<String> {
     ))
 }
 
-/// Bad sectors (INV-DISK-2).
+/// Warns of bad sectors (INV-DISK-2).
 fn of_sectors(core: &Core) -> Option<String> {
     let count = core.disk.health().bad_sectors;
     (count > 0).then(|| {
@@ -48,7 +48,7 @@ fn of_sectors(core: &Core) -> Option<String> {
     })
 }
 
-/// Rot in the drive's records.
+/// Warns of corrupt ranges in the drive's sorted runs.
 fn of_rot(core: &Core) -> Option<String> {
     let ranges = core.table.layers.rot().all();
     let count = ranges.iter().filter(|range| range.is_unfilled()).count();
@@ -70,7 +70,7 @@ fn of_rot(core: &Core) -> Option<String> {
     })
 }
 
-/// A time when clocks were ahead (INV-REG-7).
+/// Warns that the promise floor is in the future, because clocks were once ahead (INV-REG-7).
 fn of_clocks(core: &Core) -> Option<String> {
     let ahead = core.promises.floor.time.micros().saturating_sub(core.clock.wall_micros());
     (ahead > limits::CLOCK_SKEW_MICROS_MAX).then(|| {

@@ -1,21 +1,22 @@
-//! [`Pieces`]: a queue that grows and shrinks by pieces: none of its steps takes longer with a million items than with ten.
+//! [`Pieces`]: a FIFO queue that allocates and frees memory in fixed-size chunks, called pieces.
+//! Unlike a `VecDeque`, it never copies its items to grow, so a long queue causes no long pause.
 
 use std::collections::VecDeque;
 
-/// Items of a piece.
+/// The number of items that a piece can take.
 const PIECE: usize = 1024;
 
-/// A queue.
+/// A FIFO queue with access by index.
 pub(crate) struct Pieces<T> {
-    /// Each but the last was full once; of the first some may be gone.
+    /// Only the first and the last piece can have fewer than [`PIECE`] items.
     pieces: VecDeque<VecDeque<T>>,
-    /// Items that still fit the last one.
+    /// The number of items that can still be pushed onto the last piece.
     room: usize,
     len: usize,
 }
 
 impl<T> Pieces<T> {
-    /// An empty one.
+    /// Creates an empty queue.
     pub const fn new() -> Self {
         Self { pieces: VecDeque::new(), room: 0, len: 0 }
     }
@@ -24,7 +25,7 @@ impl<T> Pieces<T> {
         self.len
     }
 
-    /// The piece that an item is in, and where.
+    /// Converts an index into the number of its piece and the index within that piece.
     fn find(&self, at: usize) -> (usize, usize) {
         let first = self.pieces.front().map_or(0, VecDeque::len);
         match at.checked_sub(first) {
@@ -62,7 +63,7 @@ impl<T> Pieces<T> {
         Some(item)
     }
 
-    /// How many items there is memory for.
+    /// The number of items for which memory is allocated.
     #[cfg(test)]
     pub fn capacity(&self) -> usize {
         self.pieces.len() * PIECE

@@ -1,5 +1,7 @@
-//! [`Pins`]: shards that readers keep. A reader names the operations it reads, under a lease; what is dropped of them meanwhile
-//! stays where it is until no lease names it any more.
+//! [`Pins`]: keeps shards readable while they are being read, even if they are dropped meanwhile.
+//!
+//! A reader *pins* operations by listing them in a lease, which expires unless it is renewed. A
+//! pinned shard that is dropped *lingers*: its space is not freed until the last such lease ends.
 
 use std::collections::HashMap;
 
@@ -10,16 +12,16 @@ use crate::{
     value::{Place, PlaceRecord},
 };
 
-/// The key of a lease that is being replaced: no reader has this one.
+/// The temporary ID of the old lease during a renewal. No reader uses this ID.
 const REPLACED: OperationId = OperationId::NIL;
 
-/// Operations whose bytes are kept, and dropped shards that are kept for them.
+/// The leases, the operations that they pin, and the lingering shards.
 #[derive(Default)]
 pub(crate) struct Pins {
     leases: HashMap<OperationId, Lease>,
     pinned: HashMap<OperationId, u32>,
     lingering: HashMap<OperationId, Vec<PlaceRecord>>,
-    /// How many of these lie in each segment of the log.
+    /// The number of lingering shards in each log segment.
     in_segments: HashMap<u32, usize>,
 }
 
@@ -29,7 +31,7 @@ struct Lease {
 }
 
 impl Pins {
-    /// Whether a lease names an operation.
+    /// Whether any lease pins `operation`.
     pub fn holds(&self, operation: OperationId) -> bool {
         self.pinned.contains_key(&operation)
     }
@@ -44,7 +46,7 @@ impl Pins {
         self.lingering.len()
     }
 
-    /// Keeps a dropped shard for who pinned it.
+    /// Keeps a dropped shard until its pins end. The shard must be pinned.
     pub(crate) fn linger(&mut self, dropped: Dropped) {
         assert!(self.holds(dropped.operation), "what nobody pins is free");
         if let Place::Inline { segment, .. } = dropped.record.place {
@@ -53,12 +55,12 @@ impl Pins {
         self.lingering.entry(dropped.operation).or_default().push(dropped.record);
     }
 
-    /// Where the shard of a dropped operation is kept.
+    /// The location of an operation's lingering shard.
     pub fn lingering(&self, operation: OperationId) -> Option<&PlaceRecord> {
         self.lingering.get(&operation).and_then(|records| records.first())
     }
 
-    /// Whether a kept shard lies in a segment of the log.
+    /// Whether the log segment contains a lingering shard.
     pub(crate) fn linger_in(&self, segment: u32) -> bool {
         self.in_segments.contains_key(&segment)
     }
@@ -73,8 +75,8 @@ impl Pins {
         }
     }
 
-    /// Begins a lease, or renews it; returns the shards nobody keeps any more. The new lease begins before the old one ends, so
-    /// that renewing never lets go.
+    /// Starts or renews a lease, and returns the lingering shards that can now be freed. The new
+    /// lease starts before the old one ends, so an operation that is in both stays pinned.
     pub fn renew(
         &mut self,
         lease: OperationId,
@@ -91,7 +93,7 @@ impl Pins {
         self.end(REPLACED)
     }
 
-    /// Ends a lease; returns the shards nobody keeps any more.
+    /// Ends a lease, and returns the lingering shards that can now be freed.
     pub fn end(&mut self, lease: OperationId) -> Vec<Dropped> {
         let Some(lease) = self.leases.remove(&lease) else { return Vec::new() };
         let mut free = Vec::new();
@@ -109,7 +111,7 @@ impl Pins {
         free
     }
 
-    /// Ends the leases whose time is over; returns the shards nobody keeps any more.
+    /// Ends the expired leases, and returns the lingering shards that can now be freed.
     pub fn expire(&mut self, now: u64) -> Vec<Dropped> {
         let old = self.leases.iter().filter(|(_, lease)| lease.expires <= now);
         let old: Vec<OperationId> = old.map(|(id, _)| *id).collect();

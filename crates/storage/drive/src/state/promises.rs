@@ -1,5 +1,7 @@
-//! [`Promises`]: what a restart forgets, which is promises and the memory of accepted operations. The promise ceiling and
-//! `since` make forgetting safe.
+//! [`Promises`]: the drive's promises, and its memory of the operations that it recently accepted.
+//!
+//! A restart loses both, and that is safe. The drive then treats every key as promised at the
+//! durable promise ceiling, and replies "unknown" about operations from before [`Promises::since`].
 
 use std::collections::HashMap;
 
@@ -10,66 +12,74 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{id_map::IdMap, pieces::Pieces};
 
-/// Promises kept by key; beyond them all become a floor for the whole drive. Bounds memory at some
-/// 20 MB; promises that led to an Accept are not kept, so only abandoned writes count.
+/// The most promises that are kept per key, which limits their memory to about 20 MB. At the limit,
+/// they are replaced by one floor for the whole drive. An Accept removes its promise, so only
+/// abandoned writes accumulate.
 const PROMISES_MAX: usize = 100_000;
 
-/// Accepts remembered unless the node says otherwise, whatever their keys' lengths: some 70 MB. A fast drive takes more in the time they are to be
-/// remembered for; the oldest are forgotten then, and the drive says "unknown" of operations as old as these, where their
-/// keys' names fall together. Who asks does so within seconds: of these it still knows.
+/// The default limit on remembered accepts: about 70 MB, regardless of the length of the keys.
+///
+/// A fast drive reaches the limit before the oldest accepts expire, and evicts them. It then
+/// replies "unknown" about equally old operations on keys of the same group (see [`GROUPS`]). That
+/// is rare, because writers query within seconds.
 pub(crate) const REMEMBERED_MAX: usize = 400_000;
 
-/// Groups of keys by what was forgotten before its time.
+/// The number of groups that keys are hashed into. Each group notes the latest accept that was
+/// evicted from it.
 const GROUPS: usize = 4096;
 
-/// Parts of the table of keys. It has some million: one that is full grows alone, for requests wait meanwhile.
+/// The number of maps that `Promises::last` is split into. Requests wait while a map is resized, so
+/// each map must stay small.
 const PARTS: usize = 256;
 
-/// Accepts for which there is always room.
+/// The lowest limit on remembered accepts, and the capacity that the maps never shrink below.
 const ROOM_MIN: usize = 1024;
 
-/// Accepts forgotten at once when their time is over: a few milliseconds.
+/// The most expired accepts that one call removes, which takes a few milliseconds.
 const FORGOTTEN_AT_ONCE: usize = 50_000;
 
-/// Promises and memory.
+/// The promises and the remembered accepts of one drive.
 pub(crate) struct Promises {
-    /// Everything is promised at least here.
+    /// Every key is treated as promised at this ballot or higher.
     pub floor: Ballot,
-    /// Since when the memory is complete, but for what `forgot` tells.
+    /// All accepts since this time are remembered, except for the evicted ones that `forgot`
+    /// covers.
     pub since: HybridTime,
     promises: HashMap<Bytes, Ballot>,
-    /// Accepts remembered, oldest first, numbered from `first` on.
+    /// The remembered accepts, oldest first. They are numbered consecutively from `first`.
     accepts: Pieces<Accepted>,
     first: u64,
-    /// The number of each key's last accept.
+    /// The number of each key's latest accept, by the hash of the key.
     last: Vec<IdMap<u128, u64>>,
-    /// By group of keys: the latest ballot time that was forgotten before its time. Empty when none was.
+    /// The latest ballot time that was evicted from each group of keys. Empty until the first
+    /// eviction.
     forgot: Vec<HybridTime>,
     accepts_max: usize,
     seed: u64,
 }
 
-/// An accept of a key.
+/// One remembered accept. The accepts of a key form a linked list, from the newest to the oldest.
 struct Accepted {
-    /// The checksum of its name: names are long.
+    /// The hash of the key, which is much shorter than the key can be.
     key: u128,
-    /// The number of the one before it; that may be forgotten, and there need be none.
+    /// The number of the key's previous accept, which may already be forgotten.
     previous: Option<u64>,
-    /// The latest ballot time of those before it.
+    /// The latest ballot time among the key's previous accepts.
     before: HybridTime,
-    /// `None`: its shard was lost.
+    /// `None` if the operation's shard was lost.
     what: Option<Remembered>,
 }
 
 impl Accepted {
-    /// The latest ballot time of this one and those before it.
+    /// The latest ballot time among this accept and the key's previous ones.
     fn latest(&self) -> HybridTime {
         self.what.map_or(self.before, |what| what.ballot.time.max(self.before))
     }
 }
 
 impl Promises {
-    /// The same of a drive that has not accepted anything before.
+    /// Marks the memory as complete for all time. Only for a drive that has never accepted
+    /// anything.
     pub(crate) fn since_ever(mut self) -> Self {
         self.since = HybridTime::default();
         self
@@ -85,12 +95,12 @@ impl Promises {
             last: vec![IdMap::default(); PARTS],
             forgot: Vec::new(),
             accepts_max: REMEMBERED_MAX,
-            // So that nobody chooses names whose checksums are alike.
+            // Seeded, so that clients cannot choose keys whose hashes collide.
             seed: since.0,
         }
     }
 
-    /// With room for so many accepts.
+    /// Sets the limit on remembered accepts.
     pub(crate) fn remembering(self, accepts_max: usize) -> Self {
         Self { accepts_max: accepts_max.max(ROOM_MIN), ..self }
     }
@@ -100,7 +110,8 @@ impl Promises {
         self.promises.values().copied().max().unwrap_or_default().max(self.floor)
     }
 
-    /// Adds a key's promise to its state, and its last accepts with ballots from `since` on.
+    /// Fills in a key's promise in `state`, and its remembered accepts with ballot times from
+    /// `since` on.
     pub fn complete(&self, key: &[u8], since: HybridTime, state: &mut KeyState) {
         state.promise = self.promises.get(key).copied().unwrap_or_default();
         let key = self.id(key);
@@ -117,8 +128,9 @@ impl Promises {
         state.memory.reverse();
     }
 
-    /// Adds only what an Accept at `ballot` is judged by: whether it was taken before. Few of a busy key's accepts are as late
-    /// as a new one, so few are looked at.
+    /// Like [`Self::complete`], but fills in only the accepts under `ballot`, so that a repeated
+    /// Accept can be recognized. This is cheap even for a busy key, because the search stops at the
+    /// accepts that are older than `ballot`.
     pub(crate) fn complete_at(&self, key: &[u8], ballot: Ballot, state: &mut KeyState) {
         state.promise = self.promises.get(key).copied().unwrap_or_default();
         let recalled = self.accepts_of(self.id(key)).take(MEMORY_MAX);
@@ -137,7 +149,7 @@ impl Promises {
         self.accepts.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    /// What is remembered of a key, newest first.
+    /// The remembered accepts of a key, newest first.
     fn accepts_of(&self, key: u128) -> impl Iterator<Item = &Accepted> {
         let last = self.last[part(key)].get(&key).and_then(|last| self.accept(*last));
         std::iter::successors(last, |accepted| self.accept(accepted.previous?))
@@ -153,7 +165,8 @@ impl Promises {
         self.promises.insert(key, ballot);
     }
 
-    /// Remembers an accepted operation. A promise at or below its ballot is kept by the entry.
+    /// Remembers an accepted operation. Removes the key's promise if that is at or below the
+    /// entry's ballot, because the stored entry now refuses the same ballots.
     pub fn accepted(&mut self, key: &[u8], what: Remembered) {
         if self.promises.get(key).is_some_and(|promise| *promise <= what.ballot) {
             self.promises.remove(key);
@@ -161,7 +174,8 @@ impl Promises {
         if self.accepts.len() >= self.accepts_max
             && let Some(oldest) = self.forget_oldest()
         {
-            // Not for all keys by `since`: that lets no operation be judged until clocks cannot differ by as much as it is old.
+            // Raising `since` instead would make the replies for all keys "unknown" until that time
+            // is older than the clock skew limit.
             self.forgot.resize(GROUPS, HybridTime::default());
             let forgot = &mut self.forgot[group(oldest.key)];
             *forgot = oldest.latest().max(*forgot);
@@ -175,8 +189,8 @@ impl Promises {
         assert!(self.accepts.len() <= self.accepts_max, "the memory has its bound");
     }
 
-    /// Forgets that an operation was accepted, for its shard was lost before it was settled (INV-REG-4): from
-    /// `now` on the memory is complete again.
+    /// Forgets that an operation was accepted, because its shard was lost before it was settled
+    /// (INV-REG-4). The memory then counts as complete only from `now` on.
     pub fn lost(&mut self, key: &[u8], operation: OperationId, now: HybridTime) {
         self.since = self.since.max(now);
         let key = self.id(key);
@@ -188,7 +202,7 @@ impl Promises {
         }
     }
 
-    /// Forgets all that was accepted: from `now` on the memory is complete again.
+    /// Forgets all accepts. The memory then counts as complete only from `now` on.
     pub(crate) fn forget_all(&mut self, now: HybridTime) {
         self.since = self.since.max(now);
         self.first += self.accepts.len() as u64;
@@ -196,11 +210,11 @@ impl Promises {
         self.last.iter_mut().for_each(HashMap::clear);
     }
 
-    /// Forgets what is too old.
+    /// Removes expired accepts, up to [`FORGOTTEN_AT_ONCE`] of them.
     pub fn forget(&mut self, now: HybridTime) {
         let horizon = HybridTime::from_micros(now.micros().saturating_sub(limits::MEMORY_MICROS));
         for _ in 0..FORGOTTEN_AT_ONCE {
-            // One whose shard was lost has no time of its own any more: the next one tells.
+            // An accept whose shard was lost has no time, and nothing in it needs to be kept.
             let is_old = |accepted: &Accepted| accepted.what.is_none_or(|what| what.at < horizon);
             let Some(oldest) = self.accepts.get(0).filter(|oldest| is_old(oldest)) else { break };
             self.since = oldest.what.map_or(self.since, |what| self.since.max(what.at.tick()));
@@ -219,7 +233,7 @@ impl Promises {
         Some(oldest)
     }
 
-    /// After a burst the tables would stay as long as its memory was.
+    /// Shrinks the maps, which would otherwise keep the capacity that a burst of writes needed.
     fn give_back(&mut self) {
         for last in &mut self.last {
             let left = last.len().max(ROOM_MIN / PARTS);
@@ -230,12 +244,12 @@ impl Promises {
     }
 }
 
-/// The part of the table that a key is in.
+/// The index of the map in `Promises::last` that has a key.
 const fn part(key: u128) -> usize {
     key as usize % PARTS
 }
 
-/// The group of a key.
+/// The index of a key's group in `Promises::forgot`.
 const fn group(key: u128) -> usize {
     key as usize % GROUPS
 }

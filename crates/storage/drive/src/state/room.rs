@@ -105,7 +105,7 @@ impl Core {
         let lacking = self.options.segments_spare.max(1).saturating_sub(self.log.ready(0)) as u64;
         let segments = &self.table.usage.segments;
         let beyond = segments.free_bytes().saturating_sub(lacking * self.options.segment_bytes);
-        // The device had no room for a spare segment: those there are belong to the deletes.
+        // The device had no space for a spare segment, so the remaining ones are kept for deletes.
         let is_refused = self.room.is_refused() && lacking > segments.free() as u64;
         self.room.device.free_bytes + beyond < self.floor(class) || is_refused
     }
@@ -167,7 +167,8 @@ impl Core {
         spare < self.options.segments_spare.max(1) && (!can_grow || self.room.is_refused())
     }
 
-    /// Bounded admission: what waits for the log or for a run has its limit.
+    /// Rejects a write while too much data is waiting to be written to the log or to a run, or
+    /// while a corrupt range is being opened.
     pub(crate) fn check_room(&self) -> Result<(), Rejection> {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;
@@ -191,7 +192,8 @@ impl Core {
             && hidden.any(|range| !self.table.layers.rot().hides(&range.start))
     }
 
-    /// Tells the threads that move bytes what they may have.
+    /// Passes the current space limits to the volumes, where the threads that write uploads read
+    /// them.
     pub(crate) fn share_space(&self) {
         let class = self.upload_class();
         self.volumes.set_limits(VolumeLimits {
@@ -208,7 +210,7 @@ impl Core {
         if self.counts() { SpaceClass::Client } else { SpaceClass::Repair }
     }
 
-    /// Bytes that Puts can still have.
+    /// The bytes that are still available for clients' objects.
     pub(crate) fn puttable_bytes(&self) -> u64 {
         if self.is_full() || self.volumes.is_cramped() {
             return 0;

@@ -1,9 +1,9 @@
-//! Rot in runs (INV-RUN-1): what a rotten block hid goes on record as a range of keys, so that
-//! the block need not be read again, by merges least of all.
+//! Handles corrupt blocks that the drive has found in its sorted runs (INV-RUN-1).
 //!
-//! ```text
-//! look-up, walk, merge, replay --RottenRange--> met -> tick: Rot logged -> hidden; checkpoint; merges
-//! ```
+//! A lookup, scan, merge or replay that hits a corrupt block reports the block's key range. The
+//! next tick logs a `Record::Rot`, which hides that range. Nothing needs the block after that, and
+//! merges skip it once a manifest has the range. This module also removes the stale shard locations
+//! that a replay over a corrupt block can leave behind.
 
 use holdfast_drive_api::{Gap, RotRange};
 use holdfast_types::OperationId;
@@ -21,7 +21,8 @@ use crate::{
 
 use super::core::Core;
 
-/// The record that hides what a rotten block held; `None` when that is on record, or nothing more can be.
+/// The log record that hides the key range of a corrupt block. `None` if the range is already
+/// recorded, or if the limit on recorded ranges is reached.
 pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
     let range = RotRange::from(met);
     let rot = core.table.layers.rot();
@@ -35,10 +36,12 @@ pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
     Some(Record::Rot(range))
 }
 
-/// Ends the claims that replay over rot left standing: a record was hidden that let a place go, and its
-/// blocks had a new owner later in the log. Were the old claim kept, moving or dropping it would give
-/// away blocks that are in use (INV-VOL-1). The same goes for claims in a volume that was given back since:
-/// nothing was left in it (INV-VOL-3), but what said so is hidden.
+/// Removes stale shard locations after a replay over corrupt blocks.
+///
+/// Replay can miss the release of a location if it cannot read the register. Two cases reveal that:
+/// a later record gave the same blocks to another shard, or their volume has been removed, which
+/// happens only to an empty volume (INV-VOL-3). If the stale location stayed, moving or dropping it
+/// would free blocks that are in use (INV-VOL-1).
 pub(crate) fn disown(
     table: &mut Table,
     volumes: &VolumeSet,

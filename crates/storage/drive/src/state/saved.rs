@@ -1,4 +1,5 @@
-//! [`Saved`]: what the manifests say of a drive, and the files they name. Jobs on I/O threads write these by a [`StateFiles`].
+//! [`Saved`]: the drive's last stored manifest. [`StateFiles`]: the handles through which jobs on
+//! I/O threads write manifests, runs and the index.
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use crate::{
     },
 };
 
-/// So many manifests on, all that are kept are new ones.
+/// The number of manifests that a drive keeps. Storing this many replaces all of them.
 const ALL_KEPT: u8 = 2;
 
-/// What a job on runs and manifests takes along.
+/// The handles that a job needs in order to work on the manifests, the runs and the index.
 #[derive(Clone)]
 pub(crate) struct StateFiles {
     pub manifests: Arc<Mutex<ManifestStore>>,
@@ -27,22 +28,22 @@ pub(crate) struct StateFiles {
     pub keeper: Arc<IndexKeeper>,
 }
 
-/// What became of a manifest.
+/// The outcome of storing a manifest.
 pub(crate) enum Stored {
-    /// It says this now; segments below the number are not needed for replay.
+    /// The content of the new manifest, and the first log segment that a replay may still need.
     Yes(Checkpoint, u32),
-    /// Nothing has changed.
+    /// The manifest was not stored, and the previous one stays in effect.
     No(SaveFailure),
 }
 
-/// Why nothing was stored.
+/// Why a manifest was not stored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SaveFailure {
     #[error(transparent)]
     Disk(DiskError),
     #[error(transparent)]
     Runs(RunError),
-    /// The manifest is not what was written: the one before it counts.
+    /// The manifest did not read back as it was written.
     #[error(transparent)]
     Manifest(ManifestError),
 }
@@ -67,7 +68,7 @@ impl From<ManifestError> for SaveFailure {
 }
 
 impl StateFiles {
-    /// Stores the last manifest once more, so that the one before it goes.
+    /// Stores the last manifest again under a new number, which displaces the older manifest.
     pub fn again(&self, last: Checkpoint) -> Stored {
         match self.put(Checkpoint { runs: self.runs.set().metas(), ..last }, |_| ()) {
             Ok((checkpoint, first_segment)) => Stored::Yes(checkpoint, first_segment),
@@ -75,7 +76,7 @@ impl StateFiles {
         }
     }
 
-    /// Stores a manifest, then removes what no manifest names.
+    /// Stores a manifest, calls `install`, and then deletes the runs that neither manifest lists.
     pub fn put(
         &self,
         checkpoint: Checkpoint,
@@ -86,7 +87,8 @@ impl StateFiles {
         manifests.store(&checkpoint)?;
         install(&self.runs);
         let named = |id| manifests.names(id);
-        // The manifest stands: a file that a full device does not let go is swept when the drive opens the next time.
+        // The manifest is already in effect. If a full device prevents deleting a run, the file is
+        // deleted when the drive next opens.
         match self.runs.collect(named) {
             Err(error) if error.kind != DiskErrorKind::Full => {
                 return Err(SaveFailure::Disk(error));
@@ -97,24 +99,25 @@ impl StateFiles {
     }
 }
 
-/// What the manifests say.
+/// The state of the stored manifests.
 pub(crate) struct Saved {
-    /// Where they are.
+    /// The handles of the manifests, the runs and the index.
     pub store: StateFiles,
-    /// What the last one says.
+    /// The content of the newest manifest.
     pub last: Checkpoint,
-    /// Segments below this number are needed for replay by neither manifest.
+    /// A replay from either manifest needs no log segment below this number.
     pub first_segment: u32,
     /// The hidden ranges whose intact keys are in runs that both manifests name (INV-FILL-3).
     pub copied: Vec<RotRange>,
-    /// The bytes of the last one's runs.
+    /// The total size of the newest manifest's runs.
     run_bytes: u64,
-    /// So many manifests are due, so that none that is kept names what does not read.
+    /// How many more manifests must be stored after [`Self::renew`].
     due: u8,
 }
 
 impl Saved {
-    /// As a drive finds them when it is opened.
+    /// The state of a drive that is being opened. If pages of its manifest are unreadable, both
+    /// manifests are due to be replaced.
     pub fn new(
         manifests: ManifestStore,
         last: Checkpoint,
@@ -132,7 +135,7 @@ impl Saved {
         }
     }
 
-    /// What answers below the memtable once replay is over.
+    /// The runs and the index, as the layer that serves lookups below the memtable after replay.
     pub fn base(&self) -> Arc<RunsBase> {
         Arc::new(RunsBase::indexed(self.store.runs.clone(), self.store.keeper.clone()))
     }
@@ -145,12 +148,12 @@ impl Saved {
         hidden.map(|range| self.copied.contains(range).then(|| with_intact_keys(range))).collect()
     }
 
-    /// Bytes of all runs: what a merge of them writes at most.
+    /// The total size of all runs, which is the most that merging them can write.
     pub const fn run_bytes(&self) -> u64 {
         self.run_bytes
     }
 
-    /// Takes note of a manifest that was stored.
+    /// Notes that a new manifest was stored.
     pub fn replace(&mut self, last: Checkpoint, first_segment: u32) {
         assert!(last.sequence > self.last.sequence, "manifests are numbered in order");
         assert!(
@@ -161,12 +164,12 @@ impl Saved {
         (self.last, self.first_segment) = (last, first_segment);
     }
 
-    /// Something that the manifests name does not read: all that are kept are to be written anew.
+    /// Requests that both manifests be replaced, for example because they refer to unreadable data.
     pub const fn renew(&mut self) {
         self.due = ALL_KEPT;
     }
 
-    /// Whether a manifest is due that says the same as the last one; it is not any more.
+    /// Whether [`Self::renew`] still requires a manifest. If so, the caller must store one.
     pub(crate) const fn take_due(&mut self) -> bool {
         let is_due = self.due > 0;
         self.due = self.due.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! [`Unsynced`]: what is kept until a batch of the log is durable.
+//! [`Unsynced`]: the shards that the drive tracks in memory until their log batch is durable.
 
 use std::collections::BTreeMap;
 
@@ -10,40 +10,42 @@ use crate::{
     value::PlaceRecord,
 };
 
-/// Shards that come or go with batches that are not durable yet.
+/// The shards that are added or dropped by batches that are not durable yet.
 #[derive(Default)]
 pub(crate) struct Unsynced {
-    /// Inline shards with their batch. They are read from here, for they may not be written yet.
+    /// Inline shards, each with its batch. Reads are served from here, because the batch may not be
+    /// written yet.
     inline: IdMap<OperationId, (u64, Bytes)>,
-    /// Dropped shards by the batch that drops them. Until it is durable a crash brings them back, so nobody may have their place.
+    /// Dropped shards, by the batch that drops them. Their space must not be reused yet, because a
+    /// crash would undo the drop.
     dropped: BTreeMap<u64, Vec<Dropped>>,
 }
 
 impl Unsynced {
-    /// Keeps the inline shard that `batch` carries.
+    /// Keeps an inline shard until its `batch` is durable.
     pub fn keep(&mut self, batch: u64, operation: OperationId, bytes: Bytes) {
         self.inline.insert(operation, (batch, bytes));
     }
 
-    /// An inline shard that may not be written yet.
+    /// The bytes of an inline shard whose batch is not durable yet.
     pub fn inline(&self, operation: OperationId) -> Option<&Bytes> {
         self.inline.get(&operation).map(|(_, bytes)| bytes)
     }
 
-    /// Keeps the places of shards that `batch` drops.
+    /// Keeps the locations of the shards that `batch` drops until the batch is durable.
     pub(crate) fn keep_dropped(&mut self, batch: u64, dropped: Vec<Dropped>) {
         if !dropped.is_empty() {
             self.dropped.entry(batch).or_default().extend(dropped);
         }
     }
 
-    /// Where the shard of a dropped operation still is.
+    /// The location of a shard whose drop is not durable yet.
     pub fn dropped(&self, operation: OperationId) -> Option<&PlaceRecord> {
         let mut all = self.dropped.values().flatten();
         all.find(|dropped| dropped.operation == operation).map(|dropped| &dropped.record)
     }
 
-    /// All up to `batch` is durable: returns the shards that are dropped for good.
+    /// Notes that all batches up to `batch` are durable, and returns the shards that they dropped.
     pub fn synced(&mut self, batch: u64) -> Vec<Dropped> {
         self.inline.retain(|_, (carrier, _)| *carrier > batch);
         let later = self.dropped.split_off(&(batch + 1));

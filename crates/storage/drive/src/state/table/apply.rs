@@ -1,4 +1,5 @@
-//! How records change the durable state.
+//! Applies log records to the [`Table`], and keeps the reference counts, pending items and counters
+//! in step with the registers.
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
@@ -14,11 +15,11 @@ use crate::{
 use super::{Dropped, KnownBucket, Table, new_repairs::PendingWork, usage::PlaceUsage};
 
 impl Table {
-    /// Applies a record of `batch`; `inline` is where its inline bytes lie. Returns the shards that
-    /// no entry names any more.
+    /// Applies a record of `batch`, and returns the shards that it drops. `inline` is the location
+    /// of the record's inline shard in the log.
     ///
     /// # Errors
-    /// When the base cannot say: the state is then behind its log, and the drive must stop.
+    /// If a lookup fails. The table is then behind the log, and the drive must stop.
     pub fn apply(
         &mut self,
         batch: u64,
@@ -54,7 +55,7 @@ impl Table {
             }
             Record::Named { register } => self.name(register),
             Record::References { operation, count } => self.correct(*operation, *count),
-            // Unlike a purge it raises no floor: nobody can ask for anything of the bucket any more.
+            // Unlike a purge, this raises no floor, because a deleted bucket accepts no requests.
             Record::Erase { register } => {
                 self.change(register, None, |record| record.purge(record.highest()))
             }
@@ -94,9 +95,9 @@ impl Table {
         Ok(dropped)
     }
 
-    /// Whether the place of an entry's own bytes counts this register, which rot made the drive forget
-    /// anew: the bytes of an object that is no part are named by its register alone, so who counts them
-    /// is this one.
+    /// Whether the entry's shard location already counts a reference from this register. That is
+    /// the case if the register was lost in a corrupt range and is now being refilled. Only its own
+    /// register refers to an object's shard, so an existing reference must be from there.
     fn counts_already(&self, register: &Bytes, held: &Held) -> Result<bool, BaseError> {
         let operation = held.entry.operation;
         let is_object = register.first() == Some(&(Keyspace::Object as u8));
@@ -108,8 +109,9 @@ impl Table {
         Ok(!known && self.place(operation)?.0.references > 0)
     }
 
-    /// Notes where a shard lies, unless it is held whole already: then the new copy is dropped. A
-    /// rotten one goes now that another stands in for it (INV-ROT-1). So many more entries name it from now on.
+    /// Stores a shard's location, and adds `names` references to it. Returns the copy that is not
+    /// needed: the new one if the drive already has an intact shard, or else the corrupt one that
+    /// the new copy replaces (INV-ROT-1).
     fn put_place(
         &mut self,
         batch: u64,
@@ -139,8 +141,8 @@ impl Table {
         Ok((!old.place.is_none()).then_some(Dropped { operation, record: old }))
     }
 
-    /// Notes that a shard is rotten where it lies; false when it lies elsewhere by now. Its bytes stay
-    /// (INV-ROT-1).
+    /// Marks the shard at `place` as corrupt, and keeps its bytes (INV-ROT-1). Returns `false` if
+    /// the shard has been moved or dropped meanwhile.
     fn condemn(
         &mut self,
         register: &Bytes,
@@ -162,8 +164,9 @@ impl Table {
         Ok(true)
     }
 
-    /// Changes a register, its pending items and the references of what goes. `basis` is the batch that
-    /// answers wait for from now on; a Settle or Purge leaves it as it was.
+    /// Changes a register with `apply`, and updates the counters, the pending items and the
+    /// references of removed entries. `basis` is the batch that replies about the register must
+    /// wait for from now on. It is `None` for a Settle or a Purge, which replies do not wait for.
     pub(super) fn change(
         &mut self,
         register: &Bytes,
@@ -206,7 +209,8 @@ impl Table {
         }
     }
 
-    /// Updates the pending items of a changed register, and releases the entries that it lost.
+    /// Updates the pending items of a changed register, and removes the references of the entries
+    /// in `gone`.
     fn follow_change(
         &mut self,
         register: &Bytes,
@@ -259,8 +263,9 @@ impl Table {
         }
     }
 
-    /// Counts one more or one less entry that names an operation (INV-REF-1). `shard` is the one
-    /// that the drive should hold, should its bytes come later.
+    /// Adds `by` to an operation's reference count, and drops its shard at zero (INV-REF-1). If the
+    /// operation has no location record yet, `shard` is the index of the shard that may arrive
+    /// later.
     fn refer(
         &mut self,
         operation: OperationId,
@@ -280,7 +285,7 @@ impl Table {
         }
         // An unreadable location is removed, because its block may be read again (INV-FILL-3).
         if !was_absent && self.layers.is_hidden(&key) {
-            // More entries may name it than are known of: nothing of it is given back.
+            // In a corrupt range, the count may be too low, so nothing is freed.
             return Ok(None);
         }
         self.layers.put(key, None, basis, was_absent);
@@ -288,7 +293,8 @@ impl Table {
         Ok((!record.place.is_none()).then_some(Dropped { operation, record }))
     }
 
-    /// A shard, whole, lies elsewhere now; applies only where the old place still stands.
+    /// Moves a shard from `old` to the intact copy at `new`, and drops the old copy. If the shard
+    /// is not at `old` or has no references, this drops the new copy instead.
     fn relocate(
         &mut self,
         operation: OperationId,
@@ -296,8 +302,9 @@ impl Table {
         new: Place,
     ) -> Result<Vec<Dropped>, BaseError> {
         let (mut record, basis) = self.place(operation)?;
-        // The bytes can be read at the new place once the batch that carries them is written, or names
-        // them at all. From volume to volume they are at both places: nothing waits for such a Move.
+        // Readers of the new location must wait for this batch, which may contain the bytes. A move
+        // of an intact shard between volumes is the exception, because both copies are already
+        // durable.
         let copied = matches!(old, Place::Extents { .. }) && matches!(new, Place::Extents { .. });
         let basis = if copied && !record.rotten { basis } else { basis.max(self.batch) };
         if record.place != *old || record.references == 0 {
@@ -320,10 +327,10 @@ impl Table {
         Ok((!old.is_none()).then_some(Dropped { operation, record: was }).into_iter().collect())
     }
 
-    /// Takes note of a fact that `batch` records.
+    /// Applies a record that changes no register and no shard location.
     fn note(&mut self, batch: u64, record: &Record) {
         if record.changes_rot() {
-            // Some of what was counted is not there any more, or comes.
+            // The set of visible records changes, so all counts have to be taken again.
             (self.usage.tally, self.tallied) = (None, None);
             (self.census, self.is_named_right) = (None, false);
             self.bucket_usage.reset();
@@ -385,9 +392,9 @@ impl Table {
         }
     }
 
-    /// So many entries name an operation. The location of one that none names may be left over from
-    /// a replay that could not read it, and another shard may have its blocks by now. They stay
-    /// taken until the tally finds that no location has them (INV-VOL-1).
+    /// Sets an operation's reference count. At zero, this removes the location but does not free
+    /// its blocks. The location may be left over from a replay that could not read it, and another
+    /// shard may own the blocks by now. The tally frees them if no location has them (INV-VOL-1).
     fn correct(
         &mut self,
         operation: OperationId,
@@ -403,7 +410,7 @@ impl Table {
         Ok(dropped.into_iter().collect())
     }
 
-    /// An entry of a register comes to name operations, or ceases to.
+    /// Reports to a running census that an entry of `register` was added (`comes`) or removed.
     fn tell_census(
         &mut self,
         register: &[u8],
@@ -415,26 +422,26 @@ impl Table {
         }
     }
 
-    /// A place that another owner has taken since is nobody's: it goes, and its blocks stay taken.
+    /// Removes a shard location without freeing its blocks, because another shard may own them.
     pub(crate) fn disown(&mut self, operation: OperationId, record: &PlaceRecord) {
         self.usage.disown(&mut self.facts, operation, &record.place);
         self.layers.put(PlaceRecord::key(operation).to_vec().into(), None, 0, false);
     }
 
-    /// Compares a part of what is known with the tally, which is at its end. `false` when all was compared.
+    /// Takes one step of [`super::tally::TallyWalk::compare`]. Returns `false` when none is left.
     pub(crate) fn compare_tally(&mut self) -> bool {
         let PlaceUsage { tally, recorded, segments, .. } = &mut self.usage;
         tally.as_mut().is_some_and(|tally| tally.compare(recorded, segments, self.batch))
     }
 
-    /// The tally is compared, and its record is applied: what is taken is what it came to. Returns the blocks
-    /// that nothing names.
+    /// Ends the tally after its `Record::Tally` was applied. Returns the leaked extents, which the
+    /// caller must free once that record is durable.
     pub(crate) fn end_tally(&mut self) -> Vec<Extent> {
         self.usage.end_tally()
     }
 }
 
-/// Where a record's shard lies.
+/// The location of a record's shard. `inline` is its location in the log, if it is stored there.
 fn placed(shard: &NewShard, inline: &Place) -> Place {
     match shard {
         NewShard::None => Place::None,

@@ -83,7 +83,8 @@ impl UsageCounts {
         self.buckets.remove(&bucket);
     }
 
-    /// Looks up what [`Self::change`] needs for this register, which cannot wait for the device.
+    /// Looks up in advance what [`Self::change`] needs for this register, because that call cannot
+    /// wait for the device.
     ///
     /// # Errors
     /// [`BaseError::Waits`] only.
@@ -133,7 +134,7 @@ impl UsageCounts {
         count.usage -= usage_with(was);
     }
 
-    /// Counts the next page of the walk. `is_deleted` tells the buckets that are not counted.
+    /// Counts the next page of the walk, except for the buckets for which `is_deleted` is true.
     ///
     /// # Errors
     /// When a lookup fails or has to wait. Nothing is counted then.

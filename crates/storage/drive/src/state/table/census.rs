@@ -1,13 +1,22 @@
-//! [`CensusWalk`]: how many entries name each operation, counted anew by a walk over all registers (INV-FILL-2).
+//! The *census* recomputes each shard's reference count after corruption (INV-FILL-2).
+//!
+//! Corruption leaves counts too high: a register that becomes void never releases its references.
+//! The census counts the entries that refer to each operation, and then reports the shard locations
+//! whose count differs. A location without references is removed.
+//!
+//! The counts may not fit into memory, so the operation IDs are divided into ranges, called
+//! *stretches*. Each stretch takes one scan of all registers, and then one of the stretch's
+//! locations. Requests continue meanwhile:
 //!
 //! ```text
-//! registers:  asked; what comes and goes here changes the census, too  |  not asked yet   |  places
-//!                                                                      at                    compared at the end
+//! registers:  scanned; changes update the counts  |  changes are ignored until the scan arrives
+//!                                                 at
 //! ```
 //!
-//! What a register that rot hid had named stays counted when the register is void. When no register is hidden or
-//! void that may come back, a reference that no entry holds is nobody's, and so is what only such keep.
-//! Operations are counted a stretch at a time, for there may be more than memory should hold.
+//! Unlike the recount, the census only corrects existing locations. It cannot be part of the
+//! recount, because it must wait until all registers are refilled and the unlocated shards are
+//! healed. Unlike the tally, it frees no space. It must precede the tally for each location,
+//! although one walk could do both. `maintenance::recount` compares and runs all three.
 
 use std::collections::HashMap;
 
@@ -19,24 +28,24 @@ use crate::{
     value::{PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
 };
 
-/// Operations of one stretch, about: some 40 MB.
+/// The approximate number of operations in a stretch. Their counts take about 40 MB.
 const STRETCH: u64 = 500_000;
 
-/// A walk under way.
+/// A census in progress.
 pub struct CensusWalk {
-    /// The stretch: operations from the first to the last.
+    /// The current stretch has the operation IDs from `first` to `last`, inclusive.
     first: u128,
     last: u128,
-    /// How many operations a stretch covers.
+    /// The width of a stretch, in operation IDs.
     step: u128,
     at: Bytes,
-    /// Where the comparison of the stretch's places goes on.
+    /// The key of the next shard location to compare.
     compared: Bytes,
     names: HashMap<OperationId, u64>,
 }
 
 impl CensusWalk {
-    /// The first stretch, on a drive with about so many shards.
+    /// Starts a census on a drive with about `shards` shards.
     #[must_use]
     pub fn new(shards: u64) -> Self {
         let stretches = shards / STRETCH + 1;
@@ -49,26 +58,28 @@ impl CensusWalk {
         Self { first, last, step, at: Bytes::from_static(&[1]), compared, names: HashMap::new() }
     }
 
-    /// Where the walk over registers goes on.
+    /// The key at which the scan of the registers continues.
     #[must_use]
     pub const fn at(&self) -> &Bytes {
         &self.at
     }
 
-    /// Whether all registers were asked: the places of the stretch are to be compared.
+    /// Whether all registers are scanned, so that the stretch's locations can be compared.
     #[must_use]
     pub fn is_asked(&self) -> bool {
         self.at[..] >= [PLACE_SPACE][..]
     }
 
-    /// The keys of the stretch's places that were not compared yet: the first, and the one behind the last.
+    /// The start (inclusive) and end (exclusive) of the stretch's locations that are left to
+    /// compare.
     #[must_use]
     pub fn places(&self) -> (Bytes, Vec<u8>) {
         let last = PlaceRecord::key(OperationId(self.last));
         (self.compared.clone(), [&last[..], &[0]].concat())
     }
 
-    /// The places up to `next` are compared, or all of the stretch. `false` when there is nothing behind it.
+    /// Continues the comparison at `next` or, without one, starts the next stretch. Returns `false`
+    /// after the last stretch.
     pub fn go_on(&mut self, next: Option<Bytes>) -> bool {
         match (next, self.last.checked_add(1)) {
             (Some(next), _) => self.compared = next,
@@ -78,10 +89,10 @@ impl CensusWalk {
         true
     }
 
-    /// Counts a page: all registers up to `next`.
+    /// Counts the references in a page, which has the registers from [`Self::at`] up to `next`.
     ///
     /// # Panics
-    /// When the walk goes back.
+    /// If `next` is not after the current position.
     pub fn take(&mut self, page: &Page, next: Bytes) {
         assert!(next > self.at, "a walk goes on");
         self.at = next;
@@ -93,7 +104,8 @@ impl CensusWalk {
         }
     }
 
-    /// An entry of a register comes to name an operation, or ceases to.
+    /// Adds (`comes`) or removes a reference from `register` to `operation`. Ignores registers that
+    /// the scan has not reached, and operations outside the stretch.
     pub fn name(&mut self, register: &[u8], operation: OperationId, comes: bool) {
         let is_inside = (self.first..=self.last).contains(&operation.0);
         if !is_inside || register >= &self.at[..] {
@@ -106,7 +118,8 @@ impl CensusWalk {
         }
     }
 
-    /// The places of a page that count other references than there are, with how many there are.
+    /// The operations in a page of locations whose reference count is wrong, with the correct
+    /// count.
     #[must_use]
     pub(crate) fn miscounted(&self, page: &Page) -> Vec<(OperationId, u64)> {
         let wrong = page.items.iter().filter_map(|(key, value)| {
@@ -120,7 +133,8 @@ impl CensusWalk {
         wrong.collect()
     }
 
-    /// How many entries name an operation of the stretch, once all registers were asked.
+    /// The number of entries that refer to an operation of the stretch. Valid once
+    /// [`Self::is_asked`].
     #[must_use]
     pub fn count(&self, operation: OperationId) -> u64 {
         self.names.get(&operation).copied().unwrap_or(0)

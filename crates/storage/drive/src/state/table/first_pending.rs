@@ -1,29 +1,31 @@
-//! [`FirstPending`]: where the pending items of each kind begin.
+//! [`FirstPending`]: the key at which a listing of each kind of pending item can start.
 //!
-//! A pending item that is done leaves a removal behind until runs are merged, and on a busy drive there are as many of these
-//! as writes. Whoever lists pending items, each second, begins behind those that were passed once.
+//! A finished pending item leaves a removal behind until the runs are merged, so a busy drive has
+//! about one for each write. Workers list the pending items every second. Starting at the first
+//! live item saves them from reading the same removals each time.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// By kind of pending item (the first byte of its keys), a key below which there is none. In memory alone: a restart looks again.
+/// For each kind of pending item, identified by the first byte of its keys: a key below which no
+/// item exists. It is not stored, so the first listing after a restart starts at the beginning.
 #[derive(Default)]
 pub(crate) struct FirstPending(BTreeMap<u8, Bytes>);
 
 impl FirstPending {
-    /// Where to begin a listing of `space`.
+    /// The key at which a listing of `space` can start.
     #[must_use]
     pub fn of(&self, space: u8) -> Bytes {
         self.0.get(&space).cloned().unwrap_or_else(|| Bytes::copy_from_slice(&[space]))
     }
 
-    /// A listing that began at [`Self::of`] has met nothing below `key`.
+    /// Notes that a listing from [`Self::of`] found no item below `key`.
     pub(crate) fn none_below(&mut self, space: u8, key: Bytes) {
         self.0.insert(space, key);
     }
 
-    /// A pending item comes.
+    /// Notes a new pending item, which may be below the known start.
     pub(crate) fn comes(&mut self, key: &Bytes) {
         let first = key.first().and_then(|space| self.0.get_mut(space));
         if let Some(first) = first.filter(|first| key < *first) {

@@ -97,7 +97,7 @@ impl Footprints {
         self.add(bucket, register, after);
     }
 
-    /// Counts the next page of the walk. `is_deleted` tells the buckets that are not counted.
+    /// Counts the next page of the walk, except for the buckets for which `is_deleted` is true.
     ///
     /// # Errors
     /// When the scan fails or has to wait. Nothing is counted then.

@@ -1,7 +1,8 @@
 //! [`LatestVersions`]: finds the latest version of a key on this drive, for counting objects.
 //!
-//! Deleting a key's versions from the newest down leaves a growing run of tombstones before the
-//! latest one until they are purged. Long runs are cached, so that each is read only once.
+//! Deleting a key's versions from the newest down puts more and more tombstones before the latest
+//! version, until they are purged. This module calls such a sequence of tombstones a *run*, which
+//! is unrelated to sorted runs. Long runs are cached, so that each is read only once.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -17,13 +18,13 @@ use crate::{
     value::Value,
 };
 
-/// Registers that one lookup reads: about a millisecond.
+/// The most registers that one lookup reads, which takes about a millisecond.
 const READ_MAX: usize = 1024;
 
-/// Fewest tombstones of a run that is cached.
+/// The minimum number of tombstones in a cached run.
 const RUN_MIN: usize = 32;
 
-/// Keys with a cached run: at most 8 MB.
+/// The most keys with a cached run. They take up to 8 MB.
 const RUNS_MAX: usize = 4096;
 
 /// An object version or a delete marker.
@@ -38,7 +39,7 @@ pub(super) struct LiveVersion {
 pub(crate) enum Unfound {
     #[error(transparent)]
     Base(#[from] BaseError),
-    /// The next lookup gets further.
+    /// The lookup stopped at [`READ_MAX`]. It cached its progress, so a retry gets further.
     #[error("too many deleted versions precede the latest one")]
     TooFar,
 }
@@ -46,7 +47,7 @@ pub(crate) enum Unfound {
 /// The cache of runs.
 #[derive(Default)]
 pub(super) struct LatestVersions {
-    /// By encoded key: versions among which none is live.
+    /// For each encoded key, a range of versions of which none is live.
     runs: HashMap<Vec<u8>, Range<VersionId>>,
 }
 
@@ -86,7 +87,7 @@ impl LatestVersions {
         Ok([null_of(layers, key)?, self.newest(layers, key, VersionId::NULL)?])
     }
 
-    /// Notes what a register holds from now on.
+    /// Notes a register's new content, and shortens the cached run if a version in it is now live.
     pub fn note(&mut self, key: &[u8], version: VersionId, live: Option<LiveVersion>) {
         if live.is_some()
             && !version.is_null()

@@ -1,5 +1,8 @@
-//! [`Table`]: the durable state of a drive. How each record changes it: `apply`. The same code runs when a
-//! request is decided and when the log is replayed (INV-DRIVE-REPLAY).
+//! [`Table`]: the durable state of a drive, which is its registers, shard locations and pending
+//! items, and the counters that follow from them.
+//!
+//! Log records change it through [`Table::apply`]. The same code runs when a request is decided and
+//! when the log is replayed (INV-DRIVE-REPLAY).
 
 mod apply;
 mod bucket_usage;
@@ -44,27 +47,27 @@ use self::{
 pub(crate) struct KnownBucket {
     /// The stamp.
     pub stamp: BucketStamp,
-    /// Answers that rest on it wait for this batch.
+    /// The batch that a reply must wait for if it depends on the stamp.
     pub basis: u64,
 }
 
-/// A shard that no entry names any more.
+/// A shard whose space can be freed, because no entry refers to it or another copy is used instead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Dropped {
-    /// Whose it was.
+    /// The operation that wrote the shard.
     pub operation: OperationId,
-    /// What it was, and where it lies.
+    /// The shard's index and location.
     pub record: PlaceRecord,
 }
 
-/// What is held for a key.
+/// The registers that a lookup found for a key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyFound {
-    /// Registers; promise and memory are the drive's and volatile.
+    /// The registers. The caller fills in the promise and the remembered accepts from `Promises`.
     pub state: KeyState,
     /// Whether older versions may follow the ones that were read.
     pub more: bool,
-    /// Answers that rest on it wait for this batch.
+    /// The batch that a reply must wait for if it depends on these registers.
     pub basis: u64,
 }
 
@@ -77,7 +80,7 @@ impl KeyFound {
     }
 }
 
-/// A register as it is held, shared with the layers that hold it; one without entries when none is.
+/// A shared reference to a stored register. It dereferences to an empty register if none is stored.
 pub(crate) struct HeldRegister(Option<Arc<Value>>);
 
 static NO_ENTRIES: RegisterRecord =
@@ -94,44 +97,45 @@ impl Deref for HeldRegister {
     }
 }
 
-/// The durable state.
+/// The durable state of a drive.
 pub struct Table {
-    /// Registers, places, pending items.
+    /// The registers, shard locations and pending items, in the memtable and the runs.
     pub layers: Layers,
-    /// Facts of the drive.
+    /// The drive's counters, floors, set epoch and standing.
     pub facts: DurableFacts,
     /// The membership document last adopted.
     pub membership: Bytes,
     /// The highest ballot accepted for any key.
     pub highest: Ballot,
-    /// The bucket table.
+    /// The newest known stamp of each bucket.
     pub buckets: IdMap<BucketId, KnownBucket>,
-    /// What live places take.
+    /// The space that live shards occupy.
     pub usage: PlaceUsage,
     /// How much each bucket contains.
     pub(crate) bucket_usage: UsageCounts,
     /// The footprint of each bucket.
     pub(crate) footprints: Footprints,
-    /// Who names what is being counted,
+    /// The census, while one is in progress.
     pub census: Option<CensusWalk>,
-    /// and was.
+    /// Whether a census has corrected the reference counts since the corrupt ranges last changed.
     pub is_named_right: bool,
-    /// The batch as of which all was counted, and is counted right since.
+    /// The batch that recorded the last tally. `None` if no tally has ended since the drive opened
+    /// or the corrupt ranges last changed.
     pub tallied: Option<u64>,
     /// Where listings of pending items begin.
     pub first_pending: FirstPending,
     /// Repair records that the healer has not seen yet.
     pub(crate) new_repairs: NewRepairs,
-    /// Promises up to the ceiling wait for this batch.
+    /// The batch that recorded the promise ceiling. Promises must wait for it.
     pub ceiling_basis: u64,
-    /// Answers under the set epoch wait for this batch.
+    /// The batch that recorded the set epoch. Replies under that epoch must wait for it.
     pub epoch_basis: u64,
     /// The batch being applied.
     batch: u64,
 }
 
 impl Table {
-    /// The state above `base`, with nothing in the memtable.
+    /// Creates a table with an empty memtable above `base`.
     #[must_use]
     pub fn new(base: Arc<dyn Base>) -> Self {
         Self {
@@ -154,7 +158,7 @@ impl Table {
         }
     }
 
-    /// The state that a checkpoint describes, above the runs it names.
+    /// Restores the table that `checkpoint` describes. `base` must serve the checkpoint's runs.
     #[must_use]
     pub fn restore(checkpoint: &Checkpoint, base: Arc<dyn Base>) -> Self {
         let buckets = checkpoint.buckets.iter();
@@ -176,9 +180,9 @@ impl Table {
             },
             ..Self::new(base)
         };
-        // The run whose highest ballot it is may be merged away.
+        // A corrupt range keeps the highest ballot of its block, which a merge may have removed.
         let rotten = checkpoint.rot.all().iter().map(|range| range.highest).max();
-        // So may the runs be that held what is void: the floor is above it.
+        // The ballots of void records need no such care, because the drive's floor is above them.
         table.highest = table.highest.max(rotten.unwrap_or_default());
         table.layers.restore_rot(checkpoint.rot.clone());
         table
@@ -189,7 +193,7 @@ impl Table {
     /// unless [`crate::state::bounds::BallotBounds`] knows a higher one.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the lookup fails, or has to wait for the device.
     pub(crate) fn key(&self, key: &Bytes, extent: KeyExtent) -> Result<KeyFound, BaseError> {
         let read = self.layers.versions(key, VersionId::NULL, |version, register| {
             matches!(extent, KeyExtent::Only(_)) || extent.ends_at(version, register)
@@ -206,19 +210,20 @@ impl Table {
         Ok(found)
     }
 
-    /// One register.
+    /// Looks up an encoded register. Also returns the batch that a reply about it must wait for.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the lookup fails, or has to wait for the device.
     pub fn register(&self, register: &[u8]) -> Result<(HeldRegister, u64), BaseError> {
         let Found { value, basis } = self.layers.get(register)?;
         Ok((HeldRegister(value), basis))
     }
 
-    /// Where an operation's shard lies.
+    /// Looks up the location of an operation's shard, which is empty if the drive has none. Also
+    /// returns the batch that a reply about it must wait for.
     ///
     /// # Errors
-    /// When the base cannot say.
+    /// If the lookup fails, or has to wait for the device.
     pub fn place(&self, operation: OperationId) -> Result<(PlaceRecord, u64), BaseError> {
         let Found { value, basis } = self.layers.get(&PlaceRecord::key(operation))?;
         let record = match value.as_deref() {
@@ -228,15 +233,15 @@ impl Table {
         Ok((record, basis))
     }
 
-    /// Makes sure that all that [`Self::apply`] looks at for a record is there.
+    /// Checks that everything that [`Self::apply`] reads for `record` is in memory.
     ///
     /// # Errors
-    /// [`BaseError::Waits`] with what has to be brought up; when the base cannot say.
+    /// [`BaseError::Waits`] with the data to load, or the error of a failed lookup.
     pub(crate) fn ready_for(&mut self, record: &Record) -> Result<(), BaseError> {
         if let Record::Accept { register, .. } = record {
             self.bucket_usage.prepare(&self.layers, register)?;
         }
-        // The entries that go are those that `RegisterRecord`'s transitions drop.
+        // These ranges must match the entries that the methods of `RegisterRecord` remove.
         match record {
             Record::Accept { register, held, .. } => self.ready_places(register, Some(held), |r| {
                 r.at(held.entry.operation).map_or(0..0, |at| at..at + 1)
@@ -277,7 +282,8 @@ impl Table {
         }
     }
 
-    /// Looks up the places that are named by an incoming entry and by the entries that go.
+    /// Checks that the shard locations are in memory for the `incoming` entry, and for the entries
+    /// that the record removes. `goes` returns the indexes of those entries.
     fn ready_places(
         &self,
         register: &[u8],
@@ -291,7 +297,7 @@ impl Table {
     }
 }
 
-/// The status of a shard that may be needed and may be there.
+/// The status of an entry's shard, from whether the entry has data and whether the shard is stored.
 #[must_use]
 pub const fn status(needed: bool, there: bool) -> ShardStatus {
     match (needed, there) {

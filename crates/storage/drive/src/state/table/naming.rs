@@ -1,4 +1,8 @@
-//! Places and pending items that rot hid, counted anew from the registers that name them (INV-FILL-2).
+//! Applies `Record::Named`, which recreates the shard locations and pending items that follow from
+//! one register (INV-FILL-2).
+//!
+//! The recount (`maintenance::recount`) logs this record. Only keys in the corrupt ranges that are
+//! being recounted are recreated, and the functions here call those keys *counted*.
 
 use bytes::Bytes;
 use holdfast_types::{OperationId, ShardIndex};
@@ -11,14 +15,15 @@ use crate::{
 use super::{Dropped, Table};
 
 impl Table {
-    /// Whether a register names something in a range that is being counted anew.
+    /// Whether a register has a shard location or a pending item in a range that is being
+    /// recounted.
     #[must_use]
     pub(crate) fn names_counted(&self, register: &[u8], record: &RegisterRecord) -> bool {
         !self.counted_names(record).is_empty() || !self.counted_pending(register, record).is_empty()
     }
 
-    /// The operations that entries name whose places are counted anew, once for each entry that does; with the
-    /// shard that the drive should hold.
+    /// The operations of a register whose locations are being recounted, once for each entry that
+    /// refers to them. Each comes with the index of the shard that the drive should have.
     fn counted_names(&self, record: &RegisterRecord) -> Vec<(OperationId, ShardIndex)> {
         let rot = self.layers.rot();
         let entries = record.state.entries.iter().zip(&record.notes);
@@ -34,7 +39,7 @@ impl Table {
         pending
     }
 
-    /// The operations of entries whose own shard goes missing by [`Self::name`].
+    /// The operations of the entries whose own shard [`Self::name`] will mark as missing.
     #[must_use]
     pub(crate) fn loses_own(&self, record: &RegisterRecord) -> Vec<OperationId> {
         let own = |operation: &OperationId| record.state.of_operation(*operation).is_some();
@@ -42,7 +47,7 @@ impl Table {
         named.filter(own).collect()
     }
 
-    /// Makes sure that all that [`Self::name`] looks at for these registers is there.
+    /// Checks that everything that [`Self::name`] reads for these registers is in memory.
     ///
     /// # Errors
     /// As [`Self::ready_for`].
@@ -55,9 +60,11 @@ impl Table {
             .ready_counted(named.map(|(operation, _)| PlaceRecord::key(operation).to_vec().into()))
     }
 
-    /// Counts what a register names in ranges that are counted anew. Where the bytes lie is not known any more:
-    /// the shards are missing, and the healer's. Nobody can have come to name such an operation, or have ceased
-    /// to, since the count began, for both look at its place.
+    /// Recreates a register's references and pending items in the ranges that are being recounted.
+    /// The locations of the bytes are lost, so the shards are marked as missing for the healer.
+    ///
+    /// No request can add or remove a reference to these operations during the recount, because it
+    /// would have to look up their location, and that lookup fails.
     pub(crate) fn name(&mut self, register: &Bytes) -> Result<Vec<Dropped>, BaseError> {
         let (record, _) = self.register(register)?;
         let named = self.counted_names(&record);
@@ -79,7 +86,7 @@ impl Table {
         }
         let (record, _) = self.register(register)?;
         for key in self.counted_pending(register, &record) {
-            // Whether it was there is not known, so it is not counted: the tally counts.
+            // The item may exist already, so `facts.repairs` is left for the tally to correct.
             self.put_pending(key.into(), false);
         }
         Ok(Vec::new())

@@ -1,7 +1,8 @@
 //! [`NewRepairs`]: the repair records that the healer has not seen yet.
 //!
-//! While a drive is offline, the other drives collect a repair record for every change, and none
-//! can be healed. The healer finds the few records that can be here, without listing them all.
+//! While a drive is offline, the other drives collect a repair record for every change, and none of
+//! those can be healed. This list lets the healer find the few new records that it can heal,
+//! without listing all of them.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +12,11 @@ use holdfast_types::OperationId;
 
 use crate::value::{PendingPrefix, RegisterRecord};
 
-/// Memory of the list: some 30,000 keys, several seconds of writes. The healer's slow walk over
-/// all repair records finds the ones that did not fit.
+/// The list's memory limit, which is about 30,000 keys or several seconds of writes. The healer's
+/// slow scan of all repair records finds the ones that did not fit.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Memory of an element beside its key.
+/// The memory that an element needs in addition to its key.
 const SLOT_BYTES: usize = 64;
 
 /// The background work that a register needs.
@@ -32,7 +33,7 @@ impl PendingWork {
     }
 }
 
-/// Encoded registers. In memory only.
+/// The encoded registers with a new repair record. The list exists only in memory.
 #[derive(Default)]
 pub(crate) struct NewRepairs {
     registers: BTreeSet<Bytes>,
@@ -40,7 +41,8 @@ pub(crate) struct NewRepairs {
 }
 
 impl NewRepairs {
-    /// Notes a change of a register: it is new work if a shard is missing that was not before.
+    /// Notes a change of a register. It is new work if another shard is missing, or if a different
+    /// entry is now settled and lacks shards.
     pub(super) fn note(&mut self, register: &Bytes, before: &PendingWork, now: &PendingWork) {
         let missing = now.missing;
         let missed = before.missing;

@@ -1,13 +1,20 @@
-//! [`TallyWalk`]: all that is held, counted by a walk beside the running drive (INV-FILL-2).
+//! The *tally* recomputes the drive's counters and its used space after corruption (INV-FILL-2).
+//!
+//! A record that is lost or void was counted when it was written, but is never subtracted. The
+//! tally scans all records to count the registers, repair records, shards and bytes, and to find
+//! the volume blocks and log segments that shards occupy. Its result replaces the drive's counters.
+//! Blocks that are allocated but belong to no shard location are *leaked*, and are freed. Requests
+//! continue meanwhile:
 //!
 //! ```text
-//! keys:   counted; what changes here changes the tally, too  |  not looked at yet
-//!                                                            at
+//! keys:  scanned; changes update the tally  |  changes are ignored until the scan arrives
+//!                                           at
 //! ```
 //!
-//! What rot hid and what was void was counted when it came, and was not taken off when it went. When the walk is
-//! at its end the tally says what there is, and takes the place of the counters: blocks and segments that
-//! nothing names are free again.
+//! Unlike the recount and the census, the tally changes no shard location, and it is the only one
+//! that frees space. It cannot be part of the recount, because it must wait until the unlocated
+//! shards are healed. It must see each location after the census has corrected it, although one
+//! walk could do both. `maintenance::recount` compares and runs all three.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +27,16 @@ use crate::{
     volume::blocks::RecordedBlocks,
 };
 
-/// The first key behind all there are.
+/// A key after all records of the drive.
 pub const END: [u8; 1] = [TOMBSTONE_SPACE + 1];
 
-/// Runs of blocks compared at once: a millisecond or so.
+/// The number of block ranges that one step compares, which takes about a millisecond.
 const COMPARED_AT_ONCE: usize = 1024;
 
-/// Behind all numbers of segments and volumes.
+/// A number above those of all segments and volumes, which marks a finished comparison.
 const ALL: u32 = u32::MAX;
 
-/// A walk under way.
+/// A tally in progress.
 #[derive(Default)]
 pub struct TallyWalk {
     at: Bytes,
@@ -37,23 +44,26 @@ pub struct TallyWalk {
     /// Live inline shards, and their bytes, by segment.
     segments: BTreeMap<u32, (u64, u64)>,
     blocks: RecordedBlocks,
-    /// Segments up to this one were compared with what was known of them,
+    /// The last segment that [`Self::compare`] has corrected.
     segments_upto: u32,
-    /// and the blocks before this one of this volume.
+    /// The volume and block at which [`Self::compare`] continues.
     blocks_upto: (u32, u32),
-    /// Blocks that nothing names.
+    /// The leaked blocks that have been found so far.
     leaked: Vec<Extent>,
 }
 
 impl TallyWalk {
-    /// Where the walk goes on.
+    /// The key at which the scan continues.
     #[must_use]
     pub const fn at(&self) -> &Bytes {
         &self.at
     }
 
-    /// Compares a part of what was known with the tally, which is at its end: from then on both change alike, so that what nothing
-    /// names stays what it is. `false` when all was compared.
+    /// Takes one step of the comparison that follows the scan. It corrects the usage of the
+    /// segments, and then collects the leaked blocks. Returns `false` when no step is left.
+    ///
+    /// Requests may run between the steps. They now change the tally and the drive's usage alike,
+    /// so a leaked block stays leaked.
     pub(crate) fn compare(
         &mut self,
         recorded: &RecordedBlocks,
@@ -75,21 +85,21 @@ impl TallyWalk {
         false
     }
 
-    /// The blocks that nothing names.
+    /// The leaked blocks.
     pub(crate) fn into_leaked(self) -> Vec<Extent> {
         self.leaked
     }
 
-    /// What it has come to.
+    /// The counters so far.
     #[must_use]
     pub const fn counted(&self) -> &Recounted {
         &self.counted
     }
 
-    /// Counts a page: all that is held up to `next`.
+    /// Counts a page, which has the records from [`Self::at`] up to `next`.
     ///
     /// # Panics
-    /// When the walk goes back.
+    /// If `next` is not after the current position.
     pub fn take(&mut self, items: &[(Bytes, std::sync::Arc<Value>)], next: Bytes) {
         assert!(next > self.at, "a walk goes on");
         self.at = next;
@@ -106,7 +116,7 @@ impl TallyWalk {
         key < &self.at[..]
     }
 
-    /// A register comes, goes or stays.
+    /// Counts the change of a register. `was` and `is` say whether it exists before and afterwards.
     pub(crate) fn register(&mut self, key: &[u8], was: bool, is: bool) {
         if self.is_behind(key) {
             let registers = &mut self.counted.registers;
@@ -114,14 +124,15 @@ impl TallyWalk {
         }
     }
 
-    /// A pending item comes or goes.
+    /// Counts a pending item that is added (`comes`) or removed. Only repair records have a
+    /// counter.
     pub(crate) fn item(&mut self, key: &[u8], comes: bool) {
         if self.is_behind(key) && key[0] == REPAIR_SPACE {
             step(&mut self.counted.repairs, 1, comes);
         }
     }
 
-    /// A place comes or goes.
+    /// Counts a shard location that is added (`comes`) or removed.
     pub(crate) fn place(&mut self, key: &[u8], place: &Place, comes: bool) {
         if !self.is_behind(key) || place.is_none() {
             return;
@@ -148,7 +159,7 @@ impl TallyWalk {
     }
 }
 
-/// Never below nothing: a tally that did would say more than there is.
+/// Adds or subtracts `by`. It saturates at zero, because a wrapped count would be far too high.
 fn step(count: &mut u64, by: u64, comes: bool) {
     *count = if comes { *count + by } else { count.saturating_sub(by) };
 }

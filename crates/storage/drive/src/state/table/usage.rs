@@ -1,4 +1,5 @@
-//! [`PlaceUsage`]: what live places take: blocks of volumes, segments of the log, and what the scrub owes for them.
+//! [`PlaceUsage`]: the volume blocks and log segments that live shards occupy. Every change of a
+//! shard location passes through here, and is also reported to the scrub and the tally.
 
 use holdfast_types::OperationId;
 
@@ -11,24 +12,24 @@ use crate::{
 
 use super::tally::TallyWalk;
 
-/// What live places take. Counters of them are among the drive's facts.
+/// The space that live shards occupy. Their number and total size are in [`DurableFacts`].
 #[derive(Default)]
 pub struct PlaceUsage {
-    /// Blocks of volumes that live places name.
+    /// The volume blocks that shard locations refer to.
     pub recorded: RecordedBlocks,
-    /// The written segments of the log, and what lives in them.
+    /// The log's written segments, and the live shards in each.
     pub segments: SegmentInventory,
-    /// Blocks that seemed taken when replay over rot met their new owner.
+    /// The blocks that replay gave to a shard although they still seemed to be allocated.
     pub contested: Contested,
-    /// How the scrub stands.
+    /// The progress of the scrub.
     pub scrub: Book,
-    /// All that is held is being counted.
+    /// The tally, while one is in progress.
     pub tally: Option<TallyWalk>,
 }
 
 impl PlaceUsage {
-    /// A place comes. One that was given back by what rot hides from replay may still seem
-    /// taken: its new owner is remembered.
+    /// Adds a shard location. Its blocks may still seem allocated if corruption kept replay from
+    /// releasing them. In that case, `contested` notes their new owner.
     pub(crate) fn comes(
         &mut self,
         facts: &mut DurableFacts,
@@ -61,7 +62,7 @@ impl PlaceUsage {
         }
     }
 
-    /// A place goes, by `batch`.
+    /// Removes a shard location. `batch` has the record that removes it.
     pub(crate) fn goes(
         &mut self,
         facts: &mut DurableFacts,
@@ -86,7 +87,7 @@ impl PlaceUsage {
         }
     }
 
-    /// Tells who walks over all places.
+    /// Reports an added or removed location to the tally and the scrub.
     fn tell(&mut self, operation: OperationId, place: &Place, comes: bool) {
         if let Some(tally) = &mut self.tally {
             tally.place(&PlaceRecord::key(operation), place, comes);
@@ -94,7 +95,8 @@ impl PlaceUsage {
         self.scrub.moved(&PlaceRecord::key(operation), place.len(), comes);
     }
 
-    /// A place that another owner has taken since is nobody's: its blocks stay taken.
+    /// Removes a location from the counters, but leaves its blocks allocated, because another shard
+    /// may own them.
     pub(crate) fn disown(
         &mut self,
         facts: &mut DurableFacts,
@@ -106,7 +108,7 @@ impl PlaceUsage {
         self.scrub.moved(&PlaceRecord::key(operation), place.len(), false);
     }
 
-    /// The tally is compared: what is taken is what it came to. Returns the blocks that nothing names.
+    /// Ends the tally, removes the leaked blocks from `recorded`, and returns them.
     pub(crate) fn end_tally(&mut self) -> Vec<Extent> {
         let leaked = self.tally.take().map_or_else(Vec::new, TallyWalk::into_leaked);
         leaked.iter().for_each(|extent| self.recorded.give(*extent));
