@@ -1,19 +1,18 @@
-//! [`Defragmentation`]: shards are moved out of fragmented volumes, so that whole volumes go back to the file system.
+//! [`Defragmentation`]: moves shards out of sparsely used volumes, so that those can be removed.
 //!
-//! ```text
-//! tick -> the sparsest volume that the others can do without is closed: nothing is put there any more
-//!      -> job: whose is the next extent, by its header -> is it, by the table?
-//!      -> job: copy: read, every block verified, written, synced  --rotten--> looked at, recorded as
-//!              and read again from the device: a copy that does not verify    missing (`verification`)
-//!              is none, and the shard stays where it is
-//!      -> Move logged: applies only where the old place stands
-//!      -> when it is durable and nobody reads there, the old blocks are free (INV-VOL-1)
-//!      -> nothing taken: the volume goes (`space`)
-//! ```
+//! 1. It closes the sparsest volume whose shards fit into the others. This *victim* takes no new
+//!    shards.
+//! 2. A job reads the header of the victim's next allocated extent, which names the shard. Dead
+//!    extents have headers too, so the shard's location in the table must confirm it.
+//! 3. Jobs copy the shard and read the copy back (`shard_copy`). If the copy is wrong, the shard
+//!    stays where it is. If the original is corrupt, it is passed to `verification`.
+//! 4. A `Move` record switches to the copy, if the shard is still at its old location. The old
+//!    blocks are freed once the record is durable and no reader uses them (INV-VOL-1).
+//! 5. When the victim is empty, `space` removes it.
 //!
-//! A crash leaves the old place, or, from the Move on, the new one; a copy that no Move names is free at
-//! the next open (INV-VOL-2). One job of these is out at a time, on an I/O thread; the next one follows at once, for as many
-//! bytes a second as the options say. What an extent's header says is a hint: dead extents have headers, too.
+//! After a crash, the shard is at its old location unless the `Move` was durable, and the blocks of
+//! an unrecorded copy are free (INV-VOL-2). One job runs at a time, and the next follows as soon as
+//! the configured rate allows. A *run* in this module is a range of allocated blocks.
 
 use std::collections::HashMap;
 
@@ -38,25 +37,27 @@ use super::{
 /// Bytes that one job copies at most, so that it does not occupy an I/O thread for long.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// How long a volume waits for readers, pins and the log, since a shard was moved last, before it takes shards again.
+/// How long the victim may wait for readers, pins and the log after its last move. If it is not
+/// empty by then, it is reopened for new shards.
 const TIMEOUT_MICROS: u64 = 120_000_000;
 
-/// Between two looks at a volume that only waits.
+/// The pause between two checks of a victim that is only waiting for its blocks to be freed.
 const PAUSE_MICROS: u64 = 1_000_000;
 
-/// How long a volume that could not be emptied is left alone.
+/// How long a volume that could not be emptied is not chosen again.
 const BARRED_MICROS: u64 = 3_600_000_000;
 
-/// Empties one volume after the other.
+/// Empties one volume at a time.
 #[derive(Default)]
 pub(crate) struct Defragmentation {
-    /// Corrupt shards that no front names, such as those of old versions: the scrub finds their
-    /// owners.
+    /// Corrupt shards that no entry in their key's front refers to, such as those of old versions.
+    /// The scrub finds their registers.
     pub unowned: Vec<OperationId>,
     victim: Option<Victim>,
-    /// Volumes that could not be emptied, and until when they are left alone. Bounded by the volumes.
+    /// The volumes that could not be emptied, each with the time until which it is not chosen
+    /// again.
     barred: HashMap<u32, u64>,
-    /// The next step is not taken before this time on the monotonic clock: nothing can be moved now.
+    /// The end of the current pause, on the monotonic clock.
     not_before: u64,
     pace: Pace,
     /// A copy that waits for its next step.
@@ -67,12 +68,12 @@ pub(crate) struct Defragmentation {
 }
 
 impl Defragmentation {
-    /// The next step with the volume that is being emptied.
+    /// Like [`Self::job`], but never chooses a new victim.
     pub(crate) fn next_job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
         if self.victim.is_some() || self.copying.is_some() { self.job(core) } else { None }
     }
 
-    /// The next step, if it is time.
+    /// The job for the next step, if one is due.
     pub fn job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
         if self.copying.is_some() {
             return self.copy_job(core);
@@ -86,7 +87,7 @@ impl Defragmentation {
         let volume = self.victim(core, now)?;
         let victim = self.victim.as_mut()?;
         let Some(run) = core.table.usage.recorded.next_run(volume, victim.at) else {
-            // What is still taken waits for the log, for readers, for pins; or it cannot be moved.
+            // The remaining blocks wait for the log, for readers or for pins, or cannot be moved.
             victim.at = 0;
             if victim.skipped || now >= victim.until {
                 self.bar_victim(core);
@@ -132,12 +133,12 @@ impl Defragmentation {
         }))
     }
 
-    /// The volume that is being emptied, or the one to begin with.
+    /// Returns the current victim, or chooses and closes a new one.
     fn victim(&mut self, core: &Core, now: u64) -> Option<u32> {
         if let Some(volume) = self.victim.as_ref().map(|victim| victim.volume) {
             match core.volumes.fill(volume) {
                 Some(fill) if fill.closed && fill.taken > 0 => return Some(volume),
-                // Its room was needed after all.
+                // It was reopened, because uploads needed its free blocks.
                 Some(fill) if !fill.closed => self.bar_victim(core),
                 _ => self.victim = None,
             }
@@ -152,14 +153,15 @@ impl Defragmentation {
         Some(volume)
     }
 
-    /// The victim takes shards again, and is left alone for a while.
+    /// Reopens the victim for new shards, and does not choose it again for [`BARRED_MICROS`].
     fn bar_victim(&mut self, core: &Core) {
         let Some(victim) = self.victim.take() else { return };
         self.barred.insert(victim.volume, core.micros() + BARRED_MICROS);
         core.volumes.open_closed();
     }
 
-    /// Goes on behind `block`; what is passed over unmoved keeps the volume.
+    /// Continues the search at `block`. `skipped` says that allocated blocks were passed without
+    /// being moved, so that the victim cannot become empty.
     fn pass(&mut self, block: u32, skipped: bool) {
         if let Some(victim) = &mut self.victim {
             victim.at = block;
@@ -167,13 +169,13 @@ impl Defragmentation {
         }
     }
 
-    /// Takes note of a step.
+    /// Handles the outcome of a job. Returns the work that is left for [`Self::go_on`].
     pub fn done(&mut self, core: &Core, step: DefragmentationStep) -> Option<DefragmentationNext> {
         match step {
             DefragmentationStep::Owner { run, found: Ok(Some(owner)), token } => {
                 Some(DefragmentationNext::Copy { run, owner, token })
             }
-            // Nothing tells whose the run is: a rotten header, or a device that cannot be read.
+            // The run's shard is unknown, because its header is corrupt or the read failed.
             DefragmentationStep::Owner { run, .. } => {
                 self.pass(run.block + run.blocks, true);
                 None
@@ -198,10 +200,10 @@ impl Defragmentation {
         }
     }
 
-    /// Does what a step left to be done.
+    /// Does the work that [`Self::done`] returned, which needs lookups in the table.
     ///
     /// # Errors
-    /// When it has to wait: it is called again then.
+    /// If it fails or has to wait. In the second case, it is called again.
     pub fn go_on(
         &mut self,
         core: &mut Core,
@@ -217,7 +219,7 @@ impl Defragmentation {
         }
     }
 
-    /// Copies the shard that an extent belongs to, if the table says so, too.
+    /// Starts to copy the shard that an extent's header names, if the table confirms the header.
     fn copy_shard(
         &mut self,
         core: &mut Core,
@@ -229,7 +231,7 @@ impl Defragmentation {
         let operation = header.operation;
         let known = core.table.place(operation).map_err(Rejection::from);
         if known.as_ref().is_err_and(|stop| !stop.is_for_now()) {
-            // Rot hides it.
+            // The lookup failed, for example because the location is in a corrupt range.
             self.pass(block + 1, true);
         }
         let (record, _) = known?;
@@ -239,7 +241,7 @@ impl Defragmentation {
             _ => None,
         };
         let Some(extent) = extent else {
-            // Dropped meanwhile, or bytes that look like a header.
+            // The shard was dropped meanwhile, or the block only looks like a header.
             let is_taken = core.table.usage.recorded.is_taken(run.volume, *block);
             self.pass(block + 1, is_taken);
             return Ok(());
@@ -261,7 +263,8 @@ impl Defragmentation {
         Ok(())
     }
 
-    /// Logs the move. It rides the next batch, for both places hold the bytes.
+    /// Logs the `Move` to the copy. It needs no flush of its own, because both locations have the
+    /// bytes.
     fn name_copy(
         &mut self,
         core: &mut Core,
@@ -276,7 +279,7 @@ impl Defragmentation {
         }
         let (known, _) = known?;
         let Some(uploaded) = core.uploads.find(handle) else { return Ok(()) };
-        // A rotten one is the healer's: what was copied of it would pass for whole.
+        // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
         if known.place != shard.place || known.rotten || known.references == 0 {
             core.uploads.discard(handle);
             return Ok(());
@@ -300,8 +303,8 @@ impl Defragmentation {
         }
     }
 
-    /// A shard that did not verify is looked at again and recorded as missing; it stays where it is until
-    /// another copy is here (INV-ROT-1).
+    /// Passes a shard that failed its checksums to `verification`. The shard is not moved, and
+    /// stays until it is healed (INV-ROT-1).
     fn condemn(
         &mut self,
         core: &Core,
@@ -331,8 +334,8 @@ impl Defragmentation {
     }
 }
 
-/// A long shard is moved whole, although little of it may be in the victim. That is worth it only
-/// if nothing else frees the space, and the copy must fit.
+/// A shard is always moved completely, even if little of it is in the victim. For a long shard,
+/// that is worthwhile only if nothing else frees the space, and the copy must fit.
 fn is_worth_moving(core: &Core, len: u64) -> bool {
     len <= STEP_BYTES || (core.must_empty_volumes() && len < core.volumes.open_blocks() * BLOCK_U64)
 }
@@ -344,37 +347,37 @@ pub(crate) struct Copying {
     token: TurnToken,
 }
 
-/// The volume that is closed.
+/// The volume that is being emptied.
 struct Victim {
     volume: u32,
-    /// Blocks before this one were looked at.
+    /// The block at which the search for shards continues.
     at: u32,
-    /// Something was found that cannot be moved.
+    /// Whether the volume has an extent that cannot be moved.
     skipped: bool,
     until: u64,
 }
 
-/// What a step found out.
+/// The outcome of a job.
 pub(crate) enum DefragmentationStep {
-    /// Whose the first extent of a run is.
+    /// The first extent header in a run of allocated blocks.
     Owner { run: Extent, found: Result<Option<Owner>, DiskError>, token: TurnToken },
     /// A copy needs another step.
     Copying(Copying),
-    /// What became of a copy.
+    /// A copy has finished or failed.
     Copied { shard: Shard, copied: Result<UploadHandle, DriveError>, token: TurnToken },
 }
 
-/// What a step leaves to be done with the table, by [`Defragmentation::go_on`].
+/// The work that a job leaves for [`Defragmentation::go_on`].
 pub(crate) enum DefragmentationNext {
-    /// The shard that the first extent of a run belongs to is to be copied.
+    /// Start to copy the shard that the header names.
     Copy { run: Extent, owner: Owner, token: TurnToken },
-    /// The table is to name the copy.
+    /// Log the move to the finished copy.
     Name { shard: Shard, handle: UploadHandle, _token: TurnToken },
-    /// The shard did not verify.
+    /// Report the shard as corrupt.
     Condemn { shard: Shard, _token: TurnToken },
 }
 
-/// The header of an extent, and where it is.
+/// An extent's header, and the block that it is stored in.
 #[derive(Clone)]
 pub(crate) struct Owner {
     block: u32,
@@ -389,7 +392,7 @@ pub(crate) struct Shard {
     place: Place,
 }
 
-/// The first block of a run that reads as a header of this drive.
+/// Finds the first block of a run that decodes as an extent header of this drive.
 fn first_header(
     file: &dyn DiskFile,
     drive: DriveId,
@@ -397,7 +400,7 @@ fn first_header(
 ) -> Result<Option<Owner>, DiskError> {
     let end = u64::from(run.block + run.blocks) * BLOCK_U64;
     let mut at = u64::from(run.block) * BLOCK_U64;
-    // Nearly always it is the very first.
+    // The first read is small, because the header is nearly always in the first block.
     let mut step = BLOCK;
     while at < end {
         let mut bytes = vec![0; step.min((end - at) as usize)];

@@ -1,9 +1,8 @@
-//! [`Erasing`]: what is left of a deleted bucket goes: objects, uploads and parts, with their bytes (INV-BUCKET-4).
+//! [`Erasing`]: removes the objects, uploads and parts of deleted buckets, including their shards
+//! (INV-BUCKET-4).
 //!
-//! ```text
-//! Bucket record, phase Deleted --> queue --tick--> Erase records, some registers at a time --> nothing
-//!                      open, every time ^
-//! ```
+//! A bucket is queued when the drive learns of its deletion, and again whenever the drive opens.
+//! Each tick logs an `Erase` record for some of the queued buckets' registers.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +22,7 @@ use crate::{
 
 use super::job::{Turn, TurnToken};
 
-/// Registers erased at one tick: some ms of work beside the requests of the drive.
+/// The most registers that one tick erases, which delays requests by a few milliseconds.
 const ERASED_AT_ONCE: usize = 256;
 
 /// The keyspaces that belong to buckets.
@@ -32,21 +31,22 @@ const SPACES: [Keyspace; 3] = [Keyspace::Object, Keyspace::Upload, Keyspace::Par
 /// The keyspaces of deleted buckets that may still hold registers.
 #[derive(Default)]
 pub(crate) struct Erasing {
-    /// By the prefix of their keys: where to go on, once they are begun. In key order, so that one
-    /// page passes any number of empty ones.
+    /// The key prefix of each queued keyspace, with the key at which to continue once it is
+    /// started. The map is sorted, so that one scan can pass any number of empty keyspaces.
     scopes: BTreeMap<[u8; SCOPE_BYTES], Option<Bytes>>,
     turn: Turn,
 }
 
 impl Erasing {
-    /// Every deleted bucket is looked at once an open: a crash may have left some of it.
+    /// Queues all deleted buckets, because a crash may have interrupted their removal.
     pub fn new(table: &Table) -> Self {
         let mut erasing = Self::default();
         erasing.add(deleted(table));
         erasing
     }
 
-    /// Looks at all deleted buckets once more: what named a hidden place could not go.
+    /// Queues all deleted buckets again. Their registers could not be erased while a corrupt range
+    /// hid the shard locations.
     pub fn again(&mut self, core: &Core) {
         self.add(deleted(&core.table));
     }
@@ -56,8 +56,8 @@ impl Erasing {
         self.scopes.extend(scopes.map(|scope| (scope, None)));
     }
 
-    /// Whether registers of a deleted bucket are to go now: what was begun before is done, and the log and the
-    /// memtable have room.
+    /// Starts this tick's work if a bucket is queued, the previous work has ended, and the log and
+    /// the memtable can take more records.
     pub fn begin(&mut self, core: &mut Core) -> Option<TurnToken> {
         self.add(core.deleted_buckets.drain(..));
         let is_due = !self.scopes.is_empty() && !self.turn.is_taken();
@@ -67,11 +67,11 @@ impl Erasing {
     /// Erases some registers.
     ///
     /// # Errors
-    /// When it has to wait. It is called again then; what was erased is not there any more.
+    /// If it has to wait. A retry does not find the erased registers again.
     pub fn erase(&mut self, core: &mut Core) -> Result<(), Rejection> {
         match self.erase_page(core) {
             Err(Rejection::Failed(_, cause)) => {
-                // The others have their turn; the next open comes back to this one.
+                // Continue with the other keyspaces. This one is retried when the drive next opens.
                 let scope =
                     self.scopes.pop_first().and_then(|(scope, _)| scope.last_chunk().copied());
                 let bucket = scope.map_or(BucketId::NIL, BucketId::from_bytes);
@@ -91,11 +91,11 @@ impl Erasing {
         let last = self.scopes.range(..=space_end).next_back().map_or(first, |(last, _)| last);
         let end = prefix_end(last).expect("no keyspace is numbered 255");
         let mut page = core.table.layers.scan(&start, Some(&end), ERASED_AT_ONCE)?;
-        // Live buckets lie between the deleted ones.
+        // The scan also returns the registers of live buckets between the deleted ones.
         page.items.retain(|(key, _)| {
             key.first_chunk().is_some_and(|s| self.scopes.contains_key::<[u8; SCOPE_BYTES]>(s))
         });
-        // All at once, so that they are brought up by one trip to the I/O threads.
+        // Request all keys together, so that one I/O job loads them.
         let looked_at = page.items.iter().flat_map(|(key, value)| looked_at(key, value));
         core.table.layers.ready(looked_at)?;
         for (register, value) in page.items {
@@ -117,7 +117,7 @@ impl Erasing {
     }
 }
 
-/// Keyspace and bucket without a name: the prefix of all their keys.
+/// The prefix of all keys that a bucket has in a keyspace.
 fn scope_of(space: Keyspace, bucket: BucketId) -> [u8; SCOPE_BYTES] {
     let key = RegisterKey { space, bucket, name: Bytes::new() }.encode();
     *key.first_chunk().expect("a key begins with its keyspace and bucket")
@@ -128,7 +128,7 @@ fn deleted(table: &Table) -> impl Iterator<Item = BucketId> {
     table.buckets.values().filter(deleted).map(|known| known.stamp.id)
 }
 
-/// What is looked at when a register goes: itself, and the places of what its entries name.
+/// The keys that erasing a register looks up: the register, and the locations of its shards.
 fn looked_at(register: &Bytes, value: &Value) -> Vec<Bytes> {
     let Value::Register(record) = value else { return Vec::new() };
     let operations = record.state.entries.iter().flat_map(|held| held.entry.data_operations());

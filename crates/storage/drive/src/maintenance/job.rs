@@ -1,25 +1,26 @@
-//! [`Job`]: work for an I/O thread. [`Turn`]: one piece of work at a time.
+//! [`Job`] is work for an I/O thread. [`Turn`] limits a component to one piece of work at a time.
 
 use std::sync::Arc;
 
 use crate::device::io_pool::Priority;
 
-/// Work for an I/O thread, and what comes of it.
+/// Blocking work for an I/O thread, with an outcome of type `T`.
 pub struct Job<T> {
-    /// What it does, for the list of workers.
+    /// A description for the list of workers.
     pub name: &'static str,
-    /// What it waits behind.
+    /// Its priority in the queue of the I/O threads.
     pub priority: Priority,
     work: Box<dyn FnOnce() -> T + Send>,
 }
 
 impl<T: 'static> Job<T> {
-    /// A job that brings redundancy or room back.
+    /// Creates a job with the priority of healing, for work that restores redundancy or frees
+    /// space.
     pub(crate) fn new(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Self {
         Self::behind(Priority::Heal, name, work)
     }
 
-    /// As [`Self::new`], of another priority.
+    /// Creates a job with the given priority.
     pub(crate) fn behind(
         priority: Priority,
         name: &'static str,
@@ -28,7 +29,7 @@ impl<T: 'static> Job<T> {
         Self { name, priority, work: Box::new(work) }
     }
 
-    /// The same job, whose outcome is part of a larger one.
+    /// Converts the job's outcome with `into`.
     pub(crate) fn map<U>(self, into: impl FnOnce(T) -> U + Send + 'static) -> Job<U> {
         let Self { name, priority, work } = self;
         Job { name, priority, work: Box::new(move || into(work())) }
@@ -41,22 +42,22 @@ impl<T: 'static> Job<T> {
     }
 }
 
-/// Lets one piece of work be under way at a time. It is for as long as somebody holds its token, wherever that waits: whatever
-/// becomes of the work, once the token is dropped it is the next one's turn.
+/// Tracks whether a component has work in progress. The work owns a [`TurnToken`] wherever it is
+/// queued or running. The turn ends when the token is dropped, even if the work was abandoned.
 #[derive(Default)]
 pub(crate) struct Turn(Arc<()>);
 
-/// Held by the work under way.
+/// Keeps a [`Turn`] taken for as long as the token or a clone of it exists.
 #[derive(Clone)]
 pub(crate) struct TurnToken(#[expect(dead_code, reason = "it counts")] Arc<()>);
 
 impl Turn {
-    /// Whether work is under way.
+    /// Whether any token exists.
     pub fn is_taken(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// The token of work that begins now, or goes on.
+    /// Creates a token for work that starts or continues now.
     pub fn token(&self) -> TurnToken {
         TurnToken(self.0.clone())
     }

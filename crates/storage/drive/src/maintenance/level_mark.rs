@@ -41,7 +41,7 @@ impl LevelMark {
         }))
     }
 
-    /// Takes note of the job's outcome.
+    /// Handles the outcome of the job.
     pub fn done(&mut self, core: &mut Core, outcome: MarkOutcome) {
         match outcome {
             Ok(level) => core.level = core.level.max(level),

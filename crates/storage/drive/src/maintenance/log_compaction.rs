@@ -1,16 +1,19 @@
-//! [`LogCompaction`]: live inline shards are moved out of sparse segments of the log, which are free then.
+//! [`LogCompaction`]: moves the live inline shards out of sparsely used log segments, so that those
+//! can be reused or removed.
 //!
-//! ```text
-//! tick -> the sparsest segment -> job: a window of it is read -> its live shards are moved, a part at a time -> durable
-//!                                   ^                                ^                                            |
-//!                                   |                                `-- wrong: moved once more --.              v
-//!                                   `-- the next window -- right -- job: the copies are read back from their medium
-//! ```
+//! It empties the sparsest segment first, and repeats these steps for each *window*, which is the
+//! part of the segment that one job reads:
 //!
-//! One of these steps is under way at a time, wherever it waits: while moves wait for room in the log nothing more is read. The segment
-//! is held until all copies read back (INV-VOL-4). A crash forgets which did not yet: replay reads those behind the last manifest.
+//! 1. A job reads the window and finds its shards.
+//! 2. The live shards are appended to the log in `Move` records, a few at a time.
+//! 3. Once the records are durable, a job reads the copies back from the medium. Wrong copies are
+//!    moved again.
 //!
-//! Moving is bounded in bytes a second, for clients come first; on a full drive it is what they wait for.
+//! The steps never overlap, so nothing more is read while moves wait for the log. The segment
+//! cannot be reused until all copies were read back (INV-VOL-4). A crash forgets which copies are
+//! still unchecked, but replay reads those that are newer than the last manifest.
+//!
+//! The rate is limited in favour of clients, except on a full drive, where they wait for the space.
 
 use std::{ops::Range, sync::Arc};
 
@@ -35,40 +38,44 @@ use super::{
     pace::{self, Pace},
 };
 
-/// A segment is sparse when at most this share of it is live: moving costs no more than it gives.
+/// The largest live share of a segment that is compacted. Up to this share, compaction frees at
+/// least as much as it writes.
 const SPARSE_PERCENT: u64 = 50;
 
-/// The same when room gets scarce,
+/// The largest live share when the volumes cannot grow any more.
 const TIGHT_PERCENT: u64 = 75;
 
-/// and when the log has more dead bytes than the drive has free. Moved shards need up to 2 % for
-/// padding, so a higher share would gain nothing.
+/// The largest live share when the drive is full, or the log has more dead bytes than the drive has
+/// free. Moved shards need up to 2 % for padding, so a higher share would gain nothing.
 const FULL_PERCENT: u64 = 97;
 
-/// How long no segment is read after shards had nowhere to go, and no copy that did not read back is written anew.
+/// The pause after a segment was given up, and after copies could not be checked or were wrong
+/// again.
 const AGAIN_MICROS: u64 = 10_000_000;
 
-/// Shards moved before others have their turn on the drive's thread: some milliseconds. A segment holds thousands of small
-/// ones, and moved at once they kept clients waiting for a second and more.
+/// The most shards that are moved before the drive serves requests again, which takes a few
+/// milliseconds. Moving a segment's thousands of small shards at once would delay clients by a
+/// second or more.
 const MOVED_AT_ONCE: usize = 128;
 
-/// Bytes of moved shards that are worth a batch of their own. Reads of them wait for it.
+/// A move requests a flush once this many bytes are waiting, because reads of the moved shards wait
+/// for their batch.
 const MOVED_BATCH_BYTES: usize = 256 << 10;
 
-/// Bytes read back at once.
+/// The size of one read when copies are checked.
 const READ_BYTES: u64 = 1 << 20;
 
-/// Moves live shards out of one segment after the other.
+/// Empties one segment at a time.
 #[derive(Default)]
 pub(crate) struct LogCompaction {
     emptying: Option<Emptying>,
     pace: Pace,
-    /// No segment is begun before this time on the monotonic clock: nothing could be moved.
+    /// The end of the pause after a segment was given up, on the monotonic clock.
     after: u64,
 }
 
 impl LogCompaction {
-    /// The next step of what is under way.
+    /// The next job for the segment that is being emptied, if one is due.
     pub(crate) fn next_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let now = core.micros();
         let emptying = self.emptying.as_mut()?;
@@ -101,7 +108,8 @@ impl LogCompaction {
         None
     }
 
-    /// Begins with the sparsest old segment, when there are too many or the drive is full.
+    /// Starts to empty the sparsest segment that replay does not need, if the log has too many
+    /// segments or the drive is short of space.
     pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let count = core.table.usage.segments.len() + core.log.ready(0);
         let is_few = count <= core.options.segments_soft_max && !core.needs_log_space();
@@ -125,7 +133,7 @@ impl LogCompaction {
             not_before: 0,
             is_given_up: false,
         });
-        // Until it is recycled. What cannot be moved of it now cannot be read either.
+        // It need not be chosen again: a shard that cannot be moved now cannot be read either.
         core.table.usage.segments.set_read_out(segment, true);
         self.next_job(core)
     }
@@ -135,12 +143,12 @@ impl LogCompaction {
         self.emptying.is_some()
     }
 
-    /// Whether more was moved than clients should have to put up with. On a full drive they wait for it.
+    /// Whether compaction has exceeded its rate. A full drive has no rate limit.
     fn is_ahead(&self, core: &Core) -> bool {
         self.pace.is_ahead(core.micros()) && !core.is_full()
     }
 
-    /// Takes note of a step. Returns its token when shards are to be moved next, by [`Self::move_part`].
+    /// Handles the outcome of a job. Returns its token if [`Self::move_part`] must be called next.
     pub fn done(&mut self, core: &mut Core, step: CompactionStep) -> Option<TurnToken> {
         let token = match step {
             CompactionStep::Rest(token) => token,
@@ -169,7 +177,7 @@ impl LogCompaction {
         Some(token)
     }
 
-    /// Copies that are not what was written are moved once more: what they were made of is at hand.
+    /// Queues the wrong copies to be moved again. Their correct bytes are still in memory.
     fn copies_checked(&mut self, core: &mut Core, wrong: Result<Vec<WindowShard>, DiskError>) {
         let again_at = core.micros() + AGAIN_MICROS;
         let wrong = core.noted(wrong);
@@ -191,7 +199,7 @@ impl LogCompaction {
         emptying.left = wrong;
     }
 
-    /// Everything that can be moved is, and reads back.
+    /// Ends the work on the segment, after all copies were read back.
     fn end(&mut self, core: &mut Core) {
         let Some(emptying) = self.emptying.take() else { return };
         assert!(
@@ -204,10 +212,11 @@ impl LogCompaction {
         }
     }
 
-    /// Moves the next part.
+    /// Moves the next [`MOVED_AT_ONCE`] shards.
     ///
     /// # Errors
-    /// When it has to wait. It is called again then; what was moved is passed over, for its place changed.
+    /// If it fails or has to wait. A retry skips the moved shards, because their location has
+    /// changed.
     pub(crate) fn move_part(&mut self, core: &mut Core) -> Result<(), Rejection> {
         let Some(emptying) = &self.emptying else { return Ok(()) };
         let part = &emptying.left[..emptying.left.len().min(MOVED_AT_ONCE)];
@@ -226,7 +235,8 @@ impl LogCompaction {
     }
 
     fn move_shards(&mut self, core: &mut Core, found: &[WindowShard]) -> Result<(), Rejection> {
-        // What rot hides may live and cannot be moved: this segment is not given back.
+        // A shard whose location is in a corrupt range cannot be moved. It may be live, so it keeps
+        // the segment in use.
         let hidden = |operation| core.table.layers.is_hidden(&PlaceRecord::key(operation));
         let shown: Vec<&WindowShard> =
             found.iter().filter(|found| !hidden(found.operation)).collect();
@@ -234,7 +244,7 @@ impl LogCompaction {
         core.table.layers.ready(keys)?;
         for WindowShard { operation, place, bytes } in shown {
             let (known, _) = core.table.place(*operation)?;
-            // A rotten one is the healer's: its copy elsewhere would pass for a whole one.
+            // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
             if known.place != *place || known.rotten {
                 continue;
             }
@@ -267,7 +277,7 @@ fn movable_bytes(core: &Core) -> u64 {
     free.saturating_sub(core.saved.run_bytes()).max(core.options.segment_bytes)
 }
 
-/// The largest share of a segment that may be live for it to be sparse.
+/// The largest live share at which a segment is compacted now, as a fraction of [`WHOLE`].
 fn share_max(core: &Core) -> u16 {
     let percent = if core.needs_log_space() {
         FULL_PERCENT
@@ -276,7 +286,7 @@ fn share_max(core: &Core) -> u16 {
     } else {
         SPARSE_PERCENT
     };
-    // What is moved leaves some room at the end of each segment, too: without that nothing would be won.
+    // The moved shards leave the end of each new segment unused, which reduces the gain.
     let lost = (INLINE_SHARD_BYTES_MAX + BLOCK_U64) * 100 / core.options.segment_bytes;
     let percent = percent.saturating_sub(lost).max(SPARSE_PERCENT);
     (u64::from(WHOLE) * percent / 100) as u16
@@ -294,35 +304,36 @@ fn window_job(core: &Core, segment: u32, from: u64, token: TurnToken) -> Job<Com
     })
 }
 
-/// The segment that is emptied.
+/// The segment that is being emptied.
 struct Emptying {
     segment: u32,
-    /// Keeps it from being used again under another number.
+    /// Keeps the segment from being recycled.
     _lease: Arc<dyn DiskFile>,
     step: Turn,
-    /// Where the next window begins; `None`: there is none.
+    /// The offset of the next window; `None` after the last one.
     next: Option<u64>,
-    /// What of the last window was not moved yet.
+    /// The shards of the current window that are still to be moved.
     left: Vec<WindowShard>,
-    /// A part of that is being moved. If it is not any more, and this still stands, it was given up.
+    /// Set while a call of `move_part` is outstanding. If it is still set when the turn is free,
+    /// that call was abandoned.
     is_moving: bool,
     /// Copies that were not read back yet.
     copies: Vec<CopiedShard>,
-    /// How often copies did not read back.
+    /// The number of checks that found wrong copies.
     failed: u32,
     /// The next step is not taken before this time on the monotonic clock.
     not_before: u64,
-    /// What is left in it stays there for now.
+    /// Whether the remaining shards stay in the segment for now.
     is_given_up: bool,
 }
 
-/// A shard that was moved.
+/// A moved shard that has not been read back yet.
 #[derive(Clone)]
 struct CopiedShard {
     operation: OperationId,
     segment: u32,
     offset: u64,
-    /// What is to be there once this batch is durable.
+    /// The bytes that must be at `offset` once `batch` is durable.
     bytes: Bytes,
     batch: u64,
 }
@@ -332,7 +343,7 @@ impl CopiedShard {
         self.offset + self.bytes.len() as u64
     }
 
-    /// What was read at its place is something else: the shard is to be moved once more, from there.
+    /// Describes a wrong copy as a shard that has to be moved again, from the copy's location.
     fn lost(&self) -> WindowShard {
         let len = self.bytes.len() as u32;
         let place = Place::Inline { segment: self.segment, offset: self.offset, len };
@@ -340,37 +351,39 @@ impl CopiedShard {
     }
 }
 
-/// What a step did.
+/// The outcome of a job.
 pub(crate) enum CompactionStep {
     /// A window was read.
     Window(Result<Window, DiskError>, TurnToken),
-    /// Others had their turn.
+    /// The job did nothing. It only let the drive serve requests between two groups of moves.
     Rest(TurnToken),
-    /// Copies were read back; those that are not what was written.
+    /// The copies were read back. It has those that were wrong.
     Checked(Result<Vec<WindowShard>, DiskError>, TurnToken),
 }
 
 impl Emptying {
-    /// What was not moved stays where it is; the copies that there are are still read back.
+    /// Stops moving shards out of the segment. The copies that were made are still read back.
     fn give_up(&mut self) {
         self.left.clear();
         (self.next, self.is_given_up) = (None, true);
     }
 }
 
-/// False when what lies below the memtable says that the shard is gone, or elsewhere. All records of an old segment are
-/// in there, and what left it never comes back to the same place: no later word can make it live.
+/// Returns `false` if the runs show that the shard was dropped or moved. The memtable cannot change
+/// that result: the runs cover all records of a compacted segment, and a shard never returns to an
+/// old location.
 fn may_live(found: &WindowShard, base: &dyn Base) -> bool {
     match base.get(&PlaceRecord::key(found.operation)) {
         Ok(held) => held
             .and_then(|bytes| PlaceRecord::decode(&bytes).ok())
             .is_some_and(|record| record.place == found.place),
-        // It is looked at again where it is moved.
+        // `move_shards` looks the shard up again.
         Err(_) => true,
     }
 }
 
-/// The copies that are not on the medium as they were written. They lie in the order in which they were moved, and side by side.
+/// Reads the copies from the medium, and returns those that differ or are unreadable. `copies` must
+/// be in log order, so that neighbours can be read together.
 fn wrong_of(files: &Arc<OpenFiles>, copies: &[CopiedShard]) -> Result<Vec<WindowShard>, DiskError> {
     let (mut wrong, mut rest) = (Vec::new(), copies);
     while let Some(first) = rest.first() {

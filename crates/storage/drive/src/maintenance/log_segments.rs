@@ -1,6 +1,8 @@
-//! [`LogSegments`]: segments for the log to go on in are written ahead of need; those that nothing needs any more are used again
-//! (INV-LOG-5), and what the log has too much of goes back to the file system. What still lives in sparse ones is moved out of them
-//! first (`log_compaction`).
+//! [`LogSegments`]: prepares log segments before they are needed, recycles unused ones (INV-LOG-5),
+//! and deletes surplus ones.
+//!
+//! A *free* segment has no content that is still needed. A *ready* segment has its next number and
+//! is waiting for the log writer. `log_compaction` empties segments that still have live shards.
 
 use std::sync::Arc;
 
@@ -15,49 +17,51 @@ use crate::{
 
 use super::{job::Job, space::SPACE_MICROS};
 
-/// Segments freed with one tick: thousands a second, and a step of less than a millisecond.
+/// The most segments that one tick frees. That is over a thousand a second, and takes less than a
+/// millisecond.
 const FREED_AT_ONCE: usize = 256;
 
-/// Segments on their way to the log, or back to the file system.
+/// Prepares or deletes one segment at a time.
 #[derive(Default)]
 pub(crate) struct LogSegments {
-    /// One is being made or removed.
+    /// Whether a job is preparing or deleting a segment.
     is_coming: bool,
-    /// None is made before this time on the monotonic clock: there was no room.
+    /// After the device was full, no segment file is created before this time on the monotonic
+    /// clock.
     after: u64,
-    /// Given back to the file system since the drive was opened.
+    /// The number of segments deleted since the drive was opened.
     pub given_back: u64,
 }
 
-/// What became of a job.
+/// The outcome of a job.
 pub(crate) enum SegmentOutcome {
     Made(Made),
-    /// One of so many bytes was removed.
+    /// The size of a surplus segment, and the result of deleting it.
     Removed(u64, Result<(), DiskError>),
 }
 
-/// What became of a segment for the log to go on in.
+/// The outcome of preparing a segment.
 pub(crate) struct Made {
     id: u32,
     bytes: u64,
-    /// The number that it had when it was free; `None`: it is new.
+    /// The previous number of a recycled segment; `None` for a new file.
     was: Option<u32>,
     file: Result<Arc<dyn DiskFile>, DiskError>,
 }
 
 impl Made {
-    /// Whether the free segment is lost that it was to be made of.
+    /// Whether the free segment that was to be recycled is missing or unreadable.
     fn is_lost(&self) -> bool {
         self.was.is_some() && self.file.as_ref().is_err_and(DiskError::means_rot)
     }
 }
 
-/// A segment that is to be made.
+/// The work of preparing a segment.
 struct Making {
     id: u32,
-    /// Bytes of a new one.
+    /// The size of the file, if a new one is created.
     wanted: u64,
-    /// The free one that it is made of, and its bytes.
+    /// The number and size of the free segment to recycle.
     free: Option<(u32, u64)>,
     disk: Arc<dyn Disk>,
     files: Arc<OpenFiles>,
@@ -75,8 +79,8 @@ impl Making {
 }
 
 impl LogSegments {
-    /// Frees the segments that replay needs no more, that hold no live shard, and that nobody reads
-    /// (INV-LOG-5). The log goes on in none of them: replay needs that one.
+    /// Frees the segments that no replay needs, that have no live shard, and that no reader uses
+    /// (INV-LOG-5). The segment that is being written is never among them, because replay needs it.
     pub(crate) fn recycle(&self, core: &mut Core) {
         core.note_begun();
         core.log_files.tidy();
@@ -92,7 +96,8 @@ impl LogSegments {
         }
     }
 
-    /// A segment for the log to go on in: a free one under a new number, or a new one.
+    /// The job that prepares a segment, if too few are ready. It renumbers a free segment or
+    /// creates a file.
     pub fn job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let making = self.begin(core)?;
         let name = if making.free.is_some() { "ready log segment" } else { "write log segment" };
@@ -101,7 +106,7 @@ impl LogSegments {
 
     fn begin(&mut self, core: &mut Core) -> Option<Making> {
         let wanted = core.options.segment_bytes;
-        // On a full disk one that is left of smaller ones does, too.
+        // On a full disk, a segment that is shorter than the configured size is accepted too.
         let least = if core.room.is_refused() { 0 } else { wanted };
         let is_enough = core.log.ready(least) >= core.options.segments_spare.max(1);
         if self.is_coming || is_enough {
@@ -118,20 +123,21 @@ impl LogSegments {
         Some(Making { id, wanted, free, disk, files })
     }
 
-    /// As [`Self::job`], unless the last one was refused: a fast writer fills a segment in less time than lies between two ticks,
-    /// but on a full disk a tick is soon enough.
+    /// Like [`Self::job`], for use between ticks, because a fast writer fills a segment in less
+    /// than a tick. After a failure, the retry is left to the next tick.
     pub(crate) fn urgent_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         if core.room.no_segment.is_some() { None } else { self.job(core) }
     }
 
-    /// A segment beyond what the log keeps: it is free already, so that a crash on the way leaves it
-    /// free (INV-LOG-5). Never while one is made, which might get its number.
+    /// The job that deletes a surplus segment. The segment is unused already, so a crash during the
+    /// job does no harm (INV-LOG-5). No job starts while a segment is being prepared, because that
+    /// one might get the same number.
     pub(crate) fn surplus_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let spare = core.options.segments_spare.max(1);
         let keep = if core.is_tight() { spare } else { spare.max(core.options.segments_soft_max) };
         let segments = &mut core.table.usage.segments;
         let free = core.log.ready(0) + segments.free();
-        // Shorter ones than are made today are not used again where there is room for others.
+        // Segments below the configured size are reused only on a full disk, so few are kept.
         let is_short = segments.shortest_free().is_some_and(|len| len < core.options.segment_bytes);
         if self.is_coming || free <= if is_short { spare } else { keep } {
             return None;
@@ -150,7 +156,7 @@ impl LogSegments {
         }))
     }
 
-    /// Takes note of a job.
+    /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, outcome: SegmentOutcome) {
         assert!(self.is_coming, "one segment comes or goes at a time");
         self.is_coming = false;
@@ -167,7 +173,7 @@ impl LogSegments {
 
     fn made(&mut self, core: &mut Core, made: Made) {
         if made.is_lost() {
-            // It takes no part any more; the next one is due at once.
+            // The segment is forgotten, and another one can be prepared immediately.
             tracing::warn!(drive = %core.id(), segment = made.was, "a free segment of the log is lost");
             return;
         }
@@ -176,7 +182,7 @@ impl LogSegments {
         if core.room.is_refused() {
             self.after = core.micros() + SPACE_MICROS;
         }
-        // For want of a descriptor alone it has its new number.
+        // Running out of file descriptors does not prevent the rename, only the steps after it.
         let is_renamed = core.room.no_segment == Some(DiskErrorKind::Exhausted);
         if let Some(file) = core.noted(file) {
             if was.is_none() {
@@ -185,18 +191,18 @@ impl LogSegments {
             }
             core.log.add_segment(Segment { id, bytes, file });
         } else if let Some(was) = was {
-            // It is there, and free as before.
+            // The file still exists, so it becomes a free segment again.
             let id = if is_renamed { id } else { was };
             core.table.usage.segments.begin(id, bytes);
             core.table.usage.segments.recycle(id);
         }
     }
 
-    /// Readies a segment while the drive is opened, when none is. Blocks. Where a device has no room for one of today's length, a
-    /// free one of any does.
+    /// Prepares a segment on the calling thread, for a drive that opens without a ready one. If the
+    /// device has no space for a full-size segment, this uses a free segment of any size.
     ///
     /// # Errors
-    /// When there is none, and none can be made.
+    /// If no segment can be prepared.
     pub(crate) fn ready_now(&mut self, core: &mut Core) -> Result<(), DiskError> {
         self.recycle(core);
         loop {

@@ -1,5 +1,9 @@
-//! What a drive does by itself, between requests and beside them: one component a job. Each owns its state and gets the
-//! [`Core`](crate::state::core::Core); what may wait for the device it names as a [`job::Job`] for an I/O thread.
+//! A drive's background work, with one component for each task.
+//!
+//! The drive calls the components on every *tick*, five times a second. Each owns its state and
+//! borrows the [`Core`](crate::state::core::Core). A component never waits for the device. It
+//! returns a [`job::Job`] for an I/O thread, and later gets the job's outcome, usually in its
+//! `done` method.
 
 pub(crate) mod defragmentation;
 pub(crate) mod erasing;

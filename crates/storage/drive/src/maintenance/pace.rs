@@ -1,27 +1,29 @@
-//! [`Pace`]: background work keeps to so many bytes a second, over time, and else goes on as soon as a step is done.
+//! [`Pace`]: limits background work to an average number of bytes per second. Within that limit,
+//! each step can follow the previous one immediately.
 
 use crate::state::core::Core;
 
-/// Bytes a second that are moved and read at least, when volumes may move less or nothing.
+/// The lowest value of [`rate`], in bytes per second.
 const LEAST: u64 = 8 << 20;
 
-/// How far ahead of its rate work may be: more than from one tick to the next.
+/// How far work may get ahead of its rate. This must be longer than a tick, or the work would fall
+/// short of the rate.
 const AHEAD_MICROS: u64 = 1_000_000;
 
-/// How far work has come.
+/// A rate limiter.
 #[derive(Default)]
 pub(crate) struct Pace {
-    /// At its rate, what was done takes up to this time on the monotonic clock.
+    /// The time on the monotonic clock at which the work so far would end if it ran at its rate.
     until: u64,
 }
 
 impl Pace {
-    /// Whether more was done than clients should have to put up with.
+    /// Whether the work has exceeded its rate and must pause.
     pub(crate) const fn is_ahead(&self, now: u64) -> bool {
         self.until > now.saturating_add(AHEAD_MICROS)
     }
 
-    /// Takes note of work on so many bytes.
+    /// Charges `bytes` of work at a rate of `per_second`.
     pub fn note(&mut self, now: u64, bytes: u64, per_second: u64) {
         let micros = u128::from(bytes) * 1_000_000 / u128::from(per_second.max(1));
         let micros = u64::try_from(micros).unwrap_or(u64::MAX);
@@ -29,7 +31,8 @@ impl Pace {
     }
 }
 
-/// Bytes a second for work that goes on even where volumes are not emptied.
+/// The rate, in bytes per second, of work that must continue even if volume defragmentation is
+/// configured to be slow or off.
 pub(crate) fn rate(core: &Core) -> u64 {
     core.options.move_bytes_per_second.max(LEAST)
 }

@@ -1,19 +1,25 @@
-//! [`Recount`]: what rot hid and the drive can find out by itself, for places and pending items follow from its registers
-//! (INV-FILL-2).
+//! [`Recount`]: restores the state that a drive can derive from its own registers after corruption
+//! (INV-FILL-2). `crate::lsm::rot` defines the hidden, open and filled states of a corrupt range.
 //!
-//! ```text
-//! hidden places, pending items --Recount: void below--> silent still; every register is asked, a page at a time:
-//!                                                Named: it counts what it names, its shards are missing
-//!   --all were: Filled--> answered; the healer brings the shards
-//!   --no entry lacks a shard whose location was lost (`unlocated`)-->
-//!   --registers came back: a walk over them: References--> what nobody names any more goes
-//!   --a walk over all that is left: Tally--> counters, blocks and segments are what there is
-//!   --a manifest says so--> the ranges leave the record (`lsm::retirement`)
-//! ```
+//! It runs three scans, or *walks*, in this order:
 //!
-//! A drive that keeps its intact locations (INV-FILL-3) needs `Recount` only for pending items.
+//! 1. The *recount* recreates the shard locations and pending items of corrupt ranges. It voids the
+//!    ranges (`Record::Recount`), logs `Record::Named` for each register with keys in them, and
+//!    marks them as filled. The affected shards are then missing, and the healer restores them. A
+//!    drive that keeps its intact locations (INV-FILL-3) recounts only pending items.
+//! 2. The *census* corrects the reference count of every shard location (`Record::References`), and
+//!    removes the locations without references. See `state::table::census`.
+//! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the
+//!    blocks that no location has. See `state::table::tally`.
 //!
-//! Where a walk is stands in memory alone: a restart begins it again, and what was counted before is void.
+//! The recount must be separate, because healing depends on it, whereas the other two must wait for
+//! healing. They start only when no entry lacks a shard whose location was lost (`unlocated`), and
+//! the census also waits until all registers are refilled. The tally must see each location after
+//! the census has corrected it, but nothing else requires these two to be separate walks.
+//!
+//! Once a manifest has the tally's result, `lsm::retirement` removes the ranges from the drive's
+//! list. No walk stores its position. After a restart, an unfinished walk starts again, and a
+//! recount first voids its earlier results.
 
 use std::sync::Arc;
 
@@ -42,40 +48,43 @@ use super::{
     unlocated::{ShardNeed, UnlocatedShards},
 };
 
-/// Records of a page.
+/// The number of records that one scan requests.
 const PAGE: usize = 256;
 
-/// About what a record takes on the device.
+/// The approximate size of a record on the device, for rate limiting.
 const RECORD_BYTES: u64 = 350;
 
-/// Records of one piece of work, between which the drive does other things.
+/// The number of records in one piece of work. The drive does other work between two pieces.
 const RECORDS_AT_ONCE: usize = 24 * PAGE;
 
-/// What is under way.
+/// Runs the recount, the census and the tally. The state of the last two is in the table, which has
+/// to report changes to them.
 #[derive(Default)]
 pub(crate) struct Recount {
     walk: Option<RecountWalk>,
-    /// Filled ranges of registers since whose pending items were counted anew; in this open.
+    /// The ranges that were filled when the last recount began. Any other filled range of registers
+    /// requires a recount of the pending items.
     pending_of: Vec<RotRange>,
-    /// Blocks that nothing names, and the batch that says so.
+    /// The batch with the tally's record, and the leaked blocks to free once it is durable.
     leaked: Option<(u64, Vec<Extent>)>,
     unlocated: UnlocatedShards,
     turn: Turn,
-    /// Records left of the piece of work under way.
+    /// The number of records that the current piece of work may still read.
     left: usize,
-    /// The last one ended with its last record: there is more.
+    /// Whether the last piece of work stopped at its limit, with more left to do.
     goes_on: bool,
     pace: Pace,
 }
 
-/// A walk over all registers, for ranges that are counted anew.
+/// A recount in progress: its position in the registers, and the ranges that it recreates.
 struct RecountWalk {
     at: Bytes,
     ranges: Vec<RotRange>,
 }
 
 impl Recount {
-    /// Whether what rot left to be counted goes on now: the log and the memtable have room.
+    /// Starts a piece of work if the drive has corrupt ranges, and if the rate limit, the log and
+    /// the memtable allow it. Also frees the leaked blocks that are due.
     pub fn begin(&mut self, core: &Core) -> Option<TurnToken> {
         self.reclaim(core);
         let is_due = !self.turn.is_taken() && !core.table.layers.rot().is_empty();
@@ -86,15 +95,15 @@ impl Recount {
         })
     }
 
-    /// Whether the next piece of work follows at once, not with the next tick.
+    /// Whether the next piece of work can start without waiting for a tick.
     pub fn goes_on(&self) -> bool {
         self.goes_on && !self.turn.is_taken()
     }
 
-    /// Counts some thousand records.
+    /// Continues the current piece of work, which covers up to [`RECORDS_AT_ONCE`] records.
     ///
     /// # Errors
-    /// When it has to wait. It is called again then: each step stands for itself.
+    /// If a step fails or has to wait. Finished steps are kept, so the call can be repeated.
     pub fn go_on(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Rejection> {
         while self.left > 0 {
             let looked_at = if self.walk.is_some() {
@@ -114,7 +123,8 @@ impl Recount {
         Ok(())
     }
 
-    /// Begins what is due. `None`: nothing is, or not yet.
+    /// Starts the next walk that is due. Like the other steps, it returns the number of records
+    /// that it read, or `None` if there is nothing to do now.
     fn begin_walk(
         &mut self,
         core: &mut Core,
@@ -134,12 +144,13 @@ impl Recount {
         let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
         let filled: Vec<RotRange> = rot.all().iter().filter(filled).cloned().collect();
         let mut of_registers = filled.iter().filter(|range| range.is_of_registers());
-        // Pending items of registers that were void and did not come back are left over.
+        // A void register that was not refilled leaves its pending items behind.
         let known = &self.pending_of;
         let pending = of_registers.any(|range| !known.contains(range)) && rot.has_room();
         if pending || rot.to_recount().next().is_some() {
             if core.table.layers.is_flushing() {
-                // It holds slots of before, which are read without their position.
+                // The memtable that is being flushed has items without a log position, so the drive
+                // could not treat them as void.
                 return Ok(None);
             }
             core.record(&Record::Recount { pending }, true)?;
@@ -162,7 +173,8 @@ impl Recount {
         // Void registers, replay over corrupt blocks and unlocated shards leave extra references.
         let needs_census = core.table.layers.rot().of_data().any(|range| !range.is_unfilled());
         if needs_census && !core.table.is_named_right {
-            // What may come back finds its shards here, and is who keeps them until then.
+            // Until all registers are refilled, the extra references keep the shards of those that
+            // may still return.
             let rot = core.table.layers.rot().all().iter();
             let is_whole = !rot.clone().any(|range| range.is_of_registers() && range.is_unfilled());
             core.table.census = is_whole.then(|| CensusWalk::new(core.table.facts.shards));
@@ -172,7 +184,7 @@ impl Recount {
         Ok(Some(0))
     }
 
-    /// A page of registers: how many.
+    /// Recounts one page of registers.
     fn ask_registers(
         &mut self,
         core: &mut Core,
@@ -182,7 +194,7 @@ impl Recount {
             return Ok(None);
         };
         core.check_room()?;
-        // What is hidden or void names nothing: it comes back, and counts then, or does not.
+        // Hidden and void registers are skipped. They add their references if they are refilled.
         let page = core.table.layers.scan(&at, Some(&[PLACE_SPACE]), PAGE)?;
         let asked = |(key, value): &(Bytes, Arc<Value>)| match &**value {
             Value::Register(record) if core.table.names_counted(key, record) => {
@@ -197,7 +209,7 @@ impl Recount {
                 core.forget_open(&register, operation)?;
             }
             core.record(&Record::Named { register: register.clone() }, false)?;
-            // It is counted: whoever goes on from here does not count it twice.
+            // A retry of this page must not count the register twice.
             self.walk_on([&register[..], &[0]].concat().into());
         }
         match page.next.clone() {
@@ -213,7 +225,8 @@ impl Recount {
         }
     }
 
-    /// All registers were asked: the ranges, as far as they stand as they did, are answered again.
+    /// Ends the recount by marking its ranges as filled, except those whose state changed
+    /// meanwhile.
     fn end_walk(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Rejection> {
         let Some(walk) = self.walk.take() else { return Ok(()) };
         let count = walk.ranges.len();
@@ -225,12 +238,13 @@ impl Recount {
             drive = %core.id(), ranges = count, "shard locations and pending items that were \
                                                  lost to corruption are recovered"
         );
-        // What of deleted buckets named a hidden place could not go.
+        // Registers of deleted buckets could not be erased while their shard locations were hidden.
         erasing.again(core);
         Ok(())
     }
 
-    /// A page of all there is: how much. Behind the last one, a part of the comparison, which takes as long.
+    /// Tallies one page of records. After the last page, it takes one step of the tally's
+    /// comparison instead, which costs about as much.
     fn tally_page(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
         let Some(at) = core.table.usage.tally.as_ref().map(|tally| tally.at().clone()) else {
             return Ok(None);
@@ -269,7 +283,7 @@ impl Recount {
         Ok(Some(0))
     }
 
-    /// Gives blocks back once it is durable that nothing names them.
+    /// Frees the leaked blocks once the tally's record is durable.
     fn reclaim(&mut self, core: &Core) {
         let durable = core.commits.durable();
         if let Some((_, runs)) = self.leaked.take_if(|(batch, _)| *batch <= durable) {
@@ -278,7 +292,7 @@ impl Recount {
     }
 }
 
-/// A page of registers, or of the places that these name: how many.
+/// Takes one step of the census: counts a page of registers, or corrects a page of shard locations.
 fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     let Some(census) = core.table.census.as_ref() else { return Ok(None) };
     if !census.is_asked() {

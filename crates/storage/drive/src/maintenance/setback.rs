@@ -1,8 +1,8 @@
-//! [`Setback`]: what failed is left alone for a while, longer with each time.
+//! [`Setback`]: exponential backoff for background work that fails.
 
 use std::ops::RangeInclusive;
 
-/// What failed, and until when it is left alone.
+/// The number of failures, the last cause, and the time of the next retry.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Setback {
     times: u32,
@@ -11,7 +11,8 @@ pub(crate) struct Setback {
 }
 
 impl Setback {
-    /// It failed, again perhaps: it waits the first of `micros`, twice as long with each time, at most the last.
+    /// Records a failure. The delay begins at the start of `micros`, and doubles with each further
+    /// failure up to its end.
     pub fn meet(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {
         let wait = micros.start().saturating_mul(1 << self.times.min(30));
         self.until = now.saturating_add(wait.min(*micros.end()));
@@ -19,17 +20,17 @@ impl Setback {
         self.cause = cause;
     }
 
-    /// Whether it is to be left alone.
+    /// Whether the retry must still wait.
     pub const fn holds(&self, now: u64) -> bool {
         now < self.until
     }
 
-    /// How often it failed.
+    /// The number of failures.
     pub const fn times(&self) -> u32 {
         self.times
     }
 
-    /// What an operator is told.
+    /// The warning for an operator, if there were failures. `what` describes the work.
     pub fn notice(&self, what: &str) -> Option<String> {
         (self.times > 0).then(|| {
             let (times, cause) = (self.times, &self.cause);

@@ -1,7 +1,7 @@
 //! [`ShardCopy`]: copies a shard into free blocks, in short steps.
 //!
 //! Every block is verified before it is written. The copy is then synced, and read back from the
-//! device before the old place may be freed (INV-VOL-4). A crash between steps leaves the copy's
+//! device before the old location may be freed (INV-VOL-4). A crash between steps leaves the copy's
 //! blocks free (INV-VOL-2).
 
 use holdfast_drive_api::{DriveError, UploadHandle};
@@ -15,7 +15,7 @@ use crate::volume::{
 /// Bytes read at once.
 pub(super) const COPY_BYTES: usize = 1 << 20;
 
-/// A copy in progress. If it is dropped while it is written, its blocks are free again.
+/// A copy in progress. Dropping it before it is fully written frees its blocks.
 pub(crate) struct ShardCopy {
     port: UploadPort,
     len: u64,

@@ -1,4 +1,5 @@
-//! [`SpaceUpkeep`]: what is known of the device's room, and volumes that come and go with it.
+//! [`SpaceUpkeep`]: measures the file system's free space, creates and deletes volumes, and punches
+//! holes into them.
 
 use crate::{
     device::{self, DiskError},
@@ -7,26 +8,27 @@ use crate::{
 
 use super::job::Job;
 
-/// How often space is asked for, and what had no room is tried again.
+/// The interval at which free space is measured, and at which work is retried on a full device.
 pub(crate) const SPACE_MICROS: u64 = 1_000_000;
 
-/// Asks for space, and lets volumes grow and shrink.
+/// Runs at most one measurement and one job on the volumes at a time.
 #[derive(Default)]
 pub(crate) struct SpaceUpkeep {
     is_asking: bool,
-    /// Space was asked for at this time on the monotonic clock.
+    /// When the last measurement started, on the monotonic clock.
     asked_at: u64,
     /// The size of all volumes at that time.
     volume_bytes: u64,
-    /// A volume is being made or removed.
+    /// Whether a job on the volumes is in progress.
     volume_coming: bool,
-    /// No volume is made before this time on the monotonic clock: there was no room.
+    /// After a failure, no volume is created and no hole is punched before this time on the
+    /// monotonic clock.
     volume_after: u64,
-    /// Volumes given back to the file system since the drive was opened.
+    /// The number of volumes deleted since the drive was opened.
     pub volumes_given_back: u64,
 }
 
-/// What became of a job.
+/// The outcome of a job.
 pub(crate) enum SpaceOutcome {
     Space(Result<device::Space, DiskError>),
     Volume(Result<(), DiskError>),
@@ -35,8 +37,8 @@ pub(crate) enum SpaceOutcome {
 }
 
 impl SpaceUpkeep {
-    /// Asks for the file system's space. Not here: on a hung device even that hangs, and the thread
-    /// of a tick serves other drives, too (INV-ACTOR-1).
+    /// The job that measures free space, if it is due. The call can hang with the device, so it
+    /// must not run on the tick's thread, which may serve other drives too (INV-ACTOR-1).
     pub fn ask(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let now = core.micros();
         let is_due = now.saturating_sub(self.asked_at) >= SPACE_MICROS;
@@ -49,8 +51,8 @@ impl SpaceUpkeep {
         Some(Job::new("ask for space", move || SpaceOutcome::Space(disk.space())))
     }
 
-    /// A volume ahead of need, or one that holds nothing back, or what the last checkpoint leaves to be tidied; one of these is
-    /// out at a time.
+    /// The next job on the volumes. In order of priority, it punches holes, creates a volume before
+    /// it is needed, deletes an empty volume, or deduplicates the block maps.
     pub(crate) fn volume_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         if self.volume_coming {
             return None;
@@ -90,8 +92,9 @@ impl SpaceUpkeep {
         }))
     }
 
-    /// The maps of what is recorded and of what is taken are the same but for what is under way. Each change parts a leaf of
-    /// them; once a checkpoint they are brought together again.
+    /// The job that deduplicates the block maps in memory, once for each manifest. The allocator's
+    /// map and the table's map are nearly equal, and share their equal leaves. Each change makes a
+    /// private copy of a leaf, and this job shares the equal ones again.
     fn share_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let last = &core.saved.last;
         if core.volumes.is_shared(last.sequence) {
@@ -105,7 +108,7 @@ impl SpaceUpkeep {
         }))
     }
 
-    /// Takes note of a job.
+    /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, outcome: SpaceOutcome) {
         match outcome {
             SpaceOutcome::Space(space) => {
@@ -114,7 +117,7 @@ impl SpaceUpkeep {
                 if space.is_ok() {
                     core.room.measured_volume_bytes = self.volume_bytes;
                 }
-                // What was known stands: a device that cannot tell fails its writes, too.
+                // After an error, keep the old values. Such a device will fail its writes too.
                 core.room.device = space.unwrap_or(core.room.device);
             }
             SpaceOutcome::Released(released) => {

@@ -15,17 +15,17 @@ use crate::{
 
 use super::job::{Turn, TurnToken};
 
-/// Records of one step.
+/// The number of records that one step reads.
 const STEP_RECORDS: usize = 1024;
 
-/// Steps at one tick: 80,000 records a second, more than a drive deletes.
+/// The steps in one tick. They read 80,000 records a second, which is more than a drive deletes.
 const STEPS_AT_ONCE: usize = 16;
 
 /// Records among live keys that are read for each new tombstone. Scattered deletes form no ranges,
 /// and this limits the work spent on finding that out.
 const RECORDS_PER_TOMBSTONE: usize = 4;
 
-/// One survey at a time.
+/// Runs one survey at a time.
 #[derive(Default)]
 pub(crate) struct TombstoneSurvey {
     current: Option<Survey>,
@@ -42,7 +42,7 @@ struct Survey {
 }
 
 impl TombstoneSurvey {
-    /// Whether there is something to read now.
+    /// Starts this tick's work, if there are unread tombstones and the previous work has ended.
     pub fn begin(&mut self, layers: &mut Layers) -> Option<TurnToken> {
         if self.turn.is_taken() {
             return None;
@@ -63,7 +63,7 @@ impl TombstoneSurvey {
             match survey.step(layers) {
                 Ok(true) => survey.steps_left -= 1,
                 Err(waits @ BaseError::Waits(_)) => return Err(waits.into()),
-                // Scans read what is left.
+                // After an error, the remaining tombstones are left for scans to read.
                 Ok(false) | Err(_) => self.current = None,
             }
         }

@@ -1,6 +1,9 @@
-//! [`UnlocatedShards`]: finds the entries whose shard locations were lost to corruption. The bytes
-//! are still on the drive, where a salvage can find them, so nothing is freed until each of those
-//! entries is healed or deleted (INV-FILL-2).
+//! [`UnlocatedShards`]: finds the entries whose shard locations were lost to corruption, and hands
+//! them to the healer.
+//!
+//! The bytes of such an *unlocated* shard are still on the drive, where a salvage can find them.
+//! The census and the tally would free them, so both wait until each of those entries is healed or
+//! deleted (INV-FILL-2).
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
@@ -19,7 +22,7 @@ const PAGE: usize = 256;
 /// one that is too low would free the healed shard while an entry still needs it.
 const UNCOUNTED: u64 = 1 << 40;
 
-/// Passes over all registers, until one finds no such entry.
+/// Repeats passes over all registers, until a pass finds no entry with an unlocated shard.
 #[derive(Default)]
 pub(crate) struct UnlocatedShards {
     /// The drive's ranges when the pass began.

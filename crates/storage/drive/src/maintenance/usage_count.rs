@@ -14,10 +14,10 @@ use crate::{
 
 use super::job::{Turn, TurnToken};
 
-/// Pages at one tick: about 160,000 registers a second.
+/// The pages that are counted in one tick, which amounts to about 160,000 registers a second.
 const PAGES_AT_ONCE: usize = 32;
 
-/// One piece of work at a time.
+/// Drives the counting, a few pages in each tick.
 #[derive(Default)]
 pub(crate) struct UsageCount {
     turn: Turn,
@@ -25,7 +25,7 @@ pub(crate) struct UsageCount {
 }
 
 impl UsageCount {
-    /// Whether there is something to count now.
+    /// Starts this tick's work, if there is something to count and the previous work has ended.
     pub fn begin(&mut self, core: &Core) -> Option<TurnToken> {
         (is_due(&core.table) && !self.turn.is_taken()).then(|| {
             self.pages_left = PAGES_AT_ONCE;

@@ -1,16 +1,17 @@
-//! [`Verification`]: shards under suspicion. A reader could not read them, or the scrub found them rotten. The drive takes nobody's
-//! word. It reads the shard itself, on an I/O thread, and records it as missing only when it does not verify: from then on
-//! it does not count as a holder, and the healer restores its shard from the others.
+//! [`Verification`]: checks the shards that a reader, the scrub or a move has reported as corrupt.
 //!
-//! ```text
-//! Verify -> queued -> tick: job reads every block --right--> Accepted(Present)
-//!                                                 --rotten-> Lost logged -> Accepted(Missing)
-//!                                                            (status Missing, repair record)
-//!                                                 --cannot be read now--> the error; nothing is logged
-//! ```
+//! The drive does not trust the report. It queues the shard as a *suspect*, and a job on an I/O
+//! thread reads every block of it:
 //!
-//! INV-ROT-1: what is left of a rotten shard stays until another copy of it is durable here: its good
-//! blocks may be the last of their stripes.
+//! | Result | Logged | Reply to `Verify` |
+//! |---|---|---|
+//! | The shard is intact. | Nothing | `Accepted(Present)` |
+//! | The shard is corrupt. | `Record::Lost` | `Accepted(Missing)` |
+//! | The read fails for another reason. | Nothing | The error |
+//!
+//! After `Record::Lost`, the drive does not count as a holder, and the healer restores its shard.
+//! The corrupt shard stays until then, because its intact blocks may be needed to restore their
+//! stripes (INV-ROT-1).
 
 use std::collections::{HashMap, VecDeque};
 
@@ -31,13 +32,14 @@ use crate::{
 
 use super::job::{Job, TurnToken};
 
-/// Shards that wait to be looked at. Who comes when it is full is told so; the next reader tells again.
+/// The most shards that wait to be checked. Further reports fail with `Overloaded`, and a later
+/// reader reports the shard again.
 const SUSPECTS_MAX: usize = 1024;
 
-/// Shards looked at at once: few, for each holds an I/O thread.
+/// The most checks that run at once. Each occupies an I/O thread.
 const LOOKS_MAX: usize = 2;
 
-/// What is suspected.
+/// The suspects, each with the requests that wait for its result.
 #[derive(Default)]
 pub(crate) struct Verification {
     queue: VecDeque<OperationId>,
@@ -45,34 +47,34 @@ pub(crate) struct Verification {
     running: usize,
 }
 
-/// A shard that is to be looked at.
+/// A shard that is to be checked.
 pub(crate) struct Suspect {
     operation: OperationId,
-    /// The register that names it.
+    /// A register that refers to the shard.
     register: Bytes,
-    /// Its shape and where it lies, by the drive's own word.
+    /// The geometry from the drive's own entry, not from the report.
     geometry: Geometry,
     record: PlaceRecord,
-    /// It can be read once this batch is written.
+    /// The shard can be read once this batch is durable.
     batch: u64,
 }
 
-/// What is known of a shard that somebody complains of.
+/// The first result of a `Verify` request.
 pub(crate) enum ComplaintStatus {
-    /// Enough to answer.
+    /// The drive can reply without reading the shard.
     Answer(DriveReply),
-    /// Where to look.
+    /// The shard must be checked.
     Suspect(Suspect),
 }
 
-/// What a look at a shard found.
+/// The result of checking a shard.
 pub(crate) struct ShardVerdict {
     operation: OperationId,
-    /// That it is right, or what is the matter.
+    /// `Ok` if the shard is intact.
     found: Result<(), DriveError>,
 }
 
-/// A shard that did not verify, where it lay.
+/// A shard that was found corrupt, and the location at which it was read.
 pub(crate) struct LostShard {
     register: Bytes,
     operation: OperationId,
@@ -80,20 +82,20 @@ pub(crate) struct LostShard {
 }
 
 impl Verification {
-    /// Whether a shard waits to be looked at.
+    /// Whether the shard is queued or being checked.
     pub fn is_known(&self, operation: OperationId) -> bool {
         self.known.contains_key(&operation)
     }
 
-    /// Whether no more should come.
+    /// Whether the limit on suspects is reached.
     pub fn is_full(&self) -> bool {
         self.known.len() >= SUSPECTS_MAX
     }
 
-    /// What is known of a shard that a reader complains of.
+    /// Decides a `Verify` request as far as possible without reading the shard.
     ///
     /// # Errors
-    /// Why it cannot be looked at, or what has to come first.
+    /// If the request is rejected, or has to wait.
     pub fn complaint(
         &self,
         core: &mut Core,
@@ -112,7 +114,7 @@ impl Verification {
         basis.add(place_basis);
         let missing = ComplaintStatus::Answer(DriveReply::Accepted(ShardStatus::Missing));
         if !record.is_whole() && held.claims_shard(operation) {
-            // Found while the entry was open, or through another register that names the shard.
+            // The loss was recorded while the entry was unsettled, or for another register.
             core.forget_open(&register, operation)?;
             let lost = Record::Lost { register, operation, place: record.place };
             basis.add(core.record(&lost, true)?.batch);
@@ -129,11 +131,11 @@ impl Verification {
         Ok(ComplaintStatus::Suspect(Suspect { operation, register, geometry, record, batch }))
     }
 
-    /// A shard that was found rotten on the way, to be looked at as if a reader had complained: `None`
-    /// when no entry in the fronts of these keys names it.
+    /// Describes a shard that a move found corrupt. `None` if no entry in the fronts of `keys`
+    /// refers to it, if its loss is already recorded, or if there are too many suspects.
     ///
     /// # Errors
-    /// What has to be brought up first.
+    /// If a lookup fails or has to wait.
     pub fn suspect(
         &self,
         core: &Core,
@@ -166,11 +168,11 @@ impl Verification {
         Ok(takes.then_some(Suspect { operation, register, geometry, record, batch }))
     }
 
-    /// A register names a shard that the scrub found rotten: as if a reader had complained, who read the shard for the sake of
-    /// this register. `look` is held until it was looked at.
+    /// Handles a shard that the scrub found corrupt, as if a reader of `register` had reported it.
+    /// A clone of `look` is kept until the check has ended.
     ///
     /// # Errors
-    /// When it has to wait: it is called again then.
+    /// If it fails or has to wait. In the second case, it is called again.
     pub(crate) fn accuse(
         &mut self,
         core: &mut Core,
@@ -196,7 +198,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Queues a look; `done` hears what it found.
+    /// Queues a shard to be checked, unless it is queued already. `done` gets the result.
     pub(crate) fn look_at(&mut self, suspect: Suspect, done: Completion) {
         let (_, waiting) = self.known.entry(suspect.operation).or_insert_with(|| {
             self.queue.push_back(suspect.operation);
@@ -205,7 +207,7 @@ impl Verification {
         waiting.push(done);
     }
 
-    /// Looks at the shards that wait, a few at a time.
+    /// The jobs that check the next queued shards, up to [`LOOKS_MAX`] at a time.
     pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<ShardVerdict>> {
         let mut jobs = Vec::new();
         for _ in 0..self.queue.len() {
@@ -236,11 +238,12 @@ impl Verification {
         jobs
     }
 
-    /// Takes note of a look. Returns a shard that did not verify, for [`Self::record_loss`].
+    /// Handles the result of a check. Returns a corrupt shard, to be passed to
+    /// [`Self::record_loss`].
     pub fn done(&mut self, core: &Core, verified: ShardVerdict) -> Option<LostShard> {
         assert!(self.running > 0, "what was found was looked for");
         self.running -= 1;
-        // A device that reads nothing takes no shard's good name: a fenced drive records nothing.
+        // If the whole device has failed, fence the drive instead of recording its shards as lost.
         core.heed_device();
         let ShardVerdict { operation, found } = verified;
         let verdict = match found {
@@ -252,18 +255,19 @@ impl Verification {
                 return Some(LostShard { register, operation, place });
             }
             Ok(()) => Ok(DriveReply::Accepted(ShardStatus::Present)),
-            // It was not looked at, for want of a descriptor perhaps: nothing is known of it.
+            // The shard's state is still unknown. The process may be out of file descriptors.
             Err(error) => Err((error.class(), error.to_string())),
         };
         self.conclude(core, operation, BasisBatch::default(), &verdict);
         None
     }
 
-    /// Records that a shard is missing. Applies only where the place still stands: what was moved or dropped meanwhile, and its
-    /// blocks used again, is no rot.
+    /// Logs that a shard is corrupt, and replies to the waiting requests. The record has no effect
+    /// if the shard was moved or dropped meanwhile, because the check may then have read reused
+    /// blocks.
     ///
     /// # Errors
-    /// When it has to wait: it is called again then.
+    /// If it has to wait. It is then called again.
     pub(crate) fn record_loss(
         &mut self,
         core: &mut Core,
@@ -287,7 +291,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Tells all who wait for a verdict.
+    /// Removes the suspect, and sends `verdict` to all requests that wait for it.
     fn conclude(
         &mut self,
         core: &Core,
@@ -304,8 +308,9 @@ impl Verification {
     }
 }
 
-/// A shard that is right gets its extents' headers back: without them it cannot be moved, and its volume is
-/// never emptied. They are hints, so a device that refuses is told of by its next write that counts.
+/// Rewrites the corrupt extent headers of an intact shard. Without them, the shard cannot be moved,
+/// and its volume is never emptied. Headers are only hints, so a failed write does not fence the
+/// drive.
 fn restore_headers(reader: &ShardReader, key: &RegisterKey) {
     match reader.restore_headers(key) {
         Ok(0) => {}
@@ -318,7 +323,7 @@ fn restore_headers(reader: &ShardReader, key: &RegisterKey) {
     }
 }
 
-/// The shape of an operation's bytes, by the drive's own word: of an entry or of a part it names.
+/// The geometry of an operation's data, from the entry or the part that has this operation ID.
 fn shape_of(entries: &[Held], operation: OperationId) -> Option<Geometry> {
     let of = |entry: &Entry| {
         if entry.operation == operation {

@@ -1,15 +1,17 @@
-//! [`Checkpoints`]: the memtable becomes a run, and a manifest names it.
+//! [`Checkpoints`]: a *checkpoint* writes the memtable to a new run and stores a manifest that
+//! lists it, so that replay can start later in the log.
 //!
-//! 1. The memtable is set aside, on the owner's thread, and the pending batch is sealed; memtable, facts and bitmaps are as of
-//!    its end. A crash leaves nothing.
-//! 2. When that batch is durable, on an I/O thread: the run is written, and read back from its medium. A crash leaves a
-//!    file that nobody names; the next open removes it. One that does not read back is removed: the memtable stays, and is
-//!    written again.
-//! 3. The run is fed to the index, which may thus be ahead of the manifest: replay never asks it.
-//! 4. The manifest is stored: from here replay starts behind the batch.
-//! 5. The run answers, then the memtable that was set aside goes, then segments are recycled.
+//! 1. The drive's owner seals the pending batch and starts a new memtable. The old memtable, and a
+//!    copy of the drive's counters and block maps, have the state at the end of that batch.
+//! 2. When the batch is durable, an I/O thread writes the run and reads it back from the medium. If
+//!    that fails, the file is removed and the step is retried. After a crash, the unlisted file is
+//!    removed when the drive opens.
+//! 3. The run is added to the index. The index can thus be ahead of the manifest, so replay never
+//!    reads it.
+//! 4. The manifest is stored. From now on, replay starts after the sealed batch.
+//! 5. The run starts to serve lookups. Then the old memtable is freed, and segments are recycled.
 //!
-//! After each checkpoint and merge a stretch of the index is compared with the runs (INV-INDEX-1).
+//! After each checkpoint and merge, a sample of the index is compared with the runs (INV-INDEX-1).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -33,49 +35,50 @@ use super::{
     Job, LsmOutcome,
 };
 
-/// The name of the job that writes a checkpoint, for a shutdown that does this alone.
+/// The name of the job that writes a checkpoint. A shutdown runs only jobs with this name.
 pub(crate) const CHECKPOINT_JOB: &str = "checkpoint";
 
-/// A memtable of at least one part in so many of what is its bound is written out after [`LINGER_MICROS`]: what a burst left
-/// is not kept in memory for as long as the drive is idle.
+/// After [`LINGER_MICROS`], the memtable's size limit is divided by this. An idle drive therefore
+/// does not keep a large memtable from a burst of writes forever.
 const LINGER_SHARE: u64 = 8;
 
-/// How long a smaller memtable than that of its bound stays.
+/// The age of the memtable from which the lower size limit applies.
 const LINGER_MICROS: u64 = 60_000_000;
 
-/// How long what could not be stored waits, first and at most.
+/// The first and the longest pause after a failure to store a run or a manifest.
 pub(super) const STORE_AGAIN_MICROS: RangeInclusive<u64> = 1_000_000..=8_000_000;
 
-/// The checkpoint that is under way.
+/// The checkpoint in progress, if there is one.
 #[derive(Default)]
 pub(crate) struct Checkpoints {
-    /// When the memtable in use began, on the monotonic clock.
+    /// When the current memtable was started, on the monotonic clock.
     memtable_since: u64,
-    /// Set aside, and its batch is not durable yet.
+    /// A checkpoint whose last batch is not durable yet.
     waiting: Option<Flush>,
-    /// Ready to be written.
+    /// A checkpoint that can be written.
     ready: Option<Flush>,
-    /// It could not be.
+    /// Delays the retry of a failed checkpoint.
     setback: Setback,
-    /// Written, and to be freed.
+    /// A memtable that has been written to a run, and whose memory is still to be freed.
     written: Option<Arc<Memtable>>,
 }
 
-/// A memtable set aside, and the checkpoint that it becomes.
+/// The memtable and the manifest content that a checkpoint has to write.
 pub(crate) struct Flush {
     memtable: Arc<Memtable>,
     checkpoint: Checkpoint,
-    /// Its run, when that is written and no manifest could be.
+    /// The written run, which a retry reuses if only the manifest failed.
     run: Option<Arc<Run>>,
 }
 
 impl Checkpoints {
-    /// None is under way.
+    /// The initial state. `now` is the time on the monotonic clock.
     pub fn new(now: u64) -> Self {
         Self { memtable_since: now, ..Self::default() }
     }
 
-    /// Sets the memtable aside. Nothing happens while one is under way, or when nothing was logged since the last.
+    /// Starts a checkpoint (step 1), unless one is in progress or nothing was logged since the
+    /// last.
     pub fn begin(&mut self, core: &mut Core) {
         let is_nothing = core.log.next_batch() == core.saved.last.log.batch;
         if core.table.layers.is_flushing() || is_nothing {
@@ -109,7 +112,8 @@ impl Checkpoints {
             run: None,
         };
         self.memtable_since = core.micros();
-        // Not the word of who waits for commits: the chain value comes with the batch's outcome.
+        // The manifest needs the batch's checksum, which only the log writer has. `commits` reports
+        // the batch as durable before the writer gets that checksum.
         if core.log.is_idle() {
             self.ready = Some(flush);
         } else {
@@ -118,7 +122,7 @@ impl Checkpoints {
         }
     }
 
-    /// A batch is durable: the checkpoint that waited for it can be written.
+    /// Notes that `batch` is durable. A checkpoint that ends with that batch becomes ready.
     pub fn synced(&mut self, core: &Core, batch: u64) {
         if let Some(mut flush) = self.waiting.take_if(|flush| flush.last() == batch) {
             flush.checkpoint.log.chain = core.log.chain();
@@ -126,7 +130,8 @@ impl Checkpoints {
         }
     }
 
-    /// Begins when memtable or tail are long enough to be written out.
+    /// Starts a checkpoint if one is due, usually because the memtable or the log's tail is too
+    /// large.
     pub(crate) fn begin_when_due(&mut self, core: &mut Core) {
         if self.is_due(core) {
             self.begin(core);
@@ -145,14 +150,14 @@ impl Checkpoints {
             || memtable.replay_micros() >= share_of(core.id(), options.replay_micros_max)
             || tail.take(tail_max).count() == tail_max
             || would_free_space(core, last.log.segment..core.log.current_segment().unwrap_or(0))
-            // Until a manifest knows of the order of segments, none is used again.
+            // No segment is recycled until a manifest says that segment numbers are in log order.
             || !last.log.is_ordered
             || last.rot != *table.layers.rot()
-            // What was tallied is to be stored: filled ranges wait for that.
+            // Filled ranges are retired only after a manifest has the tally's result.
             || (!last.rot.is_empty() && table.tallied.is_some_and(|at| at >= last.log.batch))
     }
 
-    /// Writes what is ready.
+    /// The job that writes the ready checkpoint, unless a retry must still wait.
     pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let mut flush = self.ready.take_if(|_| !self.setback.holds(core.micros()))?;
         let store = core.saved.store.clone();
@@ -162,13 +167,14 @@ impl Checkpoints {
         }))
     }
 
-    /// A manifest names the run: the memtable that was set aside goes.
+    /// Ends the checkpoint after its manifest was stored, and releases the old memtable.
     pub fn done(&mut self, core: &mut Core) {
         self.setback = Setback::default();
         self.written = Some(core.table.layers.flushed());
     }
 
-    /// Frees a memtable that was written, where nobody waits for that: it has a million slots.
+    /// The job that frees the old memtable. With up to a million entries, that would delay
+    /// requests.
     pub(crate) fn freeing_job(&mut self) -> Option<Job<LsmOutcome>> {
         let written = self.written.take()?;
         Some(Job::new("free a memtable", move || {
@@ -177,13 +183,13 @@ impl Checkpoints {
         }))
     }
 
-    /// It was not written: it is tried again.
+    /// Queues a failed checkpoint for a retry.
     pub fn failed(&mut self, core: &Core, flush: Flush, failure: &SaveFailure) {
         self.setback.meet(core.micros(), &STORE_AGAIN_MICROS, failure.to_string());
         self.ready = Some(flush);
     }
 
-    /// What an operator is told of a state that cannot be written out.
+    /// The warning for an operator if checkpoints are failing.
     pub fn notice(&self) -> Option<String> {
         self.setback.notice("writing a checkpoint")
     }

@@ -1,33 +1,34 @@
-//! [`IndexUpkeep`]: the index is opened, and built anew when it is not to be trusted. No checkpoint waits for that.
+//! [`IndexUpkeep`]: schedules the jobs that open the index and, if it cannot be trusted, rebuild
+//! it. Checkpoints do not wait for these jobs.
 
 use crate::state::core::Core;
 
 use super::{Job, LsmOutcome};
 
-/// How far the index is.
+/// The progress of opening and rebuilding the index.
 #[derive(Default)]
 pub(crate) struct IndexUpkeep {
-    /// It was asked for,
+    /// Whether the job that opens the index has been started.
     is_asked: bool,
-    /// and looked at.
+    /// Whether that job has ended, successfully or not.
     is_opened: bool,
     is_rebuilding: bool,
-    /// It could not be built.
+    /// Whether the last rebuild failed. `is_rebuilding` then stays set, which prevents another one.
     has_failed: bool,
 }
 
 impl IndexUpkeep {
-    /// Whether it was looked at.
+    /// Whether the attempt to open the index has ended, successfully or not.
     pub(crate) const fn is_opened(&self) -> bool {
         self.is_opened
     }
 
-    /// Whether it is being built anew.
+    /// Whether a rebuild is in progress, or has failed and may not be retried yet.
     pub(crate) const fn is_rebuilding(&self) -> bool {
         self.is_rebuilding
     }
 
-    /// Opens the index, or builds it anew.
+    /// The job that opens or rebuilds the index, if one is due.
     pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let store = core.saved.store.clone();
         if !std::mem::replace(&mut self.is_asked, true) {
@@ -35,7 +36,7 @@ impl IndexUpkeep {
             let reach = runs.map(|run| run.lsn_max).max().unwrap_or_default();
             return Some(Job::new("open index", move || {
                 let is_opened = store.keeper.open(reach);
-                // Without a run there is nothing to go through: a fresh drive has its index at once.
+                // Without runs, the rebuild is trivial, so a new drive gets its index immediately.
                 if !is_opened && store.runs.set().runs().is_empty() {
                     store.keeper.rebuild(&store.runs);
                 }
@@ -52,19 +53,20 @@ impl IndexUpkeep {
         }))
     }
 
-    /// It was looked at.
+    /// Notes that the attempt to open the index has ended.
     pub const fn opened(&mut self) {
         self.is_opened = true;
     }
 
-    /// It was built anew, or could not be: it is tried again at the next open, or when rot is gone.
+    /// Notes that a rebuild has ended. A failed one is retried only when the drive next opens, or
+    /// when corrupt ranges are retired.
     pub fn rebuilt(&mut self, core: &Core) {
         assert!(self.is_rebuilding, "what was built was begun");
         let has_failed = core.saved.store.keeper.wants_rebuild();
         (self.is_rebuilding, self.has_failed) = (has_failed, has_failed);
     }
 
-    /// Lets it be built when it could not be.
+    /// Allows a failed rebuild to be retried.
     pub(crate) fn rebuild_again(&mut self) {
         if std::mem::take(&mut self.has_failed) {
             self.is_rebuilding = false;

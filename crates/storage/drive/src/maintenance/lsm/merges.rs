@@ -1,17 +1,15 @@
-//! [`Merges`] of runs: beside checkpoints and each other, a step at a time, so that none keeps writes waiting however large it is.
+//! [`Merges`]: plans and runs the merges of sorted runs.
 //!
-//! ```text
-//! planned --> step on an I/O thread --> rests until the next tick --> ... --> whole, read back from its medium
-//!    ^          |                                                               |
-//!    |          v                                                               v
-//!    `-- failed: the inputs stay; again later, longer each time      a manifest names it, then its inputs go
-//! ```
+//! A merge takes one step in each tick, on an I/O thread, so even a large one does not delay
+//! writes. When its output is complete and has been read back from the medium, a manifest replaces
+//! the inputs with it. A failed merge keeps its inputs, and is retried after a growing pause.
 //!
-//! What is merged takes part in no other merge; small ones go on beside large ones, one of each size class. Only the manifest
-//! that puts a merged run in the place of its inputs waits for its turn, and it is made from the last one stored.
+//! One merge of each size class can run at a time, concurrently with checkpoints. Only the final
+//! manifest has to wait for other jobs, because it is derived from the last stored one.
 //!
-//! INV-SPACE-1: as no run takes part in two of them, those under way write no more than all runs have; and the inputs of a large one
-//! go with one manifest more, not when the next checkpoint happens to come.
+//! Two rules limit the space that merges need (INV-SPACE-1). No run is an input of two merges, so
+//! together they write no more than the size of all runs. And a large merge is followed by an extra
+//! manifest, so that its inputs are deleted without waiting for the next checkpoint.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -34,25 +32,25 @@ use super::{
     checkpoint::STORE_AGAIN_MICROS,
 };
 
-/// How long a merge that failed waits, first and at most: a minute to an hour.
+/// The first and the longest pause after a failed merge: a minute and an hour.
 const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
 
 /// The merges of a drive.
 #[derive(Default)]
 pub(crate) struct Merges {
     under_way: Vec<UnderWay>,
-    /// Between two steps.
+    /// The merges that are waiting for their next step.
     resting: Vec<Merging>,
-    /// To be named by a manifest.
+    /// The finished merges that are waiting for their manifest.
     whole: Vec<Merging>,
-    /// Inputs of merges that failed.
+    /// The inputs of each failed merge, with its backoff.
     failed: Vec<(Vec<RunId>, Setback)>,
-    /// Naming a merged run failed.
+    /// The backoff after a manifest could not be stored.
     unnamed: Setback,
-    /// Changes of the runs, the manifest, the runs to rewrite and the scanned removals, when
-    /// nothing could be merged.
+    /// The state in which planning last found nothing to merge: the change count of the runs, the
+    /// manifest's number, the number of runs to rewrite, and the scanned removals.
     nothing_at: Option<(u64, u64, usize, u64)>,
-    /// Inputs of so many bytes are not left until the next manifest comes by itself.
+    /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
     /// One more manifest is due, so that neither names the inputs of the last merge.
     is_untidy: bool,
@@ -64,7 +62,7 @@ struct UnderWay {
     bytes: u64,
 }
 
-/// What became of a step.
+/// The outcome of one step of a merge.
 pub(crate) enum Merged {
     More(Merging),
     Whole(Merging),
@@ -72,23 +70,23 @@ pub(crate) enum Merged {
 }
 
 impl Merges {
-    /// Those of a drive with such a reserve.
+    /// The initial state for a drive whose space reserve is `reserve_bytes`.
     pub fn new(reserve_bytes: u64) -> Self {
         Self { tidy_bytes: reserve_bytes / 4, ..Self::default() }
     }
 
-    /// Whether none is under way.
+    /// Whether no merge is in progress.
     pub const fn is_idle(&self) -> bool {
         self.under_way.is_empty()
     }
 
-    /// Whether a run takes part in a merge, or in one that failed of late.
+    /// Whether a run is an input of a merge that is in progress or is waiting for its retry.
     pub fn bars(&self, run: RunId, now: u64) -> bool {
         let is_merged = self.under_way.iter().any(|merge| merge.inputs.contains(&run));
         is_merged || self.failed.iter().any(|(ids, back)| back.holds(now) && ids.contains(&run))
     }
 
-    /// The next step of each merge, and another merge when one is worth it.
+    /// Starts a merge if one is worthwhile, and returns the next step of each merge.
     pub fn jobs(&mut self, core: &Core) -> Vec<Job<LsmOutcome>> {
         self.plan(core);
         let steps = std::mem::take(&mut self.resting).into_iter().map(|mut merging| {
@@ -113,7 +111,7 @@ impl Merges {
             return;
         }
         let under_way: Vec<u64> = self.under_way.iter().map(|merge| merge.bytes).collect();
-        // What the manifest says of rot is durable: blocks that it names may go.
+        // A merge may drop a corrupt block only once its range is durable, so use the manifest's.
         let plan = |protects: fn(&RotRange) -> bool| {
             runs.set().next_merge(
                 &last.rot,
@@ -131,7 +129,7 @@ impl Merges {
         }
     }
 
-    /// Merges adjoining runs, or writes one anew. The first step comes with this tick.
+    /// Starts to merge adjacent runs, or to rewrite a single one. [`Self::jobs`] returns its steps.
     pub fn begin(&mut self, core: &Core, inputs: Vec<Arc<Run>>, reaches_oldest: bool) {
         let is_free = |run: &Arc<Run>| {
             let id = run.meta().id;
@@ -153,7 +151,7 @@ impl Merges {
         at.map(|at| self.under_way.swap_remove(at).inputs).unwrap_or_default()
     }
 
-    /// Takes note of a step.
+    /// Handles the outcome of a step.
     pub fn done(&mut self, core: &mut Core, merged: Merged) {
         let (id, error) = match merged {
             Merged::More(merging) => return self.resting.push(merging),
@@ -161,7 +159,7 @@ impl Merges {
             Merged::Failed(id, error) => (id, error),
         };
         if let RunError::Rotten(met) = error {
-            // Once it is on record the merge goes round it.
+            // No backoff is needed: once the range is recorded, a merge skips the corrupt block.
             self.end(id);
             core.table.layers.meet(met);
             return;
@@ -176,7 +174,7 @@ impl Merges {
 
     fn fail(&mut self, id: RunId, now: u64, cause: String) {
         let inputs = self.end(id);
-        // The window may have grown since: it failed for what is in both.
+        // A retry may have more inputs, so it inherits the backoff of any merge that overlaps it.
         let known =
             self.failed.iter().position(|(ids, _)| ids.iter().any(|id| inputs.contains(id)));
         let mut back = known.map(|at| self.failed.swap_remove(at).1).unwrap_or_default();
@@ -184,7 +182,8 @@ impl Merges {
         self.failed.push((inputs, back));
     }
 
-    /// The manifest that is due because of merges, or of rot in those there are.
+    /// The job that stores a manifest, either for a finished merge or to displace the older
+    /// manifest.
     pub(crate) fn naming_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
         if self.unnamed.holds(core.micros()) {
             return None;
@@ -203,7 +202,7 @@ impl Merges {
         Some(Job::new("store manifest", move || LsmOutcome::Stored(store.again(last))))
     }
 
-    /// A merged run has the place of its inputs, which had so many bytes.
+    /// Ends a merge whose manifest was stored. `input_bytes` is the size of its inputs.
     pub fn named(&mut self, id: RunId, input_bytes: u64) {
         let inputs = self.end(id);
         self.failed.retain(|(failed, _)| !failed.iter().any(|run| inputs.contains(run)));
@@ -211,24 +210,26 @@ impl Merges {
         self.is_untidy = input_bytes >= self.tidy_bytes;
     }
 
-    /// It has not: no manifest could be stored. What was merged stays, for one that names it may be there after all.
+    /// Queues a merge whose manifest could not be stored for a retry. Its output is kept, because
+    /// the manifest may have reached the disk despite the error.
     pub fn unnamed(&mut self, core: &Core, merging: Merging) {
         self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
         self.whole.push(merging);
     }
 
-    /// A manifest that says the same as the last one was not stored: it is due again, after a pause.
+    /// Schedules a retry after the last manifest could not be stored again.
     pub fn put_off(&mut self, core: &mut Core) {
         self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
         core.saved.renew();
     }
 
-    /// A manifest was stored: the one before it goes, and what it alone named.
+    /// Notes that a manifest was stored, which displaces the older one. No extra manifest is
+    /// needed.
     pub(crate) const fn tidied(&mut self) {
         self.is_untidy = false;
     }
 
-    /// What an operator is told of merges that fail.
+    /// The warning for an operator if merges are failing.
     pub fn notice(&self) -> Option<String> {
         let worst = self.failed.iter().map(|(_, back)| back).max_by_key(|back| back.times());
         worst.and_then(|worst| worst.notice("a merge of its runs"))
@@ -241,7 +242,7 @@ pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&RotRange) -> boo
     core.saved.last.rot.of_data().any(|it| protects(it) && run.meta().lsn_min <= it.upto)
 }
 
-/// Lets a manifest name what came of a merge in the place of its inputs; then it answers, and they go.
+/// Stores a manifest that lists a merge's output instead of its inputs, and switches lookups to it.
 fn name(store: &StateFiles, merging: Merging, last: Checkpoint) -> LsmOutcome {
     let merged = merging.merged().cloned();
     let inputs = merging.inputs().to_vec();

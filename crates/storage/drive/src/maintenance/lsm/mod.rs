@@ -1,11 +1,15 @@
-//! [`LsmUpkeep`]: the runs, the manifests that name them, and the index.
+//! [`LsmUpkeep`]: maintains the sorted runs, the manifests that list them, and the index.
 //!
-//! ```text
-//! memtable --full--> checkpoint: a run --> manifest --> merges --> manifest --> retirement of ranges that rot hid
-//!                                    `---> index
-//! ```
+//! | Module | Task |
+//! |---|---|
+//! | `checkpoint` | Writes the memtable to a new run |
+//! | `merges` | Merges runs |
+//! | `index` | Opens and rebuilds the index |
+//! | `intact_keys` | Copies the current keys of a corrupt range to a new run |
+//! | `retirement` | Removes the last void records of refilled ranges |
 //!
-//! One job that stores a manifest is out at a time; beside it goes whatever may take long: merges, the index opened or built.
+//! A new run takes effect when a manifest lists, or *names*, it. Only one job at a time stores a
+//! manifest. Long jobs, such as merge steps and index rebuilds, run concurrently with it.
 
 mod checkpoint;
 mod index;
@@ -36,43 +40,44 @@ use self::{
 };
 use super::job::Job;
 
-/// What is under way with runs and manifests.
+/// Schedules the background work on the runs, the manifests and the index.
 pub(crate) struct LsmUpkeep {
     checkpoints: Checkpoints,
     merges: Merges,
     index: IndexUpkeep,
     intact_keys: IntactKeys,
     retirement: Retirement,
-    /// A job that stores a manifest is out.
+    /// Whether a job that stores a manifest is in progress.
     is_storing: bool,
 }
 
-/// What became of a job.
+/// The outcome of a job.
 pub(crate) enum LsmOutcome {
-    /// A memtable was written out, or not: then it is still to be written.
+    /// A checkpoint has ended. After a failure, the `Flush` is returned for a retry.
     Flushed(Stored, Option<Flush>),
-    /// A memtable that was written out is gone.
+    /// The memory of a flushed memtable was freed.
     Freed,
     /// The last manifest was stored again.
     Stored(Stored),
-    /// A merge made a step.
+    /// A step of a merge has ended.
     Merged(Merged),
-    /// A merged run was given the place of its inputs, which had so many bytes.
+    /// A manifest has replaced the inputs of a merge with its output. The number is the inputs'
+    /// size.
     MergeNamed(RunId, u64, Stored),
-    /// It was not.
+    /// The manifest for a finished merge could not be stored.
     MergeUnnamed(Box<Merging>, SaveFailure),
     /// The intact keys of corrupt ranges were copied to a run.
     Copied(Result<Option<Arc<Run>>, RunError>),
-    /// A manifest was stored for that run.
+    /// The job that stores a manifest for that run has ended.
     CopyNamed(Stored),
-    /// The index was looked at.
+    /// The attempt to open the index has ended.
     IndexOpened,
-    /// The index was built anew, or could not be.
+    /// The attempt to rebuild the index has ended.
     IndexRebuilt,
 }
 
 impl LsmUpkeep {
-    /// Nothing is under way. `core` has just been opened.
+    /// The initial state, for a drive that has just been opened.
     pub fn new(core: &Core) -> Self {
         Self {
             checkpoints: Checkpoints::new(core.micros()),
@@ -84,17 +89,17 @@ impl LsmUpkeep {
         }
     }
 
-    /// Sets the memtable aside to become a run. Nothing happens while one is under way.
+    /// Starts a checkpoint, unless one is in progress.
     pub fn begin_checkpoint(&mut self, core: &mut Core) {
         self.checkpoints.begin(core);
     }
 
-    /// A batch of the log is durable: the checkpoint that waited for it can be written.
+    /// Notes that a log batch is durable, which a checkpoint may be waiting for.
     pub fn synced(&mut self, core: &Core, batch: u64) {
         self.checkpoints.synced(core, batch);
     }
 
-    /// What is to be done now.
+    /// The jobs that are due.
     pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<LsmOutcome>> {
         let mut jobs = Vec::new();
         self.checkpoints.begin_when_due(core);
@@ -115,12 +120,12 @@ impl LsmUpkeep {
         if let Some(job) = job.or_else(|| self.merges.naming_job(core)) {
             return Some(job);
         }
-        // An index that was not looked at yet may hold what is void.
+        // Retirement waits until the index is opened, because the index may contain void records.
         let is_alone = self.index.is_opened() && self.merges.is_idle();
         if is_alone { self.retirement.job(core, &mut self.merges, &mut self.index) } else { None }
     }
 
-    /// Takes note of a job.
+    /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, outcome: LsmOutcome) {
         match outcome {
             LsmOutcome::Flushed(stored, flush) => {
@@ -183,17 +188,17 @@ impl LsmUpkeep {
         }
     }
 
-    /// Ranges of rot of which nothing void is left: they are to leave the record.
+    /// Takes the corrupt ranges that have no void records left. The caller logs them as healed.
     pub(crate) fn take_retired(&mut self) -> Option<Vec<RotRange>> {
         self.retirement.take_done()
     }
 
-    /// Whether the runs answer because the index is not to be trusted.
+    /// Whether the index needs a rebuild, so that the runs serve its scans.
     pub(crate) fn is_reindexing(&self, core: &Core) -> bool {
         self.index.is_opened() && core.saved.store.keeper.wants_rebuild()
     }
 
-    /// What an operator is told of runs that cannot be written.
+    /// The warning for an operator if checkpoints, merges or copies of intact keys are failing.
     pub fn notice(&self) -> Option<String> {
         let notices = [self.checkpoints.notice(), self.merges.notice(), self.intact_keys.notice()];
         let notices: Vec<String> = notices.into_iter().flatten().collect();

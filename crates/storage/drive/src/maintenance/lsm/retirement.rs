@@ -1,14 +1,14 @@
-//! [`Retirement`]: ranges that rot hid, and that are filled again, leave the record once nothing of them is left that is void
-//! (INV-FILL-1).
+//! [`Retirement`]: removes refilled ranges from the drive's list of corrupt ranges.
 //!
-//! ```text
-//! the manifest says Filled, and what was tallied since (`recount`)
-//!   -> runs written before are written anew, one after the other, without what is void
-//!   -> the index is built anew from them -> one manifest more: either names new runs only
-//!   -> Healed logged; the next checkpoint says so
-//! ```
+//! The list is what makes a range's old records void, so a range must stay on it until no file has
+//! such a record (INV-FILL-1):
 //!
-//! In memory alone: a restart begins again, and finds less to do.
+//! 1. A manifest has the filled range and the result of the tally (see `recount`).
+//! 2. The older runs that overlap the range are rewritten without void records, one at a time.
+//! 3. The index is rebuilt, and one more manifest is stored, so that neither lists an old run.
+//! 4. The drive logs `Record::Healed`, and the next checkpoint omits the range.
+//!
+//! Progress is not stored. After a restart, retirement starts again.
 
 use std::sync::Arc;
 
@@ -25,23 +25,24 @@ use super::{
     merges::{Merges, is_evidence},
 };
 
-/// Filled ranges on their way out, if there are any.
+/// The retirement in progress, if there is one.
 #[derive(Default)]
 pub(crate) struct Retirement(Option<Retiring>);
 
 struct Retiring {
     ranges: Vec<RotRange>,
-    /// Runs below this number may hold what is void.
+    /// Runs with a lower ID may contain void records.
     below: RunId,
-    /// The index was set aside since no such run is left.
+    /// Whether the index was discarded after the last of those runs was rewritten.
     is_indexed: bool,
-    /// The first manifest that names none.
+    /// The number of the first manifest that lists none of those runs.
     clean: Option<u64>,
     is_done: bool,
 }
 
 impl Retirement {
-    /// The next step, when there is one. Nothing else is at work on runs and manifests, merges neither.
+    /// Takes the next step, and returns its job if it has one. No merge and no job that stores a
+    /// manifest may be in progress.
     pub fn job(
         &mut self,
         core: &Core,
@@ -50,21 +51,23 @@ impl Retirement {
     ) -> Option<Job<LsmOutcome>> {
         assert!(merges.is_idle(), "a merge under way writes by what was on record when it began");
         if self.0.is_none() {
-            // Once gone from the record, nothing says any more that there is something to be counted.
+            // The listed ranges are what triggers the tally after a restart, so they must stay
+            // until its result is in a manifest.
             let is_tallied = core.table.tallied.is_some_and(|at| at < core.saved.last.log.batch);
             self.0 = if is_tallied { Retiring::begin(&core.saved) } else { None };
         }
         self.0.as_mut()?.step(core, merges, index)
     }
 
-    /// Ranges of which nothing void is left.
+    /// Takes the ranges of a finished retirement.
     pub fn take_done(&mut self) -> Option<Vec<RotRange>> {
         self.0.take_if(|retiring| retiring.is_done).map(|retiring| retiring.ranges)
     }
 }
 
 impl Retiring {
-    /// From here on every run is written without what these ranges make void: the manifest names them.
+    /// Starts to retire the manifest's filled ranges. Every run that is written from now on omits
+    /// their void records.
     fn begin(saved: &Saved) -> Option<Self> {
         let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
         let ranges: Vec<RotRange> = saved.last.rot.all().iter().filter(filled).cloned().collect();
@@ -73,7 +76,7 @@ impl Retiring {
         (!begun.ranges.is_empty()).then_some(begun)
     }
 
-    /// Whether a run may hold something of these ranges from before.
+    /// Whether a run may contain void records of these ranges.
     fn concerns(&self, run: &Run) -> bool {
         let meta = run.meta();
         let meets = |range: &RotRange| {
@@ -93,7 +96,8 @@ impl Retiring {
         // Oldest first, so that a corrupt block outlives the outdated items below it (INV-FILL-3).
         if let Some(at) = set.runs().iter().rposition(|run| self.concerns(run)) {
             let run: &Arc<Run> = &set.runs()[at];
-            // Rot in it that is not on record yet: the next manifest names it. One that could not be written anew has its pause.
+            // Wait if the run has corruption that the manifest lacks, or if its last rewrite
+            // failed.
             if run.can_merge(&last.rot)
                 && !merges.bars(run.meta().id, core.micros())
                 && !is_evidence(core, run, RotRange::is_unfilled)
@@ -102,7 +106,7 @@ impl Retiring {
             }
             return None;
         }
-        // Rot that was in the way of an index is not there any more.
+        // The corruption that made an index rebuild fail is gone now.
         index.rebuild_again();
         if index.is_rebuilding() {
             return None;

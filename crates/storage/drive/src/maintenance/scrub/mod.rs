@@ -1,17 +1,17 @@
-//! [`Scrub`]: re-reads every live byte of the drive at a set rate, from the medium, behind all other work.
-//! Rot it finds goes the way of rot that a reader meets (docs/internals/drive.md).
+//! [`Scrub`]: rereads every live byte of the drive from the medium, at a limited rate and at the
+//! lowest priority (docs/internals/drive.md). A *pass* has three stages:
 //!
-//! ```text
-//! tick -> a page of places, in the order of their operations, from the drive's own table; the ledger's step
-//!      -> job, once their records are durable: reads every block --rotten--> `owners`: whose, then `verification`
-//!      -> step done: taken off what is owed; the next step when the rate allows
-//! places at their end -> runs that were there then, block by block --rotten--> a range on record (`rot`)
-//!      -> what the manifests name --rotten--> two manifests that name none of it
-//!      -> Pass: complete when nothing is owed (INV-SCRUB-1)
-//! ```
+//! | It reads | If that is corrupt |
+//! |---|---|
+//! | The shards, by operation ID | `owners` finds the registers, and `verification` checks again |
+//! | The runs that exist after that stage | The key range is recorded as corrupt |
+//! | The manifests and their pages | Both manifests are rewritten |
 //!
-//! One step is out at a time. What it reads is held against reuse, like a client's read. Its book is logged
-//! every few seconds, and with every checkpoint: a restart reads the steps since then again.
+//! The *book* (`value::scrub_book`) stores the pass's progress. Its *ledger* counts the shards that
+//! are still to be read, and a pass is complete only if none remain (INV-SCRUB-1). The book is
+//! logged every ten seconds and stored in every checkpoint. A restart repeats the later steps.
+//!
+//! One step runs at a time. As with a client's read, the space that it reads cannot be reused.
 
 pub(crate) mod owners;
 mod pace;
@@ -54,52 +54,52 @@ use super::{
     pace::Pace,
 };
 
-/// A shard costs no less than this against the rate, for a small one costs a seek: at the default rate 256
-/// a second, of which a hard disk can do about as many.
+/// The least that a shard costs against the rate limit, because even a small one needs a seek. At
+/// the default rate, that allows 256 shards a second, which is about what a hard disk can do.
 const SHARD_BYTES_MIN: u64 = 64 << 10;
 
-/// Places looked at for one step.
+/// The most shard locations that are looked up for one step.
 const PAGE: usize = 512;
 
-/// How long the next step waits when a shard could not be read, which need not be rotten: for want of descriptors perhaps.
+/// The pause after a read failed without showing corruption, for example for lack of a descriptor.
 const AGAIN_MICROS: u64 = 1_000_000;
 
-/// Bytes of what manifests name that are read at once: no manifest is stored meanwhile.
+/// The most bytes of manifests and their pages in one step. No manifest can be stored meanwhile.
 const LOOK_BYTES: u64 = 4 << 20;
 
-/// How often the book is logged while a pass is under way: what a restart reads again.
+/// The interval at which the book is logged, which limits the work that a restart repeats.
 const KEEP_MICROS: u64 = 10_000_000;
 
-/// What is under way.
+/// The scrub's state in memory. Its durable state is the book, which is in the table.
 #[derive(Default)]
 pub(crate) struct Scrub {
-    /// One step is under way at a time, wherever it waits.
+    /// Taken while a step is being planned or read.
     turn: Turn,
-    /// The step's shards, between two jobs.
+    /// The shards of the current step, while no job is reading them.
     ready: Option<Box<ScrubQueue>>,
     run: RunAt,
-    /// Where it is in what the manifests name,
+    /// The position in the manifests and their pages.
     named_from: Spot,
-    /// and whether that is behind it.
+    /// Whether this pass has read the manifests and their pages.
     named_read: bool,
     pace: Pace,
-    /// What could not be read is not tried again before this time on the monotonic clock.
+    /// The time on the monotonic clock before which a failed read is not retried.
     not_before: u64,
-    /// The book differs from what the log says.
+    /// Whether the book has changed since it was last logged.
     is_dirty: bool,
     kept_at: u64,
-    /// Whose the rotten shards are.
+    /// Finds the registers of the corrupt shards.
     pub owners: Owners,
 }
 
-/// Where it is in a run.
+/// The position within the run that is being read.
 #[derive(Default)]
 struct RunAt {
     block: usize,
     bytes: u64,
 }
 
-/// What a step did.
+/// The outcome of a job. `Named` is that of reading the manifests and their pages.
 pub(crate) enum ScrubStep {
     Shards {
         begun: u64,
@@ -123,19 +123,19 @@ pub(crate) enum ScrubStep {
     },
 }
 
-/// What comes next.
+/// The scrub's next action.
 pub(crate) enum ScrubNext {
-    /// A step of it.
+    /// Run this job.
     Step(Job<ScrubStep>),
-    /// Places are to be taken into a step, by [`Scrub::plan`].
+    /// Call [`Scrub::plan`] to choose the shards of the next step.
     Plan(TurnToken),
 }
 
 impl Scrub {
-    /// Carries out an order; answers how the scrub stands.
+    /// Carries out an operator's command, and replies with the scrub's status.
     ///
     /// # Errors
-    /// When the order makes no sense.
+    /// If the rate is out of range, or if the book cannot be logged now.
     pub fn order(
         &mut self,
         core: &mut Core,
@@ -164,7 +164,7 @@ impl Scrub {
         }
         if order != ScrubOrder::Status {
             (self.is_dirty, self.kept_at) = (true, 0);
-            // An order that was acknowledged holds after a crash, too.
+            // An acknowledged command must survive a crash.
             let book = Box::new(core.table.usage.scrub.settled());
             basis.add(core.record(&Record::Scrub(book), true)?.batch);
         }
@@ -179,7 +179,7 @@ impl Scrub {
         self.is_dirty = true;
     }
 
-    /// What comes next, if it is time.
+    /// The next action, if one is due.
     pub fn next(&mut self, core: &mut Core) -> Option<ScrubNext> {
         self.begin_when_due(core);
         let now = core.micros();
@@ -189,7 +189,8 @@ impl Scrub {
             return None;
         }
         if book.paused {
-            // What it holds is not held for as long as an operator likes.
+            // A pause can be long, so release the step's readers, which keep space from being
+            // reused.
             self.ready = None;
             core.table.usage.scrub.ledger.reopen();
             return None;
@@ -206,7 +207,7 @@ impl Scrub {
         self.read_planned(core).map(ScrubNext::Step)
     }
 
-    /// Reads what was planned, once it is durable.
+    /// The job that reads the planned shards, once their records are durable.
     pub(crate) fn read_planned(&mut self, core: &Core) -> Option<Job<ScrubStep>> {
         let ready = self.ready.take()?;
         if ready.batch > core.commits.durable() {
@@ -219,10 +220,10 @@ impl Scrub {
         }))
     }
 
-    /// Takes the next places into a step.
+    /// Chooses the shards of the next step.
     ///
     /// # Errors
-    /// When it has to wait: it is called again then.
+    /// If the scan fails or has to wait. In the second case, it is called again.
     pub fn plan(&mut self, core: &mut Core) -> Result<(), Rejection> {
         let from = core.table.usage.scrub.ledger.from().clone();
         if from[..] >= PLACES_END[..] {
@@ -257,7 +258,7 @@ impl Scrub {
             }
             taken.add(ShardCount::one(len));
             if record.rotten {
-                // On record; an object that names it may not have been told.
+                // The corruption is known, but a register that refers to the shard may not show it.
                 read.add(ShardCount::one(len));
                 self.owners.want(operation);
                 continue;
@@ -278,14 +279,14 @@ impl Scrub {
         }));
     }
 
-    /// Passes what rot hides: it stays owed, for nobody knows where it lies.
+    /// Skips a corrupt range of locations. Its shards cannot be found, so they stay in the ledger.
     fn pass_hidden(&mut self, core: &mut Core, from: &Bytes, met: &RottenRange) {
         core.table.layers.meet(met.clone());
         let rot = core.table.layers.rot();
         let is_known = rot.knows(&met.into()) || !rot.has_room();
         let starts_here = met.start <= *from;
         if !(is_known && starts_here) {
-            // The next tick puts it on record, and the scan then ends before it.
+            // The next tick records the range, and the scan then stops before it.
             return;
         }
         let end = met.end.clone().filter(|end| end[..] < PLACES_END[..] && end > from);
@@ -303,7 +304,8 @@ impl Scrub {
         self.is_dirty = true;
     }
 
-    /// The next blocks of the runs that were there when the shards were behind it.
+    /// The job for the next blocks of the runs that existed when the last shard was read. After the
+    /// runs, it reads the manifests, and then it ends the pass.
     fn read_runs(&mut self, core: &mut Core, now: u64) -> Option<Job<ScrubStep>> {
         let book = &core.table.usage.scrub;
         let set = core.saved.store.runs.set();
@@ -328,7 +330,7 @@ impl Scrub {
         }))
     }
 
-    /// The next of what the manifests name.
+    /// The job that reads the next part of the manifests and their pages.
     fn read_named(&self, core: &Core, now: u64) -> Job<ScrubStep> {
         let (store, drive, from) = (core.saved.store.clone(), core.id(), self.named_from);
         let (token, budget) = (self.turn.token(), step_budget(core).min(LOOK_BYTES));
@@ -338,7 +340,8 @@ impl Scrub {
         })
     }
 
-    /// What did not read is named by none of the next manifests: they are due.
+    /// Handles the outcome of [`Self::read_named`], and returns the bytes that it read. If anything
+    /// was unreadable, this requests new manifests.
     fn named_read(&mut self, core: &mut Core, looked: Result<Looked, DiskError>) -> u64 {
         let looked = looked.unwrap_or_else(|error| {
             tracing::warn!(drive = %core.id(), %error, "the scrub cannot read data referenced by \
@@ -353,7 +356,7 @@ impl Scrub {
         looked.bytes
     }
 
-    /// Takes note of a step.
+    /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, step: ScrubStep) {
         let (begun, cost, pause) = match step {
             ScrubStep::Shards { begun, cost, queue, rotten, token } => {
@@ -405,7 +408,7 @@ impl Scrub {
         self.run = RunAt::default();
     }
 
-    /// The pass is over once all that it found is dealt with.
+    /// Ends the pass, unless corrupt shards that it found are still being handled.
     fn end_of_pass(&mut self, core: &mut Core) {
         if !self.owners.is_idle() {
             return;
@@ -423,7 +426,8 @@ impl Scrub {
         }
     }
 
-    /// Logs the book, now and then. It rides a batch of others, and when there is none it is one.
+    /// Logs the book if it has changed, at most once in [`KEEP_MICROS`]. The record is not urgent,
+    /// so it usually shares a batch with others.
     pub(crate) fn keep_book(&mut self, core: &mut Core) {
         let now = core.micros();
         let since = now.saturating_sub(self.kept_at);
@@ -431,14 +435,14 @@ impl Scrub {
             return;
         }
         let book = Box::new(core.table.usage.scrub.settled());
-        // Without room in the log it is tried again with the next tick.
+        // If the log cannot take the record now, the next tick retries.
         if core.record(&Record::Scrub(book), false).is_ok() {
             (self.is_dirty, self.kept_at) = (false, now.max(1));
         }
     }
 }
 
-/// How the scrub stands.
+/// The scrub's current status.
 pub(crate) fn status(core: &Core) -> ScrubStatus {
     let book = &core.table.usage.scrub;
     let set = core.saved.store.runs.set();
@@ -450,7 +454,7 @@ pub(crate) fn status(core: &Core) -> ScrubStatus {
     ScrubStatus { rate: rate(core), ..status }
 }
 
-/// The operation that a place's key names.
+/// The operation ID in the key of a shard location.
 fn operation_of(key: &[u8]) -> Option<OperationId> {
     Some(OperationId::from_bytes(key.get(1..)?.try_into().ok()?))
 }

@@ -1,11 +1,9 @@
-//! [`Owners`]: whose a rotten shard is. A place knows its operation alone: which registers name that, a walk over all
-//! of them finds out. Rot is rare, and one walk looks for all that was found by then.
+//! [`Owners`]: finds the registers that refer to corrupt shards.
 //!
-//! ```text
-//! want -> job: walk over the registers -> named -> accused: looked at again by the entry's own shape (`verification`),
-//!                                         |        recorded as lost, the healer's
-//!                                         +------> nameless: nobody's, said in the log
-//! ```
+//! A shard's location has only its operation ID, so this takes a scan of all registers. Corruption
+//! is rare, and one scan searches for all shards that were reported before it began. Each register
+//! that is found goes to `verification`, which checks the shard again with the entry's geometry and
+//! records its loss. A shard without a register is only logged.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -24,66 +22,67 @@ use super::super::{
     verification::Verification,
 };
 
-/// Rotten shards that wait to be looked for; the scrub waits while there are more.
+/// The scrub pauses while this many corrupt shards are waiting for a scan.
 const WANTED_MAX: usize = 4096;
 
-/// Registers asked for at once.
+/// The number of registers in one page of the scan.
 const PAGE: usize = 1024;
 
-/// Shards accused in one tick.
+/// The most registers that are passed to `verification` in one tick.
 const ACCUSED_MAX: usize = 64;
 
-/// Rotten shards, and who names them.
+/// The corrupt shards that wait for a scan, and the registers that were found for earlier ones.
 #[derive(Default)]
 pub(crate) struct Owners {
     wanted: BTreeSet<OperationId>,
-    /// What a walk looks for now.
+    /// The shards that the current scan searches for.
     sought: BTreeSet<OperationId>,
     named: VecDeque<OwningRegister>,
-    /// Held by the looks under way.
+    /// Taken while `verification` is checking shards from here.
     looks: Turn,
 }
 
-/// A register that names an operation.
+/// An encoded register, and the operation of the corrupt shard that it refers to.
 pub(crate) type OwningRegister = (Bytes, OperationId);
 
 impl Owners {
-    /// Takes note of a rotten shard.
+    /// Queues a corrupt shard for the next scan.
     pub fn want(&mut self, operation: OperationId) {
         self.wanted.insert(operation);
     }
 
-    /// Whether no more should come.
+    /// Whether the scrub must pause until a scan has taken the queued shards.
     pub fn is_full(&self) -> bool {
         self.wanted.len() >= WANTED_MAX
     }
 
-    /// Whether all that was found is named, and looked at.
+    /// Whether all reported shards have been searched for and checked.
     pub fn is_idle(&self) -> bool {
         let is_named = self.wanted.is_empty() && self.sought.is_empty() && self.named.is_empty();
         is_named && !self.looks.is_taken()
     }
 
-    /// How many registers may be named at this tick, by [`Self::next_named`].
+    /// How often to call [`Self::next_named`] in this tick.
     pub fn named(&self) -> usize {
         self.named.len().min(ACCUSED_MAX)
     }
 
-    /// A register whose shard is to be looked at, and the token of that look.
+    /// Takes the next register whose shard is to be checked, with the token for that check. `None`
+    /// if it has to wait.
     pub(crate) fn next_named(
         &mut self,
         verification: &Verification,
     ) -> Option<(OwningRegister, TurnToken)> {
         let named = self.named.pop_front()?;
         if verification.is_known(named.1) || verification.is_full() {
-            // Another register that names it waits for the verdict, too; it has its turn then.
+            // The shard is being checked already, or too many are. Retry this register later.
             self.named.push_back(named);
             return None;
         }
         Some((named, self.looks.token()))
     }
 
-    /// Begins the next walk.
+    /// The job for the next scan, once the results of the previous one are handled.
     pub fn job(&mut self, core: &Core) -> Option<Job<Result<Vec<OwningRegister>, BaseError>>> {
         if self.wanted.is_empty() || !self.sought.is_empty() || !self.named.is_empty() {
             return None;
@@ -95,7 +94,7 @@ impl Owners {
         }))
     }
 
-    /// Takes note of a walk over what lies below the memtable; what came since is looked for here.
+    /// Handles the result of a scan of the runs, and adds the matching registers of the memtables.
     pub fn found(&mut self, core: &Core, found: Result<Vec<OwningRegister>, BaseError>) {
         let sought = std::mem::take(&mut self.sought);
         let mut found = match found {
@@ -123,7 +122,7 @@ impl Owners {
     }
 }
 
-/// All registers below the memtable that name one of the operations. The keys of corrupt blocks are
+/// All registers in the runs that refer to one of the operations. The keys of corrupt blocks are
 /// skipped, because a range can stay lost until an operator accepts it.
 fn who_names(
     base: &dyn Base,

@@ -9,11 +9,13 @@ use crate::{
 
 use super::{SHARD_BYTES_MIN, Scrub};
 
-/// Bytes of one step: at least one read, at most some tenths of a second of an I/O thread, or a second or two of a hard disk's seeks.
+/// The limits of a step's size in bytes. A step makes at least one read. At most, it occupies an
+/// I/O thread for some tenths of a second, or for a second or two of a hard disk's seeks.
 const STEP_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=64 << 20;
 
 impl Scrub {
-    /// Begins a pass when one is due: so long after the begin of the last, or after the formatting; or when a file was lost.
+    /// Starts a pass if the interval has passed since the last one started or the drive was
+    /// formatted, or if the drive has requested a pass.
     pub(super) fn begin_when_due(&mut self, core: &mut Core) {
         let Some(every) = core.options.scrub_every_micros else { return };
         let book = &core.table.usage.scrub;
@@ -26,8 +28,9 @@ impl Scrub {
     }
 }
 
-/// Bytes a second: those that an operator set, else as many as end a pass well before the next one is due, as the drive
-/// has grown to be. Small shards count as what they cost.
+/// The scrub's rate in bytes per second. Unless an operator has set one, it is the rate at which a
+/// pass over the drive's current content ends well before the next is due. Each shard adds
+/// [`SHARD_BYTES_MIN`] for its seek.
 pub(super) fn rate(core: &Core) -> u64 {
     match (core.table.usage.scrub.rate, core.options.scrub_every_micros) {
         (RATE_DEFAULT, Some(every)) => {
@@ -39,8 +42,9 @@ pub(super) fn rate(core: &Core) -> u64 {
     }
 }
 
-/// Bytes of the next step: those of a second. Steps begin with the drive's ticks, five a second, and a page of places may take three of
-/// them: one to be looked up, one to be read, one for the rest of its last shard.
+/// The size of the next step: one second's worth of bytes. A tick's worth would be too little,
+/// because a page of locations can take three ticks: one to look it up, one to read it, and one for
+/// the rest of its last shard.
 pub(super) fn step_budget(core: &Core) -> u64 {
     rate(core).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
 }

@@ -1,4 +1,4 @@
-//! What the scrub reads, on an I/O thread: shards and runs, from the medium.
+//! The scrub's reads of shards and runs. They run on an I/O thread, and read from the medium.
 
 use std::collections::VecDeque;
 
@@ -14,20 +14,21 @@ use crate::{
 
 use super::{SHARD_BYTES_MIN, ScrubStep};
 
-/// Bytes read at once.
+/// The size of one read.
 const READ_BYTES: u64 = 1 << 20;
 
-/// So often is tried, once a second, what cannot be read and need not be rotten; then the pass has missed it.
+/// How often a read that fails without showing corruption is retried, once a second. After that,
+/// the shard counts as missed.
 const TRIES_MAX: u32 = 60;
 
-/// Shards of one step.
+/// The shards of one step.
 pub(crate) struct ScrubQueue {
-    /// It can be read once this batch is written.
+    /// The shards can be read once this batch is durable.
     pub batch: u64,
     pub items: VecDeque<Item>,
-    /// The first block of the first item that was not read yet.
+    /// The next block to read of the first shard.
     pub block: u64,
-    /// How often the first item could not be read, and nobody knows whether it is right.
+    /// How often in a row a read of the first shard has failed without showing corruption.
     pub tries: u32,
     pub taken: ShardCount,
     pub read: ShardCount,
@@ -41,8 +42,8 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// Reads some blocks from number `from` on: how many, and whether its extents begin with the headers of this shard, which is
-    /// looked at with the first.
+    /// Reads and verifies some blocks, starting at block `from`. Returns their number, and whether
+    /// the extent headers are intact. The headers are checked only when `from` is 0.
     fn read(&mut self, from: u64) -> Result<(u64, bool), DriveError> {
         let mut is_headed = true;
         if from == 0 {
@@ -60,7 +61,7 @@ impl Item {
     }
 }
 
-/// Reads shards until the budget is spent: the first block that is not right ends a shard.
+/// Reads shards until the budget is spent. The rest of a shard is skipped after a corrupt block.
 pub(crate) fn read_shards(
     begun: u64,
     budget: u64,
@@ -77,7 +78,8 @@ pub(crate) fn read_shards(
         cost += bytes.min(item.len).max(SHARD_BYTES_MIN);
         match read {
             Ok((count, is_headed)) => {
-                // Looked at like a rotten shard: that writes the headers anew when it is right.
+                // A shard with corrupt headers is reported too, so that `verification` rewrites
+                // them.
                 rotten.extend((!is_headed).then_some(item.operation));
                 (queue.block, queue.tries) = (queue.block + count, 0);
                 if queue.block < geometry.stripe_count() {
@@ -103,7 +105,8 @@ pub(crate) fn read_shards(
     ScrubStep::Shards { begun, cost, queue, rotten, token }
 }
 
-/// Reads blocks of a run from block `at` on, and behind the last what frames them.
+/// Verifies a run's blocks, starting at block `at`. After the last one, it verifies the run's
+/// frame: its separators, filter and footer.
 pub(crate) fn read_run(
     begun: u64,
     budget: u64,
@@ -135,8 +138,8 @@ pub(crate) fn read_run(
     ScrubStep::Run { begun, at, bytes, met, end, token }
 }
 
-/// A shape whose shards are as long, cut into such blocks: enough to verify them. The entry's own may lie
-/// anywhere in the index.
+/// A geometry whose shard has `len` bytes in blocks of `block_bytes`. That is enough to verify the
+/// shard, whose real geometry is in a register that the scrub does not know.
 pub(crate) const fn plain(len: u64, block_bytes: u32) -> Geometry {
     let size = len - len.div_ceil(block_bytes as u64) * CHECKSUM;
     Geometry { data_shards: 1, total_shards: 1, block_bytes, size }
@@ -144,10 +147,10 @@ pub(crate) const fn plain(len: u64, block_bytes: u32) -> Geometry {
 
 const CHECKSUM: u64 = holdfast_types::geometry::CHECKSUM_BYTES as u64;
 
-/// What a shard's blocks are as long as, before its header says.
+/// The block size to assume for a shard, unless an extent header gives the real one.
 pub(crate) fn block_guess(record: &PlaceRecord) -> u32 {
     let inline = matches!(record.place, Place::Inline { .. });
-    // An inline shard is one block, however long.
+    // An inline shard is always a single block.
     let len = u32::try_from(record.place.len()).unwrap_or(u32::MAX);
     if inline { len.max(limits::BLOCK_BYTES) } else { limits::BLOCK_BYTES }
 }
