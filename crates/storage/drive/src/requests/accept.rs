@@ -1,4 +1,5 @@
-//! Accept, Install, Settle, Purge and buckets: what changes the drive's state.
+//! The requests that change registers and bucket stamps: Accept, Install, Settle, Purge and
+//! `InstallBucket`.
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -26,7 +27,7 @@ use crate::{
 
 use super::{Decide, incoming::IncomingShard};
 
-/// Bytes of an object key, escaped upload and part names included.
+/// The maximum length of a key's name. It allows for the escaped names of uploads and parts.
 const NAME_BYTES_MAX: usize = 2 * limits::KEY_BYTES_MAX + 64;
 
 impl Decide for Accept {
@@ -50,8 +51,8 @@ impl Decide for Accept {
         let view = core.view(&self.scope);
         let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
-            // The shard was here when the sender looked, and a Settle has dropped it since. Taken as
-            // missing, the entry could be chosen with fewer shards than restore it.
+            // A Settle has dropped the shard since the sender saw it here. If the drive accepted
+            // the entry without it, the entry could be chosen with too few shards to restore it.
             return Err(Refusal::UploadLost.into());
         }
         if verdict == AcceptVerdict::Already {
@@ -89,7 +90,7 @@ impl Decide for Accept {
 impl Decide for Install {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         let decision = install_entry(self, core, basis);
-        // A restored shard that was not taken would occupy its blocks until it expires.
+        // Discard an unused upload now. Otherwise, it would occupy its blocks until it expires.
         if let ShardSource::Upload(handle) = self.source
             && is_last_attempt(self, &decision)
             && core.uploads.find(handle).is_some_and(|up| up.operation == self.entry.operation)
@@ -100,7 +101,7 @@ impl Decide for Install {
     }
 }
 
-/// Whether nobody will send this Install again with the same upload.
+/// Whether the sender will not retry this Install with the same upload.
 const fn is_last_attempt(install: &Install, decision: &DriveDecision) -> bool {
     match decision {
         Err(Rejection::Refused(Refusal::Purged { .. })) => {
@@ -150,7 +151,7 @@ fn install_entry(install: &Install, core: &mut Core, basis: &mut BasisBatch) -> 
     Ok(DriveReply::Accepted(status))
 }
 
-/// The answer does not wait for the log: settling again is harmless.
+/// The reply does not wait for the log, because a lost Settle can safely be repeated.
 impl Decide for Settle {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let quorum = admit_settle(core, &self.scope, self.set_size)?;
@@ -161,8 +162,8 @@ impl Decide for Settle {
     }
 }
 
-/// Settles what is in memory, and waits once for all other lookups. The items that are done by then
-/// change nothing when the batch is decided again (INV-WAIT-1).
+/// Settles the items whose data is in memory, and then waits once for the lookups of all others.
+/// The settled items change nothing when the batch is decided again (INV-WAIT-1).
 impl Decide for SettleBatch {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let quorum = admit_settle(core, &self.scope, self.set_size)?;
@@ -208,7 +209,8 @@ fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Reje
     Ok(())
 }
 
-/// Removes a settled tombstone. The answer does not wait for the log: purging again is harmless.
+/// Removes a settled tombstone. The reply does not wait for the log, because a lost Purge can
+/// safely be repeated.
 impl Decide for Purge {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, &mut BasisBatch::default())?;
@@ -227,7 +229,7 @@ impl Decide for Purge {
 impl Decide for Scope {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         match core.admit(self, false, basis) {
-            // A deleted bucket takes no requests, but that it is deleted is what was asked for.
+            // A deleted bucket refuses all requests, but here the deletion is the requested result.
             Err(Rejection::Refused(Refusal::BucketNotLive { current }))
                 if current == self.bucket && current.phase == BucketPhase::Deleted =>
             {
@@ -238,7 +240,7 @@ impl Decide for Scope {
     }
 }
 
-/// The guarded register's head begins with what the guard says.
+/// Checks that the metadata of the guarded register's head starts with the guard's prefix.
 fn check_guard(core: &Core, guard: &Guard, basis: &mut BasisBatch) -> Result<(), Rejection> {
     let register = guard.key.encode_register(VersionId::NULL);
     let (record, batch) = core.table.register(&register)?;
@@ -251,14 +253,15 @@ fn check_guard(core: &Core, guard: &Guard, basis: &mut BasisBatch) -> Result<(),
     }
 }
 
-/// The status of an entry's shard as it is held; an entry overtaken since was accepted, too.
+/// The shard status to report for an entry that was accepted before. If a newer entry has replaced
+/// it meanwhile, it is reported as if its shard were still present.
 fn held_status(state: &KeyState, version: VersionId, entry: &Entry) -> ShardStatus {
     let register = state.registers.get(&version);
     let held = register.and_then(|register| register.of_operation(entry.operation));
     held.map_or_else(|| status(entry.geometry.has_data(), true), |held| held.shard)
 }
 
-/// Limits that the drive relies on, whoever sent the entry.
+/// Checks the limits that the drive relies on, without trusting the sender to keep them.
 fn check_entry(key: &RegisterKey, entry: &Entry, shard: ShardIndex) -> Result<(), Rejection> {
     let geometry = &entry.geometry;
     let blocks_fit = !geometry.has_data()

@@ -1,4 +1,4 @@
-//! [`IncomingShard`]: the shard that comes with an entry.
+//! [`IncomingShard`]: validates and stores the shard that arrives with an entry.
 
 use bytes::Bytes;
 use holdfast_drive_api::{ShardSource, UploadHandle};
@@ -17,7 +17,7 @@ use crate::{
     volume::upload::{UploadedShard, fits},
 };
 
-/// The shard that comes with an entry, as far as it is known before the decision.
+/// The shard status that an entry will have, and the new shard to store with it, if any.
 pub(crate) struct IncomingShard {
     pub status: ShardStatus,
     pub shard: NewShard,
@@ -29,7 +29,8 @@ impl IncomingShard {
         Self { status, shard: NewShard::None, upload: None }
     }
 
-    /// Finds out whether the entry's shard is here, or comes with the request.
+    /// Determines whether the drive already has the entry's shard, or gets a valid one from
+    /// `source`.
     pub fn of(
         core: &Core,
         entry: &Entry,
@@ -41,7 +42,7 @@ impl IncomingShard {
         }
         let (record, _) = core.table.place(entry.operation)?;
         if record.is_whole() {
-            // Bytes of another shape under the same operation would never verify as this entry's.
+            // Stored bytes with another index or length would never verify as this entry's shard.
             let is_same = record.shard == shard && record.place.len() == entry.geometry.shard_len();
             let here = is_same.then_some(Self::nothing(ShardStatus::Present));
             return here.ok_or_else(|| Refusal::UploadLost.into());
@@ -68,9 +69,11 @@ impl IncomingShard {
         }
     }
 
-    /// An entry that is short for the sake of a part stays so until every part's shard is here. A
-    /// revision is checked on arrival, because no other record says that its bytes are missing
-    /// (INV-REF-2). Coordinators below [`ClusterLevel::VERSIONS`] do not expect that.
+    /// Sets the status to `Missing` if the drive lacks the shard of one of the entry's parts.
+    ///
+    /// This is checked for an entry that is already stored as `Missing`, and for a new revision,
+    /// because no other record says that a revision's bytes are missing (INV-REF-2). Revisions are
+    /// not checked below [`ClusterLevel::VERSIONS`], where coordinators do not expect it.
     pub fn with_parts(
         self,
         core: &Core,
@@ -93,7 +96,7 @@ impl IncomingShard {
         Ok(self)
     }
 
-    /// Logs and applies an accepted or installed entry; an upload that it names becomes its shard.
+    /// Logs and applies an accepted or installed entry. Its upload, if any, becomes its shard.
     pub fn store(
         self,
         core: &mut Core,
@@ -113,7 +116,7 @@ impl IncomingShard {
     }
 }
 
-/// Every block of an inline shard verifies, and they are the entry's.
+/// Checks that an inline shard has the entry's length, and that every block passes its checksum.
 fn check_inline(
     drive: DriveId,
     entry: &Entry,

@@ -1,4 +1,5 @@
-//! The index that drives of a set compare, and parts brought back: how a drive finds out what it lacks.
+//! The requests that a rebuild and the comparison of a set's drives use. `ListIndex` returns a
+//! summary of each register, called a *line*. `RepairPart` stores the missing shard of a part.
 
 use holdfast_drive_api::{
     DriveReply, Gap, IndexEntry, IndexLine, IndexPage, ListIndex, MemberReply, RepairPart,
@@ -20,25 +21,25 @@ use crate::{
 
 use super::{Decide, incoming::IncomingShard};
 
-/// Parts of one entry that an index line looks for.
+/// The number of an entry's parts whose shards are checked.
 const PARTS_LOOKED_AT: usize = 32;
 
-/// Parts looked for at which an index page ends.
+/// A page ends after this many parts were checked.
 const PARTS_LOOKED_MAX: usize = 128;
 
 impl Decide for ListIndex {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
         let limit = self.limit.clamp(1, INDEX_LINES_MAX) as usize;
-        // The drive's own records lie behind the registers'.
+        // Only registers are listed. Their keys sort before shard locations and pending items.
         let end = self.end.as_deref().unwrap_or(&[PLACE_SPACE]).min(&[PLACE_SPACE]);
         let page = core.table.layers.scan(&self.start, Some(end), limit)?;
         basis.add(page.basis);
-        // What it shows of an open range it holds; what it does not show there says nothing.
+        // An open range is a gap too: its listed registers are valid, but it may lack others.
         let mut gaps: Vec<Gap> = page.gap.into_iter().collect();
         let behind = page.next.as_deref().unwrap_or(end);
         gaps.extend(core.table.layers.rot().open_in(&self.start, behind));
-        // What is not in memory is brought up by one trip to the I/O threads, not by one a part.
+        // Request all locations together, so that one I/O job loads them.
         let records = page.items.iter().filter_map(|(_, value)| match &**value {
             Value::Register(record) => Some(record),
             _ => None,
@@ -80,7 +81,7 @@ impl Decide for ListIndex {
     }
 }
 
-/// Takes the shard of a part that an entry held here names.
+/// Stores the shard of a part, if an entry of the given register refers to that part.
 impl Decide for RepairPart {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
@@ -96,7 +97,7 @@ impl Decide for RepairPart {
         if !record.state.entries.iter().any(|held| names(&held.entry)) {
             return Err(Rejection::invalid("repair part: nothing held here names the part"));
         }
-        // The part as an entry of its own, as far as its shard goes.
+        // `IncomingShard` validates the shard of an entry, so describe the part as one.
         let part = Entry {
             ballot: Ballot::ZERO,
             order: Ballot::ZERO,
@@ -109,12 +110,12 @@ impl Decide for RepairPart {
         let IncomingShard { status, shard, upload } =
             IncomingShard::of(core, &part, self.shard, &self.source)?;
         if status != ShardStatus::Present || matches!(shard, NewShard::None) {
-            // Here already, or nothing came.
+            // The drive already has the shard, or the request has none.
             return Ok(DriveReply::Accepted(status));
         }
         core.check_room()?;
         core.check_space(SpaceClass::Repair)?;
-        // From nowhere, or from where it was found rotten.
+        // The shard is logged as a move, from an empty location or from the corrupt copy.
         let (known, _) = core.table.place(self.operation)?;
         let old = known.place;
         if known.references == 0 || (old.is_none() && known.shard != self.shard) {
@@ -133,8 +134,9 @@ impl Decide for RepairPart {
     }
 }
 
-/// Parts that an entry names and whose shard is not here: of the first [`PARTS_LOOKED_AT`], for a
-/// page must be decided with what the cache of blocks holds. Who brings parts brings the last first.
+/// Counts the missing shards among an entry's first [`PARTS_LOOKED_AT`] parts. The number is
+/// limited because a page's lookups must fit into the block cache. Repairs restore the last part
+/// first, so an unfinished repair still shows here.
 fn parts_missing(table: &Table, entry: &Entry) -> Result<u32, Rejection> {
     let mut missing = 0;
     for part in entry.parts.iter().take(PARTS_LOOKED_AT).filter(|p| p.geometry.has_data()) {

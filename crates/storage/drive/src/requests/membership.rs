@@ -1,8 +1,9 @@
-//! [`DriveMembership`]: the drive as a member of its set. Set epochs and their documents, the way from joining to counting, and ranges
-//! that rot hid, which the other drives fill (INV-MEMBER-1, INV-FILL-1).
+//! [`DriveMembership`]: the requests that concern the drive as a member of its set. They install
+//! set epochs, take a new drive from joining to counting (INV-MEMBER-1), and begin and end the
+//! refill of corrupt ranges (INV-FILL-1). A new drive's *standing* changes as follows:
 //!
 //! ```text
-//! Joining --Begin: the others' floors--> Rebuilding --Rebuilt: nothing is missing--> Counting
+//! Joining --Begin: takes the others' floors--> Rebuilding --Rebuilt: lacks nothing--> Counting
 //! ```
 
 use holdfast_drive_api::{
@@ -21,19 +22,19 @@ use crate::{
 
 use super::Decide;
 
-/// Bytes of a membership document at most: 16 drives with the longest paths.
+/// The maximum size of a membership document, which is enough for 16 drives with the longest paths.
 const MEMBERSHIP_BYTES_MAX: usize = 256 << 10;
 
-/// What the drive keeps of its membership beside its table.
+/// The membership state that exists only in memory. The durable part is in the table.
 #[derive(Default)]
 pub(crate) struct DriveMembership {
-    /// The epoch of the document adopted in this open: another document of the same epoch is
-    /// refused, for two deciders may have met.
+    /// The epoch of the last document that was adopted since the drive opened. A different document
+    /// with the same epoch is refused, because two nodes may have changed the membership at once.
     document_epoch: SetEpoch,
 }
 
 impl DriveMembership {
-    /// Decides a request about how drives come and go.
+    /// Decides a request about membership, rebuilding or refilling.
     pub fn decide(
         &mut self,
         core: &mut Core,
@@ -64,8 +65,8 @@ impl DriveMembership {
         }
     }
 
-    /// Adopts a membership. A newer epoch than the drive's, or the document of the one it has by
-    /// number only.
+    /// Adopts a membership document. Its epoch must be newer than the drive's, or equal to it if
+    /// the drive has not adopted another document for that epoch since it opened.
     fn adopt(
         &mut self,
         core: &mut Core,
@@ -88,7 +89,8 @@ impl DriveMembership {
         Ok(())
     }
 
-    /// One step: the epoch, and the highest ballots as of it. The answer waits for its record.
+    /// Adopts a membership and, in the same decision, reports the drive's highest ballots. The
+    /// reply waits until the epoch is durable.
     fn issue(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;
         let (table, facts) = (&core.table, &core.table.facts);
@@ -99,7 +101,8 @@ impl DriveMembership {
         })))
     }
 
-    /// The standing comes last: a crash before it leaves a joining drive, which begins again.
+    /// Gives a joining drive the bucket stamps and floors that the other drives reported. The new
+    /// standing is logged last, so after a crash the drive is still joining and starts again.
     fn begin_rebuild(
         &mut self,
         core: &mut Core,
@@ -123,15 +126,17 @@ impl DriveMembership {
         Ok(DriveReply::Done)
     }
 
-    /// Opens hidden ranges of registers (INV-FILL-1). One record: with the floor at which all is refused that
-    /// was ever accepted or promised here, and with the position below which all is void.
+    /// Opens the hidden ranges of registers for a refill (INV-FILL-1). This voids their outdated
+    /// records, and raises the floor to the highest ballot that the drive ever accepted or
+    /// promised.
     fn fill(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;
         if core.table.layers.rot().to_open(issue.epoch).next().is_none() {
             return Ok(DriveReply::Done);
         }
         if core.table.layers.is_flushing() {
-            // It holds slots of before, which are read without their position.
+            // That memtable's items have no log position, so the drive could not treat them as
+            // void.
             let message = "fill: a memtable is being written; retry";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
@@ -142,7 +147,8 @@ impl DriveMembership {
             false => core.record(&Record::Fill { epoch: issue.epoch, floor }, true)?.batch,
         });
         core.promises.floor = core.promises.floor.max(floor);
-        // What it accepted in these ranges it does not have any more (INV-REG-4).
+        // The drive has lost entries in these ranges, and must not report their accepts
+        // (INV-REG-4).
         core.promises.forget_all(core.now());
         core.rechecks.cancel_all();
         Ok(DriveReply::Done)
@@ -165,13 +171,14 @@ fn open_with_intact_keys(
     Ok(core.record(&Record::Filled(opened), true)?.batch)
 }
 
-/// Ranges of registers that are hidden or open.
+/// The number of corrupt ranges of registers that are hidden or open.
 fn unfilled(core: &Core) -> usize {
     let ranges = core.table.layers.rot().all().iter();
     ranges.filter(|range| range.is_of_registers() && range.is_unfilled()).count()
 }
 
-/// The set has changed since the proof was begun: it may have missed something.
+/// Refuses the proof that the drive lacks nothing if the set's epoch has risen since the proof
+/// began, because the proof may then have missed writes.
 fn check_proof(core: &Core, epoch: SetEpoch) -> Result<(), Rejection> {
     let current = core.table.facts.set_epoch;
     if epoch < current { Err(Refusal::SetOutdated { current }.into()) } else { Ok(()) }
@@ -188,13 +195,13 @@ fn rebuilt(core: &mut Core, epoch: SetEpoch, basis: &mut BasisBatch) -> DriveDec
     Ok(DriveReply::Done)
 }
 
-/// Open ranges count from now on.
+/// Marks open ranges as filled, so that the drive's replies about them count again.
 fn filled(core: &mut Core, filled: &Filled, basis: &mut BasisBatch) -> DriveDecision {
     check_proof(core, filled.epoch)?;
     if filled.ranges.len() > RANGES_MAX {
         return Err(Rejection::invalid("filled: there are not so many ranges"));
     }
-    // Of the others the drive finds out by itself.
+    // The drive fills the ranges of shard locations and pending items by itself.
     let ranges = filled.ranges.iter().filter(|range| range.is_of_registers()).cloned().collect();
     basis.add(core.record(&Record::Filled(ranges), true)?.batch);
     Ok(DriveReply::Done)

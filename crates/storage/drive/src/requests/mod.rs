@@ -1,5 +1,7 @@
-//! How requests are decided: synchronously, from what is in memory, each on the drive's [`Core`]. What is lacking is brought up by
-//! I/O threads, and the request is decided again ([`parked`]).
+//! Decides the drive's requests: evaluates each against the [`Core`], and logs its changes.
+//!
+//! A decision is synchronous and uses only data that is in memory. If it needs more, the request is
+//! parked while an I/O thread loads the data, and is then decided again ([`parked`]).
 
 pub(crate) mod accept;
 pub(crate) mod incoming;
@@ -19,11 +21,11 @@ use crate::state::{
     decision::{BasisBatch, DriveDecision},
 };
 
-/// A request that the core alone decides.
+/// A request that needs no state other than the [`Core`].
 pub(crate) trait Decide<T = DriveReply> {
-    /// Decides it, and takes note of what the answer rests on.
+    /// Decides the request, and adds the batches that its reply depends on to `basis`.
     ///
     /// # Errors
-    /// Why it is refused, or what has to come first: it is decided anew then, from the beginning.
+    /// If the request is rejected or has to wait. After a wait, it is decided again from the start.
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<T>;
 }

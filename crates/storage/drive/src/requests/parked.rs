@@ -1,24 +1,17 @@
-//! [`Parked`]: requests that cannot be decided yet, for what they look at is not in memory, or the log has no room.
+//! [`Parked`]: the requests and background work that cannot be decided yet.
 //!
-//! ```text
-//! handle -> decide --Ok/Err------------------------------> answer (once it is durable)
-//!             |  ^
-//!       Waits |  | decided anew, from the beginning, on a view checked anew
-//!             v  |
-//!          parked -- LoadJob on an I/O thread --> loaded
-//!             |  ^
-//!      NoRoom |  | a segment came
-//!             v  |
-//!          parked
-//! ```
+//! | The decision returns | The task is parked until |
+//! |---|---|
+//! | `Rejection::Waits` | A [`LoadJob`] on an I/O thread has loaded the missing data |
+//! | `Rejection::NoRoom` | The attempt to prepare another log segment has ended |
 //!
-//! INV-WAIT-1: a decision that lacks something has recorded nothing but what repeats harmlessly (a bucket's newer
-//! stamp, a raised ceiling), so deciding again is sound; what it looks at then is the memtable as it is
-//! *then* over the base as it is then. Requests for one key keep their order: while one waits, those
-//! behind it wait, too.
+//! The task is then decided again from the start, against the state at that time. Each such attempt
+//! is a *round*. This is safe because a decision that has to wait has logged only changes that can
+//! be repeated, such as a newer bucket stamp or a higher promise ceiling (INV-WAIT-1). Requests for
+//! the same key stay in order: while one is parked, the later ones wait in the key's *line*.
 //!
-//! Bounds: the requests and bytes that the options say in all, [`ROUNDS_MAX`] rounds and a deadline
-//! each. Who is over them is told `Overloaded`, or `TimedOut`.
+//! A request fails with `Overloaded` if the drive's limit on parked requests or their bytes is
+//! reached, or after [`ROUNDS_MAX`] rounds. It fails with `TimedOut` at its deadline.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -41,43 +34,43 @@ use crate::{
     volume::read::ShardReader,
 };
 
-/// Times that one request asks for more: the pages of the longest scan many times over. Each round
-/// brings it further, unless checkpoints end between its rounds.
+/// The most times that one task is parked, which is several times what the longest scan needs.
+/// Every round makes progress, unless a checkpoint invalidates the loaded data.
 const ROUNDS_MAX: u32 = 64;
 
-/// What a request hears whose deadline passed while it waited: it was not carried out.
+/// The error text for a request that reached its deadline while parked, and was not carried out.
 const LATE: &str = "the metadata could not be read within the deadline; the device may be hanging";
 
 /// Called with a shard's reader.
 pub type ShardDone = Box<dyn FnOnce(Result<ShardReader, DriveError>) + Send>;
 
-/// Background work of `D` that looks things up; called again when they are there.
+/// Background work on `D` that needs lookups. If it has to wait, it is called again later.
 pub(crate) type Work<D> = Box<dyn FnMut(&mut D) -> Result<(), Rejection> + Send>;
 
-/// Who decides what is parked.
+/// The state that decides the tasks.
 pub(crate) trait Decider {
-    /// What decisions rest on.
+    /// The drive's core.
     fn core(&mut self) -> &mut Core;
 
-    /// Decides a request and answers it; gives `done` back when it cannot be decided yet.
+    /// Decides a request and replies to it. Returns `done` if the request cannot be decided yet.
     fn request(
         &mut self,
         request: &DriveRequest,
         done: Completion,
     ) -> Option<(Completion, Rejection)>;
 
-    /// Opens a shard; gives `done` back when that has to wait.
+    /// Opens a shard for reading. Returns `done` if that has to wait.
     fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Rejection)>;
 }
 
-/// What waits.
+/// Work that can be parked.
 pub(crate) enum Task<D> {
     Request(Box<DriveRequest>, Completion),
     Shard(Box<ShardRead>, ShardDone),
     Work(Work<D>),
 }
 
-/// A task, and what was brought up for it.
+/// A task, and the data that has been loaded for it.
 struct ParkedTask<D> {
     task: Task<D>,
     deadline: u64,
@@ -85,24 +78,25 @@ struct ParkedTask<D> {
     rounds: u32,
 }
 
-/// All that wait.
+/// The parked tasks of one drive.
 pub(crate) struct Parked<D> {
     next: u64,
-    /// By number, and so in the order they came.
+    /// The tasks by number. Numbers are assigned in the order of arrival.
     waiting: BTreeMap<u64, ParkedTask<D>>,
     bytes: usize,
-    /// Tasks for each key, by number; the first is at work, the others wait behind it.
+    /// The numbers of each key's tasks. Only the first task of a key is attempted.
     lines: HashMap<Vec<u8>, VecDeque<u64>>,
-    /// Look-ups for I/O threads.
+    /// The lookups that have not been handed to an I/O thread yet.
     jobs: Vec<LoadJob>,
-    /// Tasks that wait for room in the log.
+    /// The tasks that wait for a log segment.
     for_room: VecDeque<u64>,
-    /// Tasks whose turn has come.
+    /// The tasks that have become the first of their line, and are to be attempted now.
     due: Vec<u64>,
     is_advancing: bool,
 }
 
-/// A look-up below the memtable, for an I/O thread; its outcome goes to [`crate::Drive::prefetched`].
+/// A lookup in the runs or the index, to be run on an I/O thread. Pass its outcome to
+/// [`crate::Drive::on_loaded`].
 pub struct LoadJob {
     number: u64,
     generation: u64,
@@ -110,20 +104,21 @@ pub struct LoadJob {
     missing: Missing,
 }
 
-/// What became of a look-up.
+/// The outcome of a [`LoadJob`].
 pub struct LoadOutcome {
     number: u64,
     result: Result<Prefetched, BaseError>,
 }
 
 impl LoadJob {
-    /// Who waits for it: for [`crate::Drive::load_refused`] when no thread takes it.
+    /// The number of the waiting task. If no thread takes the job, pass it to
+    /// `Drive::load_refused`.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// Looks up. Blocks.
+    /// Performs the lookup. Blocks.
     #[must_use]
     pub fn run(self) -> LoadOutcome {
         let result = Prefetched::load(&*self.base, self.generation, self.missing);
@@ -132,7 +127,7 @@ impl LoadJob {
 }
 
 impl<D> Task<D> {
-    /// Bytes it holds: the shard that came with it.
+    /// The size of the inline shard that the task keeps in memory.
     fn bytes(&self) -> usize {
         let source = match self {
             Self::Request(request, _) => match &**request {
@@ -145,13 +140,14 @@ impl<D> Task<D> {
         if let ShardSource::Inline(bytes) = source { bytes.len() } else { 0 }
     }
 
-    /// The key whose order it keeps.
+    /// The encoded key in whose line the task must wait, if it has one.
     fn line(&self) -> Option<Vec<u8>> {
         let Self::Request(request, _) = self else { return None };
         request.key().map(RegisterKey::encode)
     }
 
-    /// Tells whoever waits for it that it was not carried out.
+    /// Reports that the task was not carried out, to its caller or, for background work, to the
+    /// log.
     fn fail(self, core: &Core, stop: Rejection) {
         match self {
             Self::Request(_, done) => core.answer(BasisBatch::default(), Err(stop), done),
@@ -170,7 +166,7 @@ impl<D: Decider> ParkedTask<D> {
         Self { task, deadline, prefetched, rounds: 0 }
     }
 
-    /// Decides it; gives it back when it lacks something.
+    /// Decides the task. Returns it if it has to wait.
     fn decide(self, decider: &mut D) -> Option<(Self, Rejection)> {
         let Self { task, deadline, prefetched, rounds } = self;
         let (task, stop) = match task {
@@ -192,7 +188,7 @@ impl<D: Decider> ParkedTask<D> {
 }
 
 impl<D: Decider> Parked<D> {
-    /// Nobody waits.
+    /// Creates an empty queue.
     pub fn new() -> Self {
         Self {
             next: 0,
@@ -206,18 +202,18 @@ impl<D: Decider> Parked<D> {
         }
     }
 
-    /// How many wait for a look-up or for room.
+    /// The number of parked tasks.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Look-ups to be run on I/O threads.
+    /// Takes the lookups that have to be run on I/O threads.
     pub(crate) fn take_jobs(&mut self) -> Vec<LoadJob> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// As [`Self::begin`], with what the caller has found in the runs. Nearly always nobody waits
-    /// and everything is in memory: then the request never becomes a task.
+    /// Like [`Self::begin`], for a request and the data that its caller has found in the runs. In
+    /// the common case, nothing is parked and all data is in memory, so no task is allocated.
     pub fn request(
         &mut self,
         decider: &mut D,
@@ -238,8 +234,8 @@ impl<D: Decider> Parked<D> {
         self.wait(decider, None, waiting, stop);
     }
 
-    /// Decides a task, now or when what it looks at is in memory. One that still waits at `deadline` on the monotonic clock is
-    /// not carried out.
+    /// Decides a task now, or as soon as it can be decided. A task that is still parked at
+    /// `deadline` on the monotonic clock is not carried out.
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
         self.begin_in_order(decider, ParkedTask::new(task, deadline, Prefetched::default()));
     }
@@ -256,7 +252,7 @@ impl<D: Decider> Parked<D> {
         self.attempt(decider, None, waiting);
     }
 
-    /// Does background work that may have to look things up, now or when they are there.
+    /// Like [`Self::begin`], for background work, which has no deadline.
     pub fn work(
         &mut self,
         decider: &mut D,
@@ -265,7 +261,8 @@ impl<D: Decider> Parked<D> {
         self.begin(decider, Task::Work(Box::new(work)), u64::MAX);
     }
 
-    /// Decides a task; parks it (again) when something is lacking. `true` when it is done with.
+    /// Decides a task, and parks it if it has to wait. `number` is set if it was parked before.
+    /// Returns `true` if the task has ended.
     fn attempt(
         &mut self,
         decider: &mut D,
@@ -280,7 +277,8 @@ impl<D: Decider> Parked<D> {
         self.wait(decider, number, waiting, stop)
     }
 
-    /// Parks a task (again) until what it lacks is there. `true` when it was given up instead.
+    /// Parks a task until the cause of `stop` is resolved. Returns `true` if it exceeded a limit
+    /// and failed instead.
     fn wait(
         &mut self,
         decider: &mut D,
@@ -329,12 +327,13 @@ impl<D: Decider> Parked<D> {
         Some(number)
     }
 
-    /// Parks a task; `None` when there are too many, and it has been told so.
+    /// Parks a task and returns its number. If too many are parked, it fails the task and returns
+    /// `None`.
     fn park(&mut self, decider: &mut D, waiting: ParkedTask<D>) -> Option<u64> {
         let (core, bytes) = (decider.core(), waiting.task.bytes());
         let is_full = self.waiting.len() >= core.options.waiting_max
             || self.bytes + bytes > core.options.pending_bytes_max;
-        // Background work is bounded by itself.
+        // Background work is exempt, because each component limits its own.
         if is_full && !matches!(waiting.task, Task::Work(_)) {
             waiting.task.give_up(core, ErrorClass::Overloaded, "the device's I/O queue is full");
             return None;
@@ -346,7 +345,7 @@ impl<D: Decider> Parked<D> {
         Some(number)
     }
 
-    /// Takes note of a look-up; whoever waited for it is decided anew, and those behind it.
+    /// Handles the outcome of a lookup. Decides its task again, and then the tasks behind that one.
     pub fn on_loaded(&mut self, decider: &mut D, outcome: LoadOutcome) {
         let LoadOutcome { number, result } = outcome;
         let Some(mut waiting) = self.waiting.remove(&number) else { return };
@@ -366,13 +365,14 @@ impl<D: Decider> Parked<D> {
         }
     }
 
-    /// No thread took a look-up: too much waits for the device.
+    /// Fails the task of a lookup that no I/O thread took, because the device's queue is full.
     pub(crate) fn load_refused(&mut self, decider: &mut D, number: u64) {
         let class = ErrorClass::Overloaded;
         self.end(decider, number, class, "the device's I/O queue is full");
     }
 
-    /// A segment came, or none will: who waits for room is decided anew, in order.
+    /// Retries the tasks that wait for a log segment, in order. Call this when one has become
+    /// available, or could not be prepared.
     pub(crate) fn room_may_be(&mut self, decider: &mut D) {
         for _ in 0..self.for_room.len() {
             let Some(number) = self.for_room.pop_front() else { break };
@@ -383,7 +383,7 @@ impl<D: Decider> Parked<D> {
         decider.core().log_blocked_since.take_if(|_| self.for_room.is_empty());
     }
 
-    /// Decides a parked task anew, which was taken out.
+    /// Retries a task that the caller has removed from `waiting`, unless its deadline has passed.
     fn resume(&mut self, decider: &mut D, number: u64, waiting: ParkedTask<D>) {
         let (line, bytes) = (waiting.task.line(), waiting.task.bytes());
         if waiting.deadline < decider.core().micros() {
@@ -395,7 +395,7 @@ impl<D: Decider> Parked<D> {
         self.next_in_line(decider);
     }
 
-    /// A parked task that was taken out will not come back.
+    /// Releases the bytes and the position in line of a task that was removed from `waiting`.
     fn forget(&mut self, number: u64, waiting: &ParkedTask<D>) {
         self.leave(number, waiting.task.bytes(), waiting.task.line());
     }
@@ -416,7 +416,7 @@ impl<D: Decider> Parked<D> {
         }
     }
 
-    /// Decides those whose turn has come. A loop, for a line may be long and each be decided at once.
+    /// Decides the tasks in `due`. It loops instead of recursing, because a line can be long.
     fn next_in_line(&mut self, decider: &mut D) {
         if std::mem::replace(&mut self.is_advancing, true) {
             return;
@@ -429,7 +429,7 @@ impl<D: Decider> Parked<D> {
         self.is_advancing = false;
     }
 
-    /// Ends the wait of one task.
+    /// Fails one parked task.
     fn end(&mut self, decider: &mut D, number: u64, class: ErrorClass, message: &str) {
         let Some(waiting) = self.waiting.remove(&number) else { return };
         self.forget(number, &waiting);
@@ -437,7 +437,7 @@ impl<D: Decider> Parked<D> {
         self.next_in_line(decider);
     }
 
-    /// Ends the wait of tasks whose deadline is over.
+    /// Fails the tasks whose deadline has passed.
     pub fn expire(&mut self, decider: &mut D) {
         let now = decider.core().micros();
         let late = self.waiting.iter().filter(|(_, waiting)| waiting.deadline < now);

@@ -1,4 +1,5 @@
-//! Lists of pending work for background workers: repairs, entries that nobody settled, tombstones, buckets.
+//! `ListPending`, which gives the engine's background workers their work: repair records, unsettled
+//! entries, tombstones, buckets, and versions to re-encode.
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, ListPending, PendingItem, PendingKind};
@@ -17,7 +18,7 @@ use crate::{
 
 use super::Decide;
 
-/// Work of one kind in cursor order. Looks at a bounded number of records.
+/// Lists up to `limit` items of one kind, in the order of their cursors.
 impl Decide for ListPending {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let space = match self.kind {
@@ -43,12 +44,12 @@ impl Decide for ListPending {
         let mut has_met_none = self.after.is_none();
         let mut pending = Vec::new();
         loop {
-            // What rot hides is not listed here; the other drives list it, too.
+            // Items in corrupt ranges are left out. The other drives list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
-            // Noted page by page: who has to wait for the next one does not begin anew.
+            // Noted after each page, so that a retry after a wait does not read it again.
             has_met_none = has_met_none && begins_behind(&mut core.table, space, &page);
             let register_at = if space == REPAIR_SPACE { 1 } else { 9 };
-            // All at once, so that they are brought up by one trip to the I/O threads.
+            // Request all registers together, so that one I/O job loads them.
             let shown = |key: &Bytes| {
                 let register = (key.len() > register_at).then(|| key.slice(register_at..));
                 register.filter(|register| core.table.layers.rot().of(register).is_none())
@@ -58,7 +59,7 @@ impl Decide for ListPending {
                 let Some(register) = shown(cursor) else { continue };
                 let register = &register[..];
                 let (record, _) = core.table.register(register)?;
-                // Of a register that was void and has not come back: nobody's, until pending items are counted anew.
+                // The item is left over from a void register. The next recount removes it.
                 let Some(note) = record.notes.first() else { continue };
                 if note.at > newest {
                     if space == REPAIR_SPACE {
@@ -104,8 +105,8 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
     Ok(DriveReply::Pending(pending))
 }
 
-/// Notes where the pending items of a kind begin, by a page before which there are none. Whether there are none in it,
-/// either.
+/// Advances the start for future listings of `space` to the first item of `page`, or past the page
+/// if it is empty. No item may precede the page. Returns whether the page is known to be empty.
 fn begins_behind(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;
@@ -134,7 +135,7 @@ fn known_buckets(table: &Table, list: &ListPending) -> Vec<PendingItem> {
     ids.into_iter().map(item).collect()
 }
 
-/// The pending item of a register; a repair is about its settled entry, the others about its head.
+/// Describes a register's pending item: its settled entry for a repair, and otherwise its head.
 fn item(cursor: &Bytes, register: &[u8], record: &RegisterRecord) -> Option<PendingItem> {
     let (key, version) = RegisterKey::decode_register(register).ok()?;
     let repair = cursor.first() == Some(&REPAIR_SPACE);

@@ -1,4 +1,4 @@
-//! Pins: readers keep the shards they read.
+//! The Pin request, with which a reader keeps the shards that it is reading from being freed.
 
 use holdfast_drive_api::{DriveReply, Pin};
 
@@ -9,10 +9,10 @@ use crate::state::{
 
 use super::Decide;
 
-/// Most operations one lease names: the parts of a multipart object.
+/// The most operations in one lease, which is enough for all parts of a multipart object.
 const PIN_OPERATIONS_MAX: usize = holdfast_types::limits::PARTS_MAX;
 
-/// Longest lease: a reader renews it by progress.
+/// The longest lease. A reader renews its lease as it makes progress.
 const PIN_TTL_MICROS_MAX: u64 = 10 * holdfast_types::limits::REQUEST_MICROS_MAX;
 
 impl Decide for Pin {

@@ -32,17 +32,17 @@ use crate::{
 
 use super::Decide;
 
-/// Keys of the longest scan page.
+/// The most keys in a page.
 const SCAN_KEYS_MAX: u32 = 4096;
 
-/// Bytes of names and metadata at which a page ends: 16 drives of a node may answer in one message, each
-/// with one record more than that.
+/// A page ends at this many bytes of names and metadata. One message must fit the replies of 16
+/// drives, each of which can exceed this by one record.
 const SCAN_BYTES_MAX: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 32;
 
-/// Deleted or removed keys read one by one at which a page ends: a few milliseconds.
+/// A page ends after reading this many deleted or removed keys, which takes a few milliseconds.
 const DELETED_READ_MAX: usize = 4096;
 
-/// Bytes of the names of skipped ranges at which a page ends.
+/// A page ends when the names of its skipped ranges reach this many bytes.
 const SKIPPED_BYTES_MAX: usize = SCAN_BYTES_MAX / 8;
 
 /// One key of a page.
@@ -55,15 +55,15 @@ struct FoundKey {
     more: bool,
 }
 
-/// The keys of a page: registers come in order, those of a key together.
+/// Collects the keys of a page. Registers must be added in key order.
 struct FoundKeys {
     scan: Scan,
     limit: usize,
     keys: Vec<FoundKey>,
     /// The registers of all keys. They are copied only if the page carries its keys.
     versions: Vec<(VersionId, Arc<Value>)>,
-    /// Keys, or versions in a scan of all versions. One more than the limit shows that there is
-    /// more, and that the last is complete.
+    /// The number of keys or, in a scan of all versions, of versions. One key beyond the limit
+    /// proves that more follow, and that the previous key is complete.
     count: usize,
     /// Bytes of the versions in a scan of all versions.
     version_bytes: usize,
@@ -72,7 +72,8 @@ struct FoundKeys {
     skipped_bytes: usize,
     /// The name and version at which the scan stopped early.
     next: Option<(Bytes, VersionId)>,
-    /// Replaces `keys` in the digest of a plain page. The flag says whether more keys follow.
+    /// Replaces `keys` in the digest of a plain page, which is one without tombstones and versions.
+    /// The flag says whether more keys follow.
     digested: Option<(DigestInput, bool)>,
 }
 
@@ -107,7 +108,7 @@ impl Decide<Box<ScanReply>> for Scan {
         });
         let end = match &self.end {
             Some(end) => Some(key(end.clone()).encode()),
-            // Space and bucket without a name: the prefix of all their keys.
+            // The keyspace and the bucket ID are the prefix of all keys of the bucket.
             None => prefix_end(&key(Bytes::new()).encode()[..17]),
         };
         let layers = &mut core.table.layers;
@@ -141,7 +142,7 @@ impl FoundKeys {
         }
     }
 
-    /// Reads every key, tombstones included. Stops early behind many removed keys.
+    /// Reads every key, tombstones included. Stops early after many removed keys.
     fn read_all(
         &mut self,
         layers: &Layers,
@@ -159,7 +160,7 @@ impl FoundKeys {
             self.keys.reserve(page.items.len());
             if let Some(gap) = &page.gap {
                 self.gaps.push(gap_of_names(&self.scan, gap));
-                // Of a key that it cuts some registers are hidden: it is not shown at all.
+                // A key with some of its registers in the gap is left out entirely.
                 let before = self.keys.len();
                 self.keys.retain(|key| !is_hidden(&self.gaps, &key.register));
                 self.count -= before - self.keys.len();
@@ -184,8 +185,8 @@ impl FoundKeys {
         }
     }
 
-    /// Reads the keys that are not deleted. Stops early, at a name behind the start, when it has
-    /// done one request's share of work.
+    /// Reads the keys that are not deleted. Stops early after one request's share of work, but only
+    /// at a position after the start, so that the scan makes progress.
     fn read_live(
         &mut self,
         layers: &mut Layers,
@@ -285,8 +286,8 @@ impl FoundKeys {
         self.count > self.limit || self.next.is_some()
     }
 
-    /// Adds a register to its key; without a value, notes that the key's front ends there. False
-    /// when the page has no room for it.
+    /// Adds a register to its key or, without a value, notes that the key's front ends there.
+    /// Returns `false` if the page is full.
     fn add(&mut self, register: Bytes, value: Option<Arc<Value>>) -> Result<bool, Rejection> {
         let is_known =
             self.keys.last().is_some_and(|last| key_of(&last.register) == key_of(&register));
@@ -339,7 +340,7 @@ impl FoundKeys {
         let version = self.scan.versions_from.and_then(|_| {
             let rest = position.get(key.encode().len()..)?;
             let version = u128::from_be_bytes(*rest.first_chunk()?);
-            // A longer position is behind that version's register.
+            // A position with extra bytes sorts after that version's register.
             Some(VersionId(version.saturating_add((rest.len() > size_of::<u128>()).into())))
         });
         let stop = (key.name, version.unwrap_or_default());
@@ -347,7 +348,8 @@ impl FoundKeys {
         Ok((stop > start).then_some(stop))
     }
 
-    /// Ends the page before a version, or before a name of which only some registers may be read.
+    /// Ends the page before a version. If that is `null`, it ends before the name, and discards the
+    /// key if some of its registers were already added.
     fn stop_at(&mut self, (name, version): (Bytes, VersionId)) -> Result<(), Rejection> {
         let last = self.keys.last().map(|key| name_in(&key.register)).transpose()?;
         if version.is_null() && last.as_ref() == Some(&name) {
@@ -437,7 +439,7 @@ impl FoundKeys {
     }
 }
 
-/// How many keys of these sizes fit a page: one at least.
+/// How many keys of these sizes fit into a page. The result is at least 1.
 fn count_fitting(sizes: impl Iterator<Item = usize>) -> usize {
     let mut bytes = 0;
     let fits = |size: &usize| {
@@ -456,7 +458,7 @@ fn name_in(position: &Bytes) -> Result<Bytes, Rejection> {
     RegisterKey::name_in(position).map_err(unreadable)
 }
 
-/// The lowest name whose register of version null is at or behind `position`.
+/// The lowest name whose `null` register is at or after `position`.
 fn name_bound(position: &Bytes) -> Result<Bytes, Rejection> {
     let key = RegisterKey::decode(&mut Reader::new(position)).map_err(unreadable)?;
     let is_behind = position[..] > key.encode_register(VersionId::NULL)[..];
@@ -472,13 +474,13 @@ fn carried(state: &RegisterState, metadata: bool) -> usize {
     if metadata { metadata_bytes(state) } else { 0 }
 }
 
-/// Whether the name of a register's key lies in a gap.
+/// Whether the name of a register's key is in one of the gaps.
 fn is_hidden(gaps: &[Gap], register: &[u8]) -> bool {
     let name = || RegisterKey::decode(&mut Reader::new(register)).map(|key| key.name);
     !gaps.is_empty() && name().is_ok_and(|name| gaps.iter().any(|gap| gap.holds(&name)))
 }
 
-/// The names that a gap in the registers touches.
+/// Converts a gap of encoded registers into the range of names that it affects.
 fn gap_of_names(scan: &Scan, gap: &Gap) -> Gap {
     let prefix =
         RegisterKey { space: scan.space, bucket: scan.scope.bucket.id, name: Bytes::new() };
@@ -489,7 +491,7 @@ fn gap_of_names(scan: &Scan, gap: &Gap) -> Gap {
         key.flatten().map(|key| key.name)
     };
     let first = name(&gap.first).unwrap_or_else(|| scan.start.clone());
-    // Registers of the name at its end may lie in it, too.
+    // The gap may also contain registers of the name at its end.
     let last = gap.end.as_ref().and_then(|end| name(end));
     let end = last.map(|last| [&last[..], &[0]].concat().into());
     Gap { first, end: end.or_else(|| scan.end.clone()) }

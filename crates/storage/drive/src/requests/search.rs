@@ -1,9 +1,10 @@
 //! [`RunSearcher`]: searches the runs for a request before the drive is locked, on the caller's
 //! thread. Any number of callers can do that at once.
 //!
-//! The result only saves the decision some lookups. The decision still reads the memtable above it,
-//! ignores it if it is of an earlier generation (INV-SEARCH-1), and looks up whatever it lacks. A
-//! search therefore just stops at an error or at a block that is not in memory.
+//! The result only saves the decision some lookups. The decision still reads the memtable, and
+//! looks up whatever the result lacks. It ignores the result if a memtable was flushed or a corrupt
+//! range changed meanwhile (INV-SEARCH-1). A search can therefore simply stop at an error, or at a
+//! block that is not in memory.
 
 use bytes::Bytes;
 use holdfast_drive_api::DriveRequest;
@@ -23,11 +24,11 @@ use crate::{
 /// Searches the runs of one drive without its lock.
 pub struct RunSearcher(pub(crate) PublishedBase);
 
-/// What the decision of a request looks up.
+/// The records that the decision of a request will look up.
 struct WantedRecords<'a> {
     key: &'a RegisterKey,
     extent: KeyExtent,
-    /// Whether it needs the places of the entries that it finds.
+    /// Whether it needs the shard locations of the entries that it finds.
     inline: bool,
     /// The entry that it stores.
     incoming: Option<&'a Entry>,
@@ -85,7 +86,7 @@ impl<'a> WantedRecords<'a> {
         self.incoming.map_or(Some(()), |entry| search_place(entry, base, prefetched))
     }
 
-    /// Searches the places of a register's entries, if their shards go into the reply.
+    /// Searches for the locations of a register's shards, if the reply will include the shards.
     fn search_places(
         &self,
         version: VersionId,

@@ -1,5 +1,8 @@
-//! Prepare, Read, and the shards they name. Small shards ride inline with the view: from memory where they are, else by a
-//! [`ReadJob`] on an I/O thread.
+//! Prepare and Read, which reply with a *view* of a key's registers, and `ShardRead`, which opens a
+//! shard.
+//!
+//! A view can include the entries' inline shards. A [`ReadJob`] on an I/O thread reads those that
+//! are not in memory.
 
 use std::sync::Arc;
 
@@ -22,22 +25,22 @@ use crate::{
 
 use super::Decide;
 
-/// A view, and where its inline shards are.
+/// A decided Prepare or Read, whose inline shards may still have to be read.
 pub(crate) struct ViewReply {
     view: KeyView,
     shards: InlineShards,
 }
 
-/// Inline shards that go with a view.
+/// The inline shards to send with a view.
 #[derive(Default)]
 struct InlineShards {
-    /// In memory.
+    /// The shards that are in memory.
     ready: Vec<InlineShard>,
-    /// To be read first.
+    /// The shards that have to be read from the log.
     wanted: Vec<WantedShard>,
 }
 
-/// A view whose inline shards have to be read from the log first: on an I/O thread.
+/// A job for an I/O thread that reads a view's inline shards from the log and sends the reply.
 pub struct ReadJob {
     commits: Arc<CommitWaiters>,
     basis: BasisBatch,
@@ -45,7 +48,7 @@ pub struct ReadJob {
     done: Completion,
 }
 
-/// An inline shard to be read. The batch that holds it is durable.
+/// An inline shard to read from the log. Its batch is durable.
 struct WantedShard {
     reader: ShardReader,
     operation: OperationId,
@@ -53,8 +56,8 @@ struct WantedShard {
 }
 
 impl ReadJob {
-    /// Reads, and answers when what it rests on is durable. A shard that does not verify is left out:
-    /// the reader takes it from another drive.
+    /// Reads the shards, and sends the reply once the batch that it depends on is durable. A shard
+    /// that fails verification is left out, so that the reader gets it from another drive.
     pub fn run(self) {
         let Self { commits, basis, reply: ViewReply { view, shards }, done } = self;
         let mut inline = shards.ready;
@@ -77,7 +80,8 @@ impl WantedShard {
 }
 
 impl ViewReply {
-    /// Answers at once when the inline shards are in memory; else the job that reads them first does.
+    /// Sends the reply if all its inline shards are in memory. Otherwise, returns the job that does
+    /// so.
     pub fn send(
         mut self,
         commits: &Arc<CommitWaiters>,
@@ -112,7 +116,7 @@ impl Decide<ViewReply> for Prepare {
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
         let view = KeyView { remembers, ..view_of(core, &key, found, self.extent) };
-        // Looked up before the promise is given: a promise that waits for a shard is none yet.
+        // This lookup may park the request, so it must precede the promise (INV-WAIT-1).
         let shards = InlineShards::of(core, &view, self.inline, basis)?;
         basis.add(core.raise_ceiling(self.ballot)?);
         core.promises.promise(key, self.ballot);
@@ -168,7 +172,8 @@ impl Decide<ShardReader> for ShardRead {
 }
 
 impl InlineShards {
-    /// The inline shards of the entries found, when they are asked for: those in memory, and readers for the others.
+    /// Collects the inline shards of the view's entries, if `asked` is set. Shards that are not in
+    /// memory get a reader.
     fn of(
         core: &mut Core,
         view: &KeyView,
@@ -179,7 +184,7 @@ impl InlineShards {
         let shapes = registers
             .filter(|held| asked && held.entry.geometry.has_data())
             .map(|held| (held.entry.operation, held.entry.geometry));
-        // One wait for all: a key may have more versions than a request has rounds.
+        // Load all locations in one wait, because a key can have more versions than `ROUNDS_MAX`.
         let mut missing = Vec::new();
         let mut shards = Self::default();
         for (operation, geometry) in shapes {
@@ -191,14 +196,15 @@ impl InlineShards {
                 }
                 Err(_) => continue,
             };
-            // A rotten inline shard is one rotten block: there is nothing to send. Nor is there before the wait.
+            // An inline shard is a single block, so a corrupt one has nothing to send. If a
+            // location is missing, the request will be decided again, and only the lookups matter.
             if !missing.is_empty() || record.rotten || !matches!(record.place, Place::Inline { .. })
             {
                 continue;
             }
             basis.add(batch);
             let shard = record.shard;
-            // What is not durable yet may not be written yet: it is still in memory.
+            // A batch that is not durable may not be written yet, so its shards are in memory.
             if let Some(bytes) = core.unsynced.inline(operation) {
                 shards.ready.push(InlineShard { operation, shard, bytes: bytes.clone() });
                 continue;
