@@ -1,8 +1,10 @@
-//! Names the keys that the only drive of a set gives up with its corrupt ranges (INV-FILL-3).
+//! Lists the keys that the only drive of a set loses if an operator accepts the loss of its corrupt
+//! ranges (INV-FILL-3).
 //!
-//! A corrupt block's own keys are unreadable, so the names come from the traces that they left:
-//! older values in other runs, old log records, and the extent headers of shards that no readable
-//! register names. The drive may be serving, because its ranges' runs are not merged meanwhile.
+//! A corrupt block's own keys are unreadable, so they are inferred from their *traces*: older
+//! values in other runs, old log records, and the extent headers of shards that no readable
+//! register refers to. The drive may keep serving during the search, because it does not merge the
+//! runs of those ranges.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,19 +29,20 @@ use crate::{
     volume::{extent::ExtentHeader, volume_path},
 };
 
-/// The names are held in memory, and sent in one response.
+/// The most keys that are listed, because they are kept in memory and sent in one response.
 const NAMES_MAX: usize = 100_000;
 
-/// The newest segments are searched even if no location points to them, because the locations may
-/// have been in the corrupt block too. 1 GiB by default.
+/// This many of the newest segments, 1 GiB by default, are searched even if no shard location
+/// points to them. Those locations may have been in the corrupt block too.
 const NEWEST_SEGMENTS: usize = 64;
 
-/// The operations that a filter of 96 MiB holds. With more, some lost shards are overlooked.
+/// The most operations that the filter is sized for, which takes 96 MiB. On a drive with more, some
+/// lost shards are overlooked.
 const OPERATIONS_MAX: u64 = 64 << 20;
 
 const CACHE_BYTES: usize = 1 << 20;
 
-/// The registers that are given up, as far as they can be named.
+/// The lost registers that could be identified.
 #[derive(Debug, Default)]
 pub struct LostKeys {
     /// The encoded registers. A client may have deleted one of them in the corrupt block.
@@ -193,7 +196,8 @@ impl KeySearch<'_> {
         Ok(writes.into_iter().try_for_each(|(register, at, kind)| self.note(register, at, kind))?)
     }
 
-    /// Follows the locations that no readable register names, to their log record or their header.
+    /// Finds the shard locations that no readable register refers to, and takes their keys from
+    /// their log records or extent headers. `searched` has the segments that were already read.
     fn search_locations(&mut self, mut searched: BTreeSet<u32>) -> Result<(), SearchEnd> {
         let named = self.named_operations()?;
         for item in self.set.readable_items(&[PLACE_SPACE], Some(&[REPAIR_SPACE])) {
@@ -218,7 +222,7 @@ impl KeySearch<'_> {
         Ok(())
     }
 
-    /// The location keys of the operations that readable registers name.
+    /// A filter of the location keys of all operations that readable registers refer to.
     fn named_operations(&self) -> Result<Option<Filter>, SearchEnd> {
         let items: u64 = self.set.runs().iter().map(|run| run.meta().items).sum();
         let mut named = FilterBuilder::precise_for_keys(items.min(OPERATIONS_MAX));
@@ -236,7 +240,8 @@ impl KeySearch<'_> {
         ExtentHeader::decode(&file.read_new(u64::from(extent.block) * BLOCK_U64, BLOCK).ok()?).ok()
     }
 
-    /// A header has no version, and a part belongs to the object once its upload is complete.
+    /// Notes the key from an extent header. A header has no version, so this assumes `null`. A part
+    /// is reported as its object, because it belongs to the object once its upload is complete.
     fn note_owner(&mut self, key: &RegisterKey) -> Result<(), RunError> {
         let object = key.upload_parts().map(|(name, ..)| RegisterKey::object(key.bucket, name));
         let key = object.as_ref().unwrap_or(key);

@@ -18,8 +18,8 @@ use crate::{
 /// An empty file that exists from the start of the command until its end.
 const MARK: &str = "log/accepting";
 
-/// What the log of a closed drive would lose. `None` if the drive has no manifest, and so cannot
-/// be opened at all.
+/// The part of a closed drive's log that accepting the loss would cut off. `None` if the drive has
+/// no manifest, and so cannot be opened at all.
 ///
 /// # Errors
 /// When the manifests or the log cannot be read.

@@ -1,17 +1,16 @@
-//! [`IndexKeeper`]: one drive's index over its runs: opened, fed, distrusted and built anew, while the
-//! runs answer.
+//! [`IndexKeeper`]: manages one drive's index, and decides whether scans may use it.
 //!
-//! ```text
-//!            open: certified at or beyond the manifest
-//!  Untrusted ------------------------------------------> Trusted
-//!      ^  \___ rebuild: all runs, then what came since __^   |
-//!      |___ any IndexError, or a sample that disagrees _____|
-//! ```
+//! The index becomes *trusted* when it is opened with a certificate at or after the manifest's log
+//! position, or when it has been rebuilt from the runs. Any [`IndexError`], or a sample that
+//! differs from the runs, ends that. While no index is trusted, the runs serve all scans.
 //!
-//! Order of a checkpoint: run durable -> [`IndexKeeper::apply`] -> manifest -> memtable dropped. So the
-//! index is never behind the runs that answer, and what it is ahead of the manifest after a crash the
-//! log's tail covers again. While an index is opened or built, however long that takes, no checkpoint waits for it: the runs that
-//! come are kept, and fed before the index is trusted.
+//! A checkpoint makes its run durable, *feeds* it to the index ([`IndexKeeper::apply`]), stores the
+//! manifest, and then drops the memtable. The index is therefore never behind the runs that serve
+//! lookups. After a crash it can be ahead of the manifest, but replay puts the same keys into the
+//! memtable, which takes precedence.
+//!
+//! Checkpoints do not wait while the index is opened or rebuilt. Their runs are queued, and are fed
+//! to the index before it is trusted.
 
 use std::{
     path::PathBuf,
@@ -40,22 +39,22 @@ use super::{
     span::{self, SPANS},
 };
 
-/// Items between two signs of progress.
+/// The number of items that are fed between two progress reports.
 const PROGRESS_ITEMS: usize = 256;
 
-/// What the index is kept in.
+/// Where the index is stored.
 #[derive(Clone, Debug)]
 pub enum IndexBackend {
-    /// No index: the runs alone answer.
+    /// There is no index, and the runs serve all scans.
     Off,
-    /// sled, in the drive's folder.
+    /// In sled, in the drive's directory.
     Sled {
-        /// The drive's folder.
+        /// The drive's directory.
         root: PathBuf,
         /// How long sled may make no progress.
         timeout: Duration,
     },
-    /// The in-memory twin, for simulations.
+    /// In memory, for simulations.
     Memory(MemoryMedium),
 }
 
@@ -80,7 +79,7 @@ impl IndexBackend {
         })
     }
 
-    /// Runs `work` where a hang does no harm: sled on a thread of its own, the twin right here.
+    /// Runs `work` on the index. sled can hang, so it gets a separate thread and a timeout.
     fn work(
         &self,
         name: &str,
@@ -93,11 +92,12 @@ impl IndexBackend {
     }
 }
 
-/// Runs that an index lacks while it is opened or built, and the position that each reaches.
+/// The runs that checkpoints write while the index is opened or rebuilt, with their log positions.
 struct LateRuns {
-    /// In order; none are gathered when nobody is going to feed them.
+    /// The queued runs, oldest first. `None` if no index is being opened or rebuilt.
     awaited: Option<Vec<(Arc<Run>, Lsn)>>,
-    /// The last that came: it may not answer yet, so that who goes over the runs misses it.
+    /// The newest run. It may not be in the run set yet, so a rebuild that starts now could miss
+    /// it.
     last: Option<(Weak<Run>, Lsn)>,
 }
 
@@ -109,16 +109,16 @@ pub struct IndexKeeper {
     backend: IndexBackend,
     trusted: RwLock<Option<Arc<dyn MetaIndex>>>,
     wants_rebuild: AtomicBool,
-    /// Held by whoever feeds the trusted index, or compares it with the runs.
+    /// Locked while the trusted index is fed or compared with the runs.
     feeding: Mutex<Sampler>,
-    /// Held when it is decided whether a run is fed to the trusted index, or by whoever is to be trusted next.
+    /// Locked while a run is queued and while an index becomes trusted, so that no run is missed.
     late: Mutex<LateRuns>,
-    /// How often it was set aside.
+    /// The number of times that the index was discarded because of an error.
     faults: AtomicU64,
 }
 
 impl IndexKeeper {
-    /// A keeper that trusts nothing yet: [`Self::open`] or [`Self::rebuild`] follow.
+    /// Creates a keeper without a trusted index. Call [`Self::open`] or [`Self::rebuild`] next.
     #[must_use]
     pub fn new(backend: IndexBackend) -> Self {
         let is_kept = !matches!(backend, IndexBackend::Off);
@@ -132,20 +132,21 @@ impl IndexKeeper {
         }
     }
 
-    /// The index, when its answers count.
+    /// The index, if it is trusted.
     #[must_use]
     pub fn trusted(&self) -> Option<Arc<dyn MetaIndex>> {
         self.trusted.read().clone()
     }
 
-    /// Whether a rebuild should be run on an I/O thread: the drive is reindexing.
+    /// Whether the index needs a rebuild, which the caller runs on an I/O thread.
     #[must_use]
     pub(crate) fn wants_rebuild(&self) -> bool {
         self.wants_rebuild.load(Ordering::Acquire)
     }
 
-    /// Opens the index there is, and feeds it what came since this keeper was made. `false`, and [`Self::wants_rebuild`], when
-    /// it is not whole or lies behind `position`, up to which the manifest's runs reached then. Takes as long as reading it.
+    /// Opens and verifies the stored index, which reads all of it, and feeds it the queued runs.
+    /// `position` is the last log position of the manifest's runs. Returns `false` if the index is
+    /// damaged or is behind `position`, and so needs a rebuild.
     pub fn open(&self, position: Lsn) -> bool {
         let opened = self.backend.open().and_then(|index| match index.certified() {
             Some(certified) if certified >= position => {
@@ -168,7 +169,7 @@ impl IndexKeeper {
         false
     }
 
-    /// Feeds an index what came while it was opened or built, and trusts it as soon as it lacks nothing.
+    /// Feeds the queued runs to an index, and trusts it as soon as the queue is empty.
     fn catch_up(&self, index: Arc<dyn MetaIndex>) -> Result<(), IndexError> {
         loop {
             let runs = {
@@ -192,14 +193,14 @@ impl IndexKeeper {
         self.wants_rebuild.store(false, Ordering::Release);
     }
 
-    /// How often the index was set aside since the drive was opened: it failed, or said something else
-    /// than the runs.
+    /// The number of times since the drive was opened that the index was discarded, because it
+    /// failed or differed from the runs.
     #[must_use]
     pub fn faults(&self) -> u64 {
         self.faults.load(Ordering::Relaxed)
     }
 
-    /// Stops asking the index, because of `error`; a rebuild is wanted.
+    /// Discards the index because of `error`, and requests a rebuild.
     pub fn distrust(&self, error: &IndexError) {
         let Some(index) = self.trusted.write().take() else { return };
         self.faults.fetch_add(1, Ordering::Relaxed);
@@ -209,8 +210,8 @@ impl IndexKeeper {
         self.close(index);
     }
 
-    /// Stops asking the index, for it may hold what is void, and wants it built anew from the runs. `false` when
-    /// there is none.
+    /// Discards the index because it may contain void records, and requests a rebuild. Returns
+    /// `false` if no index was trusted.
     pub(crate) fn begin_anew(&self) -> bool {
         let Some(index) = self.trusted.write().take() else { return false };
         self.wants_rebuild.store(true, Ordering::Release);
@@ -220,13 +221,14 @@ impl IndexKeeper {
 
     fn close(&self, index: Arc<dyn MetaIndex>) {
         if matches!(self.backend, IndexBackend::Sled { .. }) {
-            // Closing a sled that met rot may hang: not on a thread that anybody needs.
+            // Closing a corrupt sled database can hang, so it gets a thread of its own.
             drop(holdfast_blocking::Thread::spawn("sled-close", async move { drop(index) }));
         }
     }
 
-    /// Feeds a durable run into the index and certifies `position`, the last it covers; whoever opens or builds one feeds it
-    /// there. Failures are the index's, never the caller's.
+    /// Feeds a durable run to the index, and certifies the run's last log `position`. While the
+    /// index is being opened or rebuilt, this queues the run instead. A failure discards the index,
+    /// and is not reported to the caller.
     pub fn apply(&self, run: &Arc<Run>, position: Lsn) {
         if matches!(self.backend, IndexBackend::Off) {
             return;
@@ -263,8 +265,8 @@ impl IndexKeeper {
         })
     }
 
-    /// Builds the index anew from the runs, beside the running drive, and trusts it. `false` when it could not be done; the
-    /// runs go on answering.
+    /// Rebuilds the index from the runs while the drive keeps serving, and then trusts it. Returns
+    /// `false` if that failed, in which case the runs continue to serve all scans.
     pub fn rebuild(&self, store: &Arc<RunStore>) -> bool {
         if matches!(self.backend, IndexBackend::Off) {
             return false;
@@ -279,7 +281,7 @@ impl IndexKeeper {
 
     fn build(&self, store: &Arc<RunStore>) -> Result<(), IndexError> {
         {
-            // From here on whatever comes is fed at the end; before the runs are looked at.
+            // Start queueing before the run set is read, so that no run falls between the two.
             let mut late = self.late.lock();
             let last = late.last.as_ref().and_then(|(run, lsn)| Some((run.upgrade()?, *lsn)));
             late.awaited = Some(last.into_iter().collect());
@@ -294,18 +296,18 @@ impl IndexKeeper {
         self.catch_up(index)
     }
 
-    /// Compares the next stretch of what the index holds with what the runs say of it, and distrusts an
-    /// index that says something else: for merges and checkpoints, on I/O threads. What is `hidden` by
-    /// rot is passed by.
+    /// Compares the next sample of the index with the runs, and discards the index if they differ.
+    /// It skips key ranges that overlap the corrupt ranges in `hidden`. Checkpoints and merges call
+    /// this on their I/O thread.
     pub fn sample(&self, store: &RunStore, hidden: &RotRanges) {
         let mut sampler = self.feeding.lock();
         let Some(index) = self.trusted() else { return };
         let set = store.set();
-        // After a crash the index may be ahead of the runs, by what the next checkpoint covers again.
+        // After a crash, the index can be ahead of the runs until the next checkpoint.
         if index.certified() != Some(reach(&set)) {
             return;
         }
-        // One round: from where the last sample ended to there again, at most.
+        // If a whole span fits into the sample or is skipped, continue with the next one.
         for _ in 0..=SPANS.len() {
             let stretch = sampler.stretch();
             let at_start = sampler.is_at_start();
@@ -320,7 +322,8 @@ impl IndexKeeper {
         }
     }
 
-    /// Compares one stretch; its last key, or `None` when nothing is behind it.
+    /// Compares one stretch. Returns its last key, or `None` if the span has no more keys to
+    /// compare.
     fn compare(
         &self,
         index: &Arc<dyn MetaIndex>,
@@ -340,7 +343,7 @@ impl IndexKeeper {
         })?;
         let shown = std::mem::take(&mut *shown.lock());
         let mut items = set.iter(&stretch.start, Some(stretch.end));
-        // Rot is met and recorded by whoever answers from it; nothing is said of the index by it.
+        // An unreadable run says nothing about the index. Lookups and the scrub report it.
         let Ok((runs, more)) = crate::lsm::runs::set::page(&mut items, SAMPLE_RECORDS) else {
             return Ok(None);
         };
@@ -352,12 +355,12 @@ impl IndexKeeper {
         Ok(last.filter(|_| more))
     }
 
-    /// What is held from `start` (inclusive) to `end` (exclusive), at most `limit` keys, and whether
-    /// more follow. `None` when the runs are to be asked: the index does not hold all of the range, is not
-    /// trusted, or has just failed.
+    /// Returns up to `limit` keys and values from `start` (inclusive) to `end` (exclusive), and
+    /// whether more follow. `None` means that the caller must scan the runs instead, because the
+    /// index does not cover the whole range, is not trusted, or has just failed.
     ///
     /// # Errors
-    /// [`RunError`], from the runs, which have the long values.
+    /// If a large value cannot be read from the runs.
     pub fn scan(
         &self,
         runs: &RunSet,
@@ -365,7 +368,7 @@ impl IndexKeeper {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Option<Listed>, RunError> {
-        // The index may hold what is void: there the runs alone answer.
+        // In a corrupt range, the index may contain void records.
         let holds = span::holds_range(start, end) && !runs.rot().touches(start, end);
         let Some(index) = self.trusted().filter(|_| holds) else { return Ok(None) };
         let page = match index.scan(start, end, limit) {
@@ -402,8 +405,8 @@ fn reach(set: &RunSet) -> Lsn {
     set.runs().iter().map(|run| run.meta().lsn_max).max().unwrap_or_default()
 }
 
-/// Feeds what the runs hold together of what the index is to hold. It goes round rot on record: the index is not asked
-/// there, and is built anew before a range leaves the record.
+/// Feeds the merged content of all runs to the index. It skips the recorded corrupt ranges, which
+/// is safe: the index is not used for them, and is rebuilt before they are retired.
 fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result<(), IndexError> {
     let rot = Arc::new(set.rot().clone());
     for span in SPANS {
@@ -415,7 +418,7 @@ fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result
     Ok(())
 }
 
-/// Puts and removes what `next` yields.
+/// Applies the values and removals that `next` yields to the index.
 fn feed(
     index: &dyn MetaIndex,
     mut next: impl FnMut() -> Result<Option<RunItem>, RunError>,

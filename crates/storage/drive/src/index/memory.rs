@@ -1,6 +1,6 @@
-//! The in-memory twin of the sled index, for simulations and property tests: same records, same
-//! certificate, same refusals. Its [`MemoryMedium`] stands for the disk: it outlives the index, and
-//! tests crash, wipe and scribble it.
+//! [`MemoryIndex`]: the index for simulations and property tests. It has the same records,
+//! certificate and checks as the index in sled. Its [`MemoryMedium`] stands for the disk: it
+//! outlives the index, and tests can crash, wipe and corrupt it.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ use super::{
     record::{self, Certificate, Digest},
 };
 
-/// What a [`MemoryIndex`] is stored on.
+/// The simulated storage of a [`MemoryIndex`].
 #[derive(Clone, Debug, Default)]
 pub struct MemoryMedium(Arc<Mutex<MemoryContent>>);
 
@@ -24,7 +24,8 @@ pub struct MemoryMedium(Arc<Mutex<MemoryContent>>);
 struct MemoryContent {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
     certificate: Option<Vec<u8>>,
-    /// Changes since the certificate, with what was there before: what a crash may take back.
+    /// The keys that changed since the certificate, with their old records, which a crash may
+    /// restore.
     unsynced: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
@@ -49,7 +50,8 @@ impl MemoryMedium {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Power loss: of each change since the last certificate `keep` tells whether it survives.
+    /// Simulates a power cut. `keep` decides for each change since the certificate whether it
+    /// survives.
     pub fn crash(&self, mut keep: impl FnMut() -> bool) {
         let mut content = self.lock();
         let unsynced = std::mem::take(&mut content.unsynced);
@@ -64,12 +66,13 @@ impl MemoryMedium {
         }
     }
 
-    /// The directory is deleted.
+    /// Simulates the deletion of the index's directory.
     pub fn wipe(&self) {
         *self.lock() = MemoryContent::default();
     }
 
-    /// One bit flips somewhere in records or certificate, chosen by `seed`. Nothing on a blank medium.
+    /// Flips one bit, chosen by `seed`, in a record or the certificate. Does nothing on a blank
+    /// medium.
     #[cfg(test)]
     pub(crate) fn flip_bit(&self, seed: u64) {
         let mut content = self.lock();
@@ -83,7 +86,7 @@ impl MemoryMedium {
         }
     }
 
-    /// The last `count` records (in key order) vanish: a cut tail.
+    /// Removes the last `count` records in key order, as a truncated file would.
     #[cfg(test)]
     pub(crate) fn cut_tail(&self, count: usize) {
         let mut content = self.lock();
@@ -92,8 +95,8 @@ impl MemoryMedium {
         }
     }
 
-    /// One record, chosen by `seed`, becomes another one that is as sound: what a stale leaf shows. Its key,
-    /// unless the medium is blank.
+    /// Replaces one record, chosen by `seed`, with an older one that has a valid checksum, as a
+    /// stale leaf of sled would. Returns its key, or `None` if the medium is blank.
     pub fn falsify(&self, seed: u64) -> Option<Vec<u8>> {
         let mut content = self.lock();
         let at = seed.checked_rem(content.records.len() as u64)? as usize;
@@ -103,14 +106,14 @@ impl MemoryMedium {
         Some(key.clone())
     }
 
-    /// Records there are.
+    /// The number of records.
     #[must_use]
     pub fn count(&self) -> usize {
         self.lock().records.len()
     }
 }
 
-/// The twin. One at a time may be open on a medium.
+/// An index in memory. Only one at a time may be open on a medium.
 #[derive(Debug)]
 pub struct MemoryIndex {
     medium: MemoryMedium,
@@ -124,17 +127,17 @@ struct MemoryIndexState {
 }
 
 impl MemoryIndex {
-    /// An empty index on `medium`; what was there is gone.
+    /// Wipes `medium`, and creates an empty index on it.
     #[must_use]
     pub fn create(medium: &MemoryMedium) -> Self {
         medium.wipe();
         Self { medium: medium.clone(), state: Mutex::default() }
     }
 
-    /// Opens what is on `medium`.
+    /// Opens and verifies the index on `medium`.
     ///
     /// # Errors
-    /// [`IndexError`] when certificate and content disagree: build it anew with [`Self::create`].
+    /// If the content does not match the certificate. Replace the index with [`Self::create`].
     pub fn open(medium: &MemoryMedium) -> Result<Self, IndexError> {
         let content = medium.lock();
         let bytes = content.certificate.as_ref();
@@ -158,7 +161,7 @@ impl MemoryIndex {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the record of `key` unless a newer one is held.
+    /// Replaces or removes the record of `key`, unless the stored one is newer.
     fn change(&self, key: &[u8], lsn: Lsn, record: Option<Vec<u8>>) -> Result<(), IndexError> {
         let mut state = self.state();
         let mut content = self.medium.lock();

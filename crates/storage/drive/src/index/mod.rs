@@ -1,26 +1,21 @@
-//! The index of a drive: ordered keys to opaque values, and it may be lost at any time.
+//! The drive's index: a disposable, ordered copy of some of the keys in the sorted runs.
 //!
-//! Owns nothing that counts: state is sorted runs and log tail (docs/internals/drive.md); an index
-//! only answers the same questions faster. Never is an acknowledgement or a free extent derived
-//! from one.
+//! The runs and the log's tail are the drive's state (docs/internals/drive.md). The index only
+//! makes scans faster, and can be lost at any time. No acknowledgement and no release of space
+//! depends on it. Keys and values are opaque bytes here.
 //!
-//! Keys are encoded register keys ([`holdfast_types::RegisterKey::encode_register`]) or whatever else
-//! the drive keeps in order; they are opaque here, only their byte order matters.
+//! Each new run is added to the index, which is then *certified*: a durable *certificate* stores
+//! the run's log position and a digest of all records. An index that does not match its certificate
+//! when it is opened is discarded and rebuilt.
 //!
-//! ```text
-//! log tail -> memtable -> run (durable, in the manifest) -> index: put / remove, then certify(P)
-//!                                                          open: certificate and content agree, or
-//!                                                          the index is set aside and built anew
-//! ```
-//!
-//! | module | holds |
+//! | Module | Content |
 //! |---|---|
-//! | [`keeper`] | [`IndexKeeper`]: opens, feeds, distrusts and rebuilds the index of a drive |
-//! | [`span`] | which keys an index holds |
-//! | [`sample`] | what merges compare, and whether it agrees |
-//! | [`record`] | the checksummed form of a value, and the digest of a whole index |
-//! | [`sled`](mod@sled) | the index on a real disk, with nothing of sled trusted |
-//! | [`memory`] | the in-memory twin, with a medium that can lose and rot |
+//! | [`keeper`] | [`IndexKeeper`], which opens, updates, discards and rebuilds a drive's index |
+//! | `span` | The key ranges that the index contains |
+//! | `sample` | The comparison of samples of the index with the runs |
+//! | `record` | The formats of a record and of the certificate |
+//! | `sled` | [`SledIndex`], the index on a real disk |
+//! | `memory` | [`MemoryIndex`], the index for simulations and tests |
 
 pub mod keeper;
 #[cfg(test)]
@@ -40,24 +35,25 @@ pub use self::{
     sled::SledIndex,
 };
 
-/// Values up to this size are kept in the index itself. sled turns values beyond ~128 KiB into
-/// unsynced files, and a leaf should hold many; beyond this the index keeps a pointer to the runs.
+/// The largest value that is stored in the index. For a larger one, the index notes that it is in
+/// the runs. A leaf of sled should have many records, and sled stores values above about 128 KiB in
+/// files that it does not sync.
 pub(crate) const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 
-/// Records of one page of a guarded scan. Bounds what is looked at between two checks of progress.
+/// The most records in one page of a scan, which also limits the work between two progress reports.
 pub(crate) const SCAN_PAGE_MAX: usize = 1024;
 
-/// What an index holds for a key.
+/// The index's record for a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IndexValue {
-    /// Its value.
+    /// The value is stored in the index.
     Value {
         /// The log position the value was written at.
         lsn: Lsn,
-        /// What was put.
+        /// The value.
         bytes: Bytes,
     },
-    /// Its value is beyond [`INDEX_VALUE_BYTES_MAX`]: ask the runs.
+    /// The value is larger than `INDEX_VALUE_BYTES_MAX`, and must be read from the runs.
     InRuns {
         /// The log position the value was written at.
         lsn: Lsn,
@@ -65,7 +61,7 @@ pub enum IndexValue {
 }
 
 impl IndexValue {
-    /// The log position of what is held.
+    /// The log position at which the value was written.
     #[must_use]
     pub(crate) const fn lsn(&self) -> Lsn {
         match self {
@@ -74,69 +70,69 @@ impl IndexValue {
     }
 }
 
-/// One page of a scan, keys strictly rising.
+/// One page of a scan, in strictly ascending key order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct IndexScanPage {
-    /// Keys and what is held for them.
+    /// The keys and their records.
     pub items: Vec<(Bytes, IndexValue)>,
     /// Whether keys of the range may follow the last item.
     pub more: bool,
 }
 
-/// Why an index cannot be relied on. The remedy is the same for all: set it aside, answer from the
-/// runs, build it anew.
+/// Why an index cannot be trusted. In every case, the drive discards the index, serves scans from
+/// the runs, and rebuilds it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
     /// A record or page is not what was written.
     #[error("read index failed: {what}")]
     Damaged {
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
     /// The certificate and the content disagree, or there is no certificate.
     #[error("open index failed: {what}")]
     Mismatch {
-        /// What was found.
+        /// A description of the mismatch.
         what: String,
     },
-    /// The store under the index failed or panicked.
+    /// The underlying database failed or panicked.
     #[error("use index failed: {what}")]
     Failed {
-        /// What it said.
+        /// Its error message.
         what: String,
     },
-    /// The store under the index makes no progress.
+    /// The underlying database has stopped making progress.
     #[error("use index failed: no progress within {waited_ms} ms")]
     Stalled {
-        /// How long was waited.
+        /// How long the drive waited for progress, in milliseconds.
         waited_ms: u64,
     },
 }
 
 impl IndexError {
-    /// Damage, described.
+    /// Creates an [`IndexError::Damaged`].
     pub fn damaged(what: impl Into<String>) -> Self {
         Self::Damaged { what: what.into() }
     }
 }
 
-/// An ordered map from keys to values that may be lost, but never lies unnoticed.
+/// An ordered map from keys to values that can be lost, but detects wrong content.
 ///
-/// INV-INDEX-1: an answer is either what was last put (by log position) or an error. Values carry a
-/// checksum over key and value; a whole index carries a digest over its records, certified by
-/// [`Self::certify`] and verified when it is opened.
+/// A read returns either the value with the highest log position or an error (INV-INDEX-1). Each
+/// record has a checksum over its key and value. [`Self::certify`] stores a digest of all records,
+/// which is verified when the index is opened.
 ///
-/// Handles are shared between threads; one thread at a time writes.
+/// Any thread may read, but only one thread at a time may write.
 pub trait MetaIndex: Send + Sync {
-    /// Puts `value`, written at `lsn`. Does nothing when a value of a higher position is held, so
-    /// that replaying the log is idempotent. Values beyond [`INDEX_VALUE_BYTES_MAX`] are kept as
-    /// [`IndexValue::InRuns`]: put them only after a run holds them.
+    /// Stores `value`, which was written at `lsn`. Does nothing if the key has a value from a
+    /// higher position, so that updates can be repeated. A value above `INDEX_VALUE_BYTES_MAX` is
+    /// stored as [`IndexValue::InRuns`], so it must already be in a run.
     ///
     /// # Errors
-    /// [`IndexError`]: the index is to be set aside.
+    /// After any error, the index must be discarded.
     fn put(&self, key: &[u8], lsn: Lsn, value: &[u8]) -> Result<(), IndexError>;
 
-    /// Removes `key` unless a value of a higher position is held.
+    /// Removes `key`, unless it has a value from a higher position.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -154,9 +150,8 @@ pub trait MetaIndex: Send + Sync {
         limit: usize,
     ) -> Result<IndexScanPage, IndexError>;
 
-    /// States that everything up to `lsn` has been put and removed, and makes the content durable.
-    /// Only a certified index can be opened again. A crash between two certificates leaves an index
-    /// that is refused when opened, unless nothing was put in between.
+    /// Makes the content durable, and certifies that it has all changes up to `lsn`. An index can
+    /// be opened again only if it has not changed since its last certificate.
     ///
     /// # Errors
     /// As [`Self::put`].

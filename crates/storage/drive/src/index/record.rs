@@ -1,5 +1,5 @@
-//! The form of a value inside an index (docs/internals/format/index.md), and the digest of a whole
-//! index.
+//! The formats of an index's records and of its certificate (docs/internals/format/index.md). A
+//! record is:
 //!
 //! ```text
 //! format u8 = 1 | form u8: 1 value, 2 in runs | lsn u64 | value | checksum 16
@@ -21,7 +21,7 @@ const FORM_IN_RUNS: u8 = 2;
 const CHECKSUM_BYTES: usize = 16;
 const HEADER_BYTES: usize = 10;
 
-/// The record kept for `value` under `key`: the value itself, or a pointer when it is too long.
+/// Encodes the record for `key`, with its checksum. It omits a value that is too large.
 #[must_use]
 pub fn seal(key: &[u8], lsn: Lsn, value: &[u8]) -> Vec<u8> {
     let fits = value.len() <= INDEX_VALUE_BYTES_MAX;
@@ -41,7 +41,7 @@ pub fn seal(key: &[u8], lsn: Lsn, value: &[u8]) -> Vec<u8> {
 /// The inverse of [`seal`].
 ///
 /// # Errors
-/// [`IndexError::Damaged`] when the record is not one sealed under `key`.
+/// [`IndexError::Damaged`] if the record is corrupt or was encoded for another key.
 pub fn open(key: &[u8], record: &[u8]) -> Result<IndexValue, IndexError> {
     let split = record.len().checked_sub(CHECKSUM_BYTES).filter(|at| *at >= HEADER_BYTES);
     let Some(split) = split else {
@@ -79,35 +79,35 @@ fn checksum(key: &[u8], body: &[u8]) -> u128 {
     hash.digest128()
 }
 
-/// Count and digest of an index's records, kept up to date with every change: the sum (modulo 2^128)
-/// of the records' checksums, which do not depend on the order in which they came.
+/// The number of an index's records, and the sum of their checksums modulo 2^128. Neither depends
+/// on the order of the records, so each change can update them.
 ///
-/// A lost, stale or doubled record changes the sum; two different contents of equal sum have
-/// probability 2^-128 a pair.
+/// A lost, stale or duplicated record changes the sum. Two different contents have the same sum
+/// with a probability of 2^-128.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Digest {
-    /// Records there are.
+    /// The number of records.
     pub count: u64,
     /// The sum of their checksums.
     pub sum: u128,
 }
 
 impl Digest {
-    /// Counts a record in.
+    /// Adds a record to the digest.
     pub fn add(&mut self, record: &[u8]) {
         self.count += 1;
         self.sum = self.sum.wrapping_add(stored_checksum(record));
     }
 
-    /// Counts a record out.
+    /// Removes a record from the digest.
     pub(crate) fn subtract(&mut self, record: &[u8]) {
         self.count = self.count.wrapping_sub(1);
         self.sum = self.sum.wrapping_sub(stored_checksum(record));
     }
 }
 
-/// The checksum a record ends with; callers have verified it, or verify it against the digest's own
-/// certificate later.
+/// The checksum at the end of a record. This does not verify it: the caller has done so, or the
+/// digest is later compared with a certificate.
 fn stored_checksum(record: &[u8]) -> u128 {
     record.last_chunk::<CHECKSUM_BYTES>().map_or(0, |sum| u128::from_be_bytes(*sum))
 }
@@ -119,16 +119,16 @@ fn stored_checksum(record: &[u8]) -> u128 {
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Certificate {
-    /// Everything up to here is in.
+    /// The index has all changes up to this log position.
     pub lsn: Lsn,
-    /// The content.
+    /// The digest of the index's records.
     pub digest: Digest,
 }
 
 const CERTIFICATE_MAGIC: [u8; 8] = *b"HFIXCRT1";
 
 impl Certificate {
-    /// The 56-byte form.
+    /// Encodes the certificate in 56 bytes.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
         let mut out = Writer::with_capacity(56);

@@ -1,8 +1,9 @@
-//! Merges look whether index and runs still say the same (docs/internals/drive.md): [`Sampler`]
-//! chooses a stretch of keys, [`disagreement`] compares what both say of it. No I/O here.
+//! Compares samples of the index with the runs after checkpoints and merges
+//! (docs/internals/drive.md). [`Sampler`] chooses a *stretch* of consecutive keys, and
+//! [`disagreement`] compares the two pages for it. This module does no I/O.
 //!
-//! The digest of an index is verified when it is opened. What sled loses or takes back afterwards, a stale
-//! leaf say, has a sound checksum and shows only against the runs.
+//! The index's digest is verified only when it is opened. If sled later loses a record or returns a
+//! stale leaf, all checksums are still valid, so only a comparison with the runs detects it.
 
 use bytes::Bytes;
 
@@ -10,29 +11,29 @@ use crate::lsm::runs::{RunContent, RunItem};
 
 use super::{INDEX_VALUE_BYTES_MAX, IndexScanPage, IndexValue, span::SPANS};
 
-/// Records compared at a time: some milliseconds beside a merge that takes seconds.
+/// The number of records in a sample. They take a few milliseconds, whereas a merge takes seconds.
 pub(crate) const SAMPLE_RECORDS: usize = 512;
 
-/// Goes through all that an index holds, a stretch at a time, and begins again at the end.
+/// A cursor that cycles through all keys of the index, one stretch at a time.
 #[derive(Debug, Default)]
 pub struct Sampler {
-    /// The span that is at work.
+    /// The current span, as an index into [`SPANS`] modulo its length.
     span: usize,
-    /// Where the next stretch begins; the beginning of the span when empty.
+    /// The start of the next stretch. If it is empty, the stretch starts where the span does.
     next: Bytes,
 }
 
 /// A stretch to compare: [`SAMPLE_RECORDS`] records from `start` on, below `end`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stretch {
-    /// First key.
+    /// The start of the range, inclusive.
     pub start: Bytes,
-    /// First key that is not of it.
+    /// The end of the range, exclusive.
     pub end: &'static [u8],
 }
 
 impl Sampler {
-    /// What to compare next.
+    /// The stretch to compare next.
     #[must_use]
     pub fn stretch(&self) -> Stretch {
         let span = SPANS[self.span % SPANS.len()];
@@ -41,7 +42,8 @@ impl Sampler {
         Stretch { start, end: span.end }
     }
 
-    /// Goes on behind `last`, the last key compared, or to the next span when it was the last there.
+    /// Continues after `last`, the last key that was compared. With `None`, it starts the next
+    /// span.
     pub fn advance(&mut self, last: Option<&[u8]>) {
         if let Some(last) = last {
             self.next = crate::lsm::runs::set::behind(last);
@@ -58,8 +60,8 @@ impl Sampler {
     }
 }
 
-/// The first key of which index and runs say different things, when there is one among those that both
-/// pages reach. Both begin at the same key and have the same limit.
+/// The first key on which the pages of the index and the runs differ, within the range that both
+/// cover. Both pages must have been read with the same start and limit.
 #[must_use]
 pub(crate) fn disagreement<'a>(
     index: &'a IndexScanPage,
@@ -70,7 +72,7 @@ pub(crate) fn disagreement<'a>(
     loop {
         match (held.next(), right.next()) {
             (None, None) => return None,
-            // The longer page goes on where the other was cut off.
+            // An extra key is a difference only if the other page has reached the end of the range.
             (Some((key, _)), None) => return (!runs_more).then_some(key),
             (None, Some(item)) => return (!index.more).then_some(&item.key),
             (Some((key, held)), Some(item)) => {
@@ -85,7 +87,7 @@ pub(crate) fn disagreement<'a>(
     }
 }
 
-/// Whether a record says what the runs say.
+/// Whether a record of the index matches an item of the runs.
 fn says(held: &IndexValue, item: &RunItem) -> bool {
     let RunContent::Value { bytes: right, .. } = &item.content else { return false };
     let same = match held {

@@ -1,33 +1,34 @@
 //! [`SPANS`]: which keys an index holds.
 //!
-//! Uploads, parts, buckets, documents, the feed and repair records: queues and small tables, whose
-//! net state is a few records and whose runs are full of what was removed since. Object entries and
-//! places are in the runs alone.
+//! The index has uploads, parts, buckets, documents, the feed and repair records. These are queues
+//! and small tables with few live records, whose runs are full of removals that slow scans down.
+//! Object registers and shard locations are stored only in the runs.
 
 use crate::value::REPAIR_SPACE;
 
-/// Keys from a first one (inclusive) to another (exclusive).
+/// A range of keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeySpan {
-    /// The first.
+    /// The start, inclusive.
     pub start: &'static [u8],
-    /// The first that is not held.
+    /// The end, exclusive.
     pub end: &'static [u8],
 }
 
-/// All keyspaces behind that of objects, and the repair records: in order.
+/// The ranges that the index contains, in key order: all keyspaces after that of objects, and the
+/// repair records.
 pub(crate) const SPANS: [KeySpan; 2] = [
     KeySpan { start: &[2], end: &[7] },
     KeySpan { start: &[REPAIR_SPACE], end: &[REPAIR_SPACE + 1] },
 ];
 
-/// Whether `key` is held, and so keys that begin like it.
+/// Whether the index covers `key`, and therefore all keys with that prefix.
 #[must_use]
 pub fn holds(key: &[u8]) -> bool {
     SPANS.iter().any(|span| span.start <= key && key < span.end)
 }
 
-/// Whether all keys from `start` to `end` are held.
+/// Whether the index covers all keys from `start` to `end`.
 #[must_use]
 pub(crate) fn holds_range(start: &[u8], end: Option<&[u8]>) -> bool {
     let Some(end) = end else { return false };

@@ -1,8 +1,8 @@
-//! Log records by the key that they concern.
+//! Sorts a log's records by the key that they change, in a temporary table with two kinds of rows:
 //!
 //! ```text
 //! register key | batch number u64  ->  the record, without its shard
-//! key of a shard's location        ->  a place at which the shard was stored
+//! key of a shard's location        ->  a location at which the shard was stored
 //! ```
 
 use std::sync::Arc;
@@ -41,7 +41,8 @@ impl ChangeCollector {
         Self(TableSorter::new(scratch))
     }
 
-    /// Adds a record that ends at offset `end`, as far as it concerns a key that is `wanted`.
+    /// Adds the rows for a record, if `wanted` selects their keys. `end` is the offset in the
+    /// segment at which the record ends.
     pub fn add(
         &mut self,
         batch: &BatchLocation,
@@ -104,7 +105,7 @@ impl LoggedChanges {
         })
     }
 
-    /// Every place at which an operation's shard was stored, in the order of collection.
+    /// Every location at which an operation's shard was stored, in the order of collection.
     pub fn places(
         &self,
         operation: OperationId,

@@ -3,7 +3,7 @@
 //! Everything that it returns has passed a checksum, except shards, which the caller verifies. It
 //! also returns values that may be outdated; [`OfflineDrive::knows`] tells them apart.
 //!
-//! | module | holds |
+//! | Module | Content |
 //! |---|---|
 //! | `reader` | [`OfflineDrive`]: opening, and what the drive can vouch for |
 //! | `registers` | the runs and the log as one ordered sequence |

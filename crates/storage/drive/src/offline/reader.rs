@@ -37,7 +37,8 @@ use crate::{
     volume::{extent::ExtentHeader, volume_path},
 };
 
-/// Called before a search reads a file, with the kind of file, its position and their number.
+/// Called before a search reads a file, with the kind of file, the file's position in the list
+/// starting at 1, and the total number of files.
 pub type SearchListener = Box<dyn Fn(&str, usize, usize)>;
 
 /// A stopped drive that is open for reading.
@@ -175,7 +176,8 @@ impl OfflineDrive {
         OfflineRegisters::new((start, end), &self.runs, logs, &self.tail.rot, &self.lost)
     }
 
-    /// The places of an operation's shard that the log's tail and the runs name, newest first.
+    /// The locations of an operation's shard according to the log's tail and the runs, newest
+    /// first.
     #[must_use]
     pub fn shards(&self, operation: OperationId) -> Vec<OfflineShard> {
         let key = PlaceRecord::key(operation);
@@ -188,7 +190,7 @@ impl OfflineDrive {
         self.shards_at(logged.chain(in_runs))
     }
 
-    /// The places that damage hides from [`Self::shards`]. On a damaged drive, the first call
+    /// The locations that damage hides from [`Self::shards`]. On a damaged drive, the first call
     /// reads the whole log and all volumes.
     #[must_use]
     pub fn search_shards(&self, operation: OperationId) -> Vec<OfflineShard> {
@@ -196,8 +198,8 @@ impl OfflineDrive {
         self.shards_at(logged.chain(self.extents().places(operation)))
     }
 
-    /// One header for each shard in the volumes whose records may be lost, in the order of their
-    /// operations' bytes. Deleted shards are among them.
+    /// One header for each shard in the volumes whose records may be lost, sorted by operation ID.
+    /// Deleted shards are among them.
     pub fn unindexed_extents(&self) -> impl Iterator<Item = ExtentHeader> {
         self.extents().headers()
     }
@@ -208,7 +210,8 @@ impl OfflineDrive {
         places.filter(|(_, place)| !place.is_none()).map(shard).collect()
     }
 
-    /// Without a manifest, nothing shows whether a run file is missing.
+    /// The last batch whose changes may be unreadable. Without a manifest, that includes all
+    /// batches before the tail, because nothing shows whether a run file is missing.
     fn last_unknown_batch(&self) -> Option<u64> {
         let before_tail = (!self.has_manifest && self.tail_start > 1).then(|| self.tail_start - 1);
         self.tail.last_missing.max(before_tail)
@@ -219,7 +222,8 @@ impl OfflineDrive {
         self.has_lost(|range| range.meets(prefix, end.as_deref()))
     }
 
-    /// A node marks a range of shard locations as filled without finding the shards again.
+    /// Whether `is_wanted` selects a lost range. Filled ranges of shard locations count as lost
+    /// too, because a drive fills them without finding the shards again.
     fn has_lost(&self, is_wanted: impl Fn(&RotRange) -> bool) -> bool {
         let mut recounted = self.tail.rot.all().iter().filter(|range| !range.is_of_registers());
         recounted.any(&is_wanted) || self.lost.borrow().iter().any(is_wanted)

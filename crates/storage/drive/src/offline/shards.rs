@@ -20,7 +20,7 @@ use crate::{
     volume::{extent::ExtentHeader, upload::EXTENT_BLOCKS_MAX, volume_path},
 };
 
-/// A place that held a shard at some time. It may have been reused, so every block must be
+/// A location that held a shard at some time. It may have been reused, so every block must be
 /// verified.
 pub struct OfflineShard {
     /// The drive that it is on.
@@ -99,13 +99,13 @@ impl FoundExtents {
         Self(found.finish())
     }
 
-    /// One header of each operation, in the order of the operations' bytes.
+    /// One header of each operation, sorted by operation ID.
     pub fn headers(&self) -> impl Iterator<Item = ExtentHeader> {
         let rows = self.0.rows_from(&[]).dedup_by(|one, other| one.0 == other.0);
         rows.filter_map(|row| Some(decode_extent(&row.1)?.1))
     }
 
-    /// The places at which an operation's shard may be. A shard that was moved has left several.
+    /// The locations at which an operation's shard may be. A shard that was moved has several.
     pub fn places(&self, operation: OperationId) -> Vec<(ShardIndex, Place)> {
         let values = self.0.values(&operation.to_bytes());
         let found: Vec<_> = values.iter().filter_map(|value| decode_extent(value)).collect();

@@ -23,7 +23,7 @@ use crate::{
 /// Lookups of shard locations are random, so a larger cache would gain little.
 const CACHE_BYTES: usize = 256 << 10;
 
-/// The size of a read while a run's fences are rebuilt from its blocks.
+/// The size of a read while a run's separators are rebuilt from its blocks.
 const READ_BYTES: usize = 256 << 10;
 
 /// The runs of a drive.
@@ -74,7 +74,8 @@ impl CheckedRuns {
     }
 }
 
-/// Fences that were rebuilt from a run's blocks: each key with its block's offset and length.
+/// A run's separators, rebuilt from its blocks and kept in a temporary table. Each key has the
+/// offset and length of its block.
 struct SpilledFences {
     table: SortedTable,
     end: u64,
@@ -94,7 +95,8 @@ impl FenceStore for SpilledFences {
     }
 }
 
-/// If the table fails, its blocks fail their checksums.
+/// If the temporary table cannot be read, this returns an invalid block position, so that the block
+/// is treated as corrupt.
 impl FenceIndex for SpilledFences {
     fn blocks(&self) -> usize {
         self.table.len()

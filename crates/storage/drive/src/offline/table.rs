@@ -13,7 +13,7 @@ use super::scratch::{ScratchBytes, ScratchSpace};
 const SORT_BYTES: usize = 256 << 10;
 /// This many tables of one size are merged into one.
 const FAN_IN: usize = 16;
-/// This many keys of a finished table stay in memory, and save a search its first reads.
+/// The most keys of a finished table that stay in memory, to save a search its first reads.
 const SAMPLES_MAX: usize = 1_024;
 const INDEX_ROW_BYTES: usize = 16;
 
@@ -131,7 +131,7 @@ impl Iterator for TableRows<'_> {
     }
 }
 
-/// Takes rows in any order.
+/// Takes rows in any order, and sorts them into a [`SortedTable`].
 pub(super) struct TableSorter {
     space: Arc<ScratchSpace>,
     rows: Vec<TableRow>,

@@ -140,7 +140,7 @@ fn batches_from(
     found.finish()
 }
 
-/// Whether both places at which another batch could begin look as if none was written there.
+/// Whether no batch seems to have been written after `end`, in its segment or in the next one.
 fn ends_cleanly(disk: &dyn Disk, drive: DriveId, segments: &[u32], end: LogPosition) -> bool {
     let is_unused =
         |block: &[u8]| block.iter().all(|byte| *byte == 0) || BatchHeader::decode(block).is_ok();

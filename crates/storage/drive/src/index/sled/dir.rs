@@ -1,5 +1,5 @@
-//! The folder of a sled index: sled opens its files itself, so this is one of the two homes of
-//! `std::fs` in the crate.
+//! The directory of a sled index. sled opens its files itself, so this module uses `std::fs`
+//! directly, which the rest of the crate does only in `device::real`.
 
 use std::{
     fmt,
@@ -10,17 +10,17 @@ use std::{
 
 use crate::index::IndexError;
 
-/// The index folder of one drive.
+/// The index directory of one drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexDir {
     root: PathBuf,
 }
 
-/// A certificate file is 56 bytes; one that is longer is none.
+/// A longer certificate file is rejected without being read. A valid one has 56 bytes.
 const CERTIFICATE_BYTES_MAX: u64 = 4096;
 
 impl IndexDir {
-    /// The index folder of the drive at `root`.
+    /// The index directory of the drive at `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {
         Self { root: root.to_owned() }
@@ -50,15 +50,15 @@ impl IndexDir {
         self.folder().exists()
     }
 
-    /// Makes the folder.
+    /// Creates the directory.
     pub(crate) fn prepare(&self) -> Result<(), IndexError> {
         fs::create_dir_all(self.folder()).map_err(|e| failed("create directory", &e))
     }
 
-    /// Renames the index out of the way; the one set aside before is removed.
+    /// Renames the index to `index.aside`, and deletes the previous directory of that name.
     ///
     /// # Errors
-    /// [`IndexError::Failed`]: then no index can be made here.
+    /// [`IndexError::Failed`], in which case no new index can be created.
     pub fn set_aside(&self) -> Result<(), IndexError> {
         if !self.exists() {
             return Ok(());
@@ -96,7 +96,7 @@ impl IndexDir {
         write().map_err(|e| failed("write certificate", &e))
     }
 
-    /// fdatasync of each file of sled, fsync of its folders.
+    /// Syncs all of sled's files and directories.
     pub(crate) fn sync_files(&self) -> Result<(), IndexError> {
         sync_tree(&self.sled()).map_err(|e| failed("sync", &e))
     }

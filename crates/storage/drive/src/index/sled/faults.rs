@@ -69,7 +69,7 @@ fn check(index: &dyn MetaIndex, model: &Model) -> bool {
     false
 }
 
-/// What a drive does: open, or else build anew from the truth. Returns whether it had to.
+/// Opens the index or rebuilds it from `model`, as a drive would. Returns whether it was rebuilt.
 fn open_or_rebuild(root: &Path, model: &Model) -> bool {
     if SledIndex::open(root, TIMEOUT).is_ok_and(|index| !check(&index, model)) {
         return false;
@@ -110,7 +110,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// A folder with a certified index of `model`, to be copied and hurt.
+/// A directory with a certified index of `model`, which tests copy and damage.
 fn certified(model: &Model) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let index = SledIndex::create(folder.path()).unwrap();
@@ -199,9 +199,9 @@ fn flipped_bytes() {
     assert!(rebuilt > 0, "no flip was noticed");
 }
 
-/// Goal: whatever lies in the folder, the drive gets a right index. Method: no folder, no
-/// certificate, the certificate of another time, a torn snapshot, a file where the folder should be,
-/// zeros for pages.
+/// Goal: the drive gets a correct index, whatever the directory contains. Method: no directory, no
+/// certificate, an older certificate, a torn snapshot, a file instead of the directory, and zeroed
+/// pages.
 #[test]
 fn scribbled_folders() {
     let model = model(300);
@@ -278,8 +278,8 @@ fn the_twin_under_the_same_faults() {
     }
 }
 
-/// Goal: the runs answer the same questions under rot and cuts: right, or an error that names the
-/// range. Method: rot and cut a run of the same model; lost directories are a lost run.
+/// Goal: a lookup in a corrupt run returns the correct value, or an error with the key's range.
+/// Method: corrupt one byte at a time in a run of the same model.
 #[test]
 fn the_runs_under_the_same_faults() {
     let model = model(1_500);

@@ -1,22 +1,24 @@
-//! [`SledIndex`]: the index on a real disk, in sled, with nothing of sled trusted
-//! (docs/internals/drive.md).
+//! [`SledIndex`]: the index on a real disk. It is stored in sled, but verifies everything that sled
+//! returns (docs/internals/drive.md).
 //!
-//! What sled 0.34 does, and what is done about it here:
-//! - Its flush is not an fsync, and `flush_async` deadlocks: [`MetaIndex::certify`] flushes and then
-//!   syncs every file itself. Nothing is flushed in the background.
-//! - A cut tail may open as an empty or an older database, a stale leaf passes its checksum: every
-//!   record carries our checksum, and the certificate a digest over all records, verified in full
-//!   before the index answers anything.
-//! - A torn snapshot file makes open fail for ever, flipped bytes panic or spin: open and verify run
-//!   on a thread of their own that is given up when it makes no progress; panics are caught; whatever
-//!   goes wrong, the directory is set aside and built anew.
-//! - Batches and transactions take a process-wide lock, `len()` walks the tree, values beyond ~128 KiB
-//!   become unsynced files: single-key calls only, records of at most 4 KiB.
+//! It works around these problems of sled 0.34:
+//!
+//! - A flush is not an fsync, and `flush_async` deadlocks. [`MetaIndex::certify`] therefore flushes
+//!   and then syncs every file itself, and background flushes are off.
+//! - A truncated file may open as an empty or older database, and a stale leaf passes sled's
+//!   checksum. Every record therefore has its own checksum, and all records are verified against
+//!   the certificate before the index is used.
+//! - A torn snapshot file makes every open fail, and flipped bytes cause panics or endless loops.
+//!   Opening therefore runs on a separate thread, which is abandoned if it makes no progress, and
+//!   panics are caught. After any failure, the directory is set aside and the index is rebuilt.
+//! - Batches and transactions take a process-wide lock, `len()` walks the whole tree, and values
+//!   above about 128 KiB go into unsynced files. Writes therefore change one key at a time, and
+//!   values are limited to 4 KiB.
 //!
 //! ```text
 //! index/sled/         sled's own files
 //! index/certificate   the certificate; the same bytes are in sled under the key 00
-//! index.aside/        the last one set aside, for whoever wants to know why
+//! index.aside/        the last discarded index, kept for diagnosis
 //! ```
 
 mod dir;
@@ -46,17 +48,17 @@ use super::{
     record::{self, Certificate, Digest},
 };
 
-/// sled's own cache. Small: the operating system caches its file as well, and the budget of a drive
-/// belongs to the block cache of its runs, which hold the truth.
+/// The size of sled's cache. It is small because the operating system caches the file too, and the
+/// drive's memory is better spent on the block cache of the runs.
 const SLED_CACHE_BYTES: u64 = 24 << 20;
 
-/// Where the certificate lies inside sled: below every key of a drive.
+/// The key of the certificate inside sled. It sorts before every key of a drive.
 const CERTIFICATE_KEY: &[u8] = &[0];
 
 /// No key of a drive begins with a byte below this.
 const KEYS_START: &[u8] = &[1];
 
-/// A call into sled: panics and errors become [`IndexError::Failed`].
+/// Calls into sled, and converts its errors and panics into [`IndexError::Failed`].
 fn guarded<T>(what: &str, call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, IndexError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
@@ -80,7 +82,7 @@ struct SledIndexState {
 }
 
 impl SledIndex {
-    /// A new, empty index; what was there is set aside.
+    /// Creates an empty index, after moving any existing one aside.
     ///
     /// # Errors
     /// [`IndexError`].
@@ -92,12 +94,12 @@ impl SledIndex {
         Ok(Self { db: Some(db), dir, state: Mutex::default() })
     }
 
-    /// Opens the index and verifies all of it: certificate, records, digest. Runs on a thread of its
-    /// own, which is given up when it makes no progress for `timeout`; opening sled itself counts as
-    /// one step.
+    /// Opens the index, and verifies its certificate, all records and the digest. This runs on a
+    /// separate thread, which is abandoned if it makes no progress for `timeout`. Opening sled
+    /// itself must finish within one `timeout`.
     ///
     /// # Errors
-    /// [`IndexError`]: build it anew with [`Self::create`].
+    /// If the index is missing, damaged or hangs. Replace it with [`Self::create`].
     pub fn open(root: &Path, timeout: Duration) -> Result<Self, IndexError> {
         let dir = IndexDir::new(root);
         with_idle_timeout("sled-open", timeout, move |progress| Self::open_verified(dir, progress))
@@ -144,7 +146,8 @@ impl SledIndex {
         }
     }
 
-    /// At most `limit` records as stored, keys strictly rising and in range.
+    /// Reads up to `limit` undecoded records, and checks that their keys ascend and are in the
+    /// range.
     fn raw_page(
         &self,
         start: &[u8],
@@ -172,7 +175,7 @@ impl SledIndex {
         self.db.as_ref().expect("it is taken in drop alone")
     }
 
-    /// Replaces the record of `key` unless a newer one is held.
+    /// Replaces or removes the record of `key`, unless the stored one is newer.
     fn change(&self, key: &[u8], lsn: Lsn, new: Option<&[u8]>) -> Result<(), IndexError> {
         assert!(key >= KEYS_START, "keys of a drive begin with a keyspace");
         let mut state = self.state.lock();
@@ -226,10 +229,10 @@ impl MetaIndex for SledIndex {
         Ok(IndexScanPage { items, more })
     }
 
-    /// 1. The certificate goes into sled, sled writes what it has to its files.
-    /// 2. fdatasync of each of its files, fsync of its folder. A crash leaves content newer than the
-    ///    certificate file: refused when opened.
-    /// 3. The certificate file is replaced: from here on the content can be opened.
+    /// 1. The certificate is inserted into sled, and sled is flushed.
+    /// 2. All of sled's files and directories are synced. After a crash here, the content does not
+    ///    match the certificate file, so the index cannot be opened.
+    /// 3. The certificate file is replaced, which makes the index valid again.
     fn certify(&self, lsn: Lsn) -> Result<(), IndexError> {
         let mut state = self.state.lock();
         let certificate = Certificate { lsn, digest: state.digest }.to_bytes();
@@ -250,7 +253,7 @@ impl MetaIndex for SledIndex {
 impl Drop for SledIndex {
     fn drop(&mut self) {
         let db = self.db.take();
-        // A sled that met rot may panic once more when it goes.
+        // A corrupt sled database may panic again when it is dropped.
         if catch_unwind(AssertUnwindSafe(|| drop(db))).is_err() {
             tracing::warn!(index = %self.dir, "sled panicked while it was closed");
         }
@@ -263,8 +266,8 @@ impl std::fmt::Debug for SledIndex {
     }
 }
 
-/// Opens sled's files. A sled that was closed just now may hold its lock a moment longer, for a
-/// thread of its own ends after it.
+/// Opens sled's files, and retries while they are locked. A database that was just closed can keep
+/// its lock a moment longer, until its background thread ends.
 fn open_sled(dir: &IndexDir) -> Result<::sled::Db, IndexError> {
     let config = ::sled::Config::new()
         .path(dir.sled())
@@ -283,7 +286,8 @@ fn open_sled(dir: &IndexDir) -> Result<::sled::Db, IndexError> {
     }
 }
 
-/// How often, and how long apart, the lock is asked for: two seconds in all.
+/// The number of attempts to get sled's lock. With [`LOCK_WAIT`] between them, they take two
+/// seconds.
 const LOCK_TRIES: u32 = 40;
 const LOCK_WAIT: Duration = Duration::from_millis(50);
 
@@ -291,11 +295,12 @@ fn is_locked(what: &str) -> bool {
     what.contains("could not acquire lock")
 }
 
-/// Runs `work` on a thread of its own. When its progress counter stands still for `timeout` the
-/// thread is given up: it may hang in sled for ever, and holds nothing that anybody waits for.
+/// Runs `work` on a separate thread, and waits for its result. If its progress counter does not
+/// change for `timeout`, the thread is abandoned. It may then hang in sled forever, so `work` must
+/// own nothing that other threads wait for.
 ///
 /// # Errors
-/// What `work` says; [`IndexError::Stalled`]; [`IndexError::Failed`] when it panics.
+/// The error of `work`, [`IndexError::Stalled`], or [`IndexError::Failed`] if `work` panics.
 pub(crate) fn with_idle_timeout<T: Send + 'static>(
     name: &str,
     timeout: Duration,
@@ -307,7 +312,7 @@ pub(crate) fn with_idle_timeout<T: Send + 'static>(
     let body = move || {
         let done = catch_unwind(AssertUnwindSafe(|| work(&counter)));
         let panicked = || IndexError::Failed { what: "it panicked".to_owned() };
-        // Nobody listens when the work was given up.
+        // Sending fails if the thread was abandoned.
         let _ = answer.send(done.unwrap_or_else(|_| Err(panicked())));
     };
     let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(body);
