@@ -1,4 +1,4 @@
-//! The tables of MD5 (RFC 1321) and SHA-256 (FIPS 180-4), and their chaining values.
+//! The tables of MD5 (RFC 1321) and SHA-256 (FIPS 180-4), and the types of their chaining values.
 
 /// MD5's chaining value: RFC 1321's A, B, C, D.
 pub(crate) type Md5Chain = [u32; 4];
@@ -78,7 +78,7 @@ pub(crate) const SINES: [u32; 64] = [
 pub(crate) const TURNS: [[u32; 4]; 4] =
     [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
 
-/// FIPS 180-4, section 4.2.2.
+/// SHA-256's round constants (FIPS 180-4, section 4.2.2), which derive from cube roots.
 pub(crate) const CUBES: [u32; 64] = [
     0x428a_2f98,
     0x7137_4491,

@@ -1,10 +1,10 @@
-//! The parts of a hash function over blocks of 64 bytes.
+//! The interface that MD5 and SHA-256 have in common.
 
 use std::fmt::Debug;
 
 use crate::lanes::Width;
 
-/// A hash function: a chaining value that takes in one block after the other.
+/// A hash function that updates a chaining value with one 64-byte block after another.
 pub trait Function: Copy + Debug {
     /// The chaining value.
     type Chain: Copy + Debug;
@@ -19,15 +19,15 @@ pub trait Function: Copy + Debug {
         Width::detect()
     }
 
-    /// Takes the first `blocks` blocks of each lane into its chain.
+    /// Hashes the first `blocks` blocks of each lane into that lane's chaining value.
     ///
     /// # Panics
-    /// When there are more lanes than `width` has, or a lane is too short.
+    /// When there are more lanes than `width` allows, or a lane is too short.
     fn compress(width: Width, chains: &mut [Self::Chain], lanes: &[&[u8]], blocks: usize);
 
-    /// The length of a stream in bits, as it stands at the end of the last block.
+    /// Encodes the length of a stream in bits, for the end of the padding.
     fn length(bits: u64) -> [u8; 8];
 
-    /// The digest of a chaining value.
+    /// Converts the final chaining value to the digest.
     fn digest(chain: Self::Chain) -> Self::Digest;
 }

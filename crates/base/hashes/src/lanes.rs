@@ -1,6 +1,7 @@
-//! The number of lanes that the processor hashes at once.
+//! The number of lanes that the processor hashes at once, and helpers that arrange lanes for vector
+//! registers.
 
-/// Bytes of a block.
+/// The size of a block of MD5 and SHA-256.
 pub const BLOCK_BYTES: usize = 64;
 
 /// The number of lanes that the processor hashes at once.
@@ -8,7 +9,7 @@ pub const BLOCK_BYTES: usize = 64;
 pub enum Width {
     /// One lane after the other.
     One,
-    /// Two lanes in turns.
+    /// Two lanes, with their instructions interleaved.
     Two,
     /// Eight lanes.
     Eight,
@@ -17,7 +18,7 @@ pub enum Width {
 }
 
 impl Width {
-    /// The widest that this processor has.
+    /// The largest width that this processor's vector instructions support.
     #[must_use]
     pub(crate) fn detect() -> Self {
         #[cfg(target_arch = "x86_64")]
@@ -36,7 +37,7 @@ impl Width {
         Self::One
     }
 
-    /// Lanes of one call.
+    /// The most lanes that one call can hash.
     #[must_use]
     pub const fn lanes(self) -> usize {
         match self {
@@ -47,21 +48,22 @@ impl Width {
         }
     }
 
-    /// Checks a call: a chain for each lane, no more lanes than there are, and each lane long enough.
+    /// Asserts that each lane has a chaining value and at least `blocks` blocks, and that the lanes
+    /// fit this width.
     pub(crate) fn check<C>(self, chains: &[C], lanes: &[&[u8]], blocks: usize) {
         assert!(chains.len() == lanes.len() && lanes.len() <= self.lanes());
         assert!(lanes.iter().all(|lane| lane.len() >= blocks * BLOCK_BYTES));
     }
 }
 
-/// `N` lanes. The first one takes the place of those that are missing.
+/// Pads `lanes` to `N` lanes by repeating the first one.
 #[inline(always)]
 pub(crate) fn filled<'l, const N: usize>(lanes: &[&'l [u8]]) -> [&'l [u8]; N] {
     assert!(!lanes.is_empty() && lanes.len() <= N);
     std::array::from_fn(|lane| lanes[if lane < lanes.len() { lane } else { 0 }])
 }
 
-/// Chaining values as columns: each word of all lanes side by side.
+/// Transposes chaining values into columns. A column has the same word of every lane.
 #[inline(always)]
 pub(crate) fn columns<const N: usize, const W: usize>(chains: &[[u32; W]]) -> [[u32; N]; W] {
     let mut columns = [[0; N]; W];
@@ -71,7 +73,7 @@ pub(crate) fn columns<const N: usize, const W: usize>(chains: &[[u32; W]]) -> [[
     columns
 }
 
-/// Columns as chaining values again.
+/// The inverse of [`columns`]. The words of padding lanes are discarded.
 #[inline(always)]
 pub(crate) fn put_back<const N: usize, const W: usize>(
     columns: &[[u32; N]; W],

@@ -1,14 +1,19 @@
-//! Hashes many streams at once. The steps of MD5 and SHA-256 depend on each other, so that one stream runs at 0.2 to
-//! 0.7 GB/s on a processor without instructions for them. Sixteen streams fit the lanes of its vector registers, and
-//! cost little more than one.
+//! MD5 and SHA-256 of many streams at once.
 //!
-//! Owns the hashes alone, without threads and queues. MD5 is never used as a protection against attackers.
+//! Each step of these hashes depends on the previous one, so a single stream runs at only 0.2 to
+//! 0.7 GB/s on a processor without dedicated instructions. A vector register can hold one word of
+//! each of sixteen streams, and hashing them together costs little more than hashing one. A *lane*
+//! is the input of one stream in such a call. A stream's *chaining value*, or chain, is the state
+//! of its hash between two blocks.
 //!
-//! | module | holds |
+//! This crate only computes hashes, and has no threads or queues. MD5 is never used as a protection
+//! against attackers.
+//!
+//! | module | contents |
 //! |---|---|
-//! | [`lanes`] | how many streams the processor takes at once |
-//! | `function` | what a hash function is made of |
-//! | `md5`, `sha256` | the two |
+//! | [`lanes`] | how many streams the processor hashes at once |
+//! | `function` | the trait that both hash functions implement |
+//! | `md5`, `sha256` | the two hash functions |
 //! | `constants` | their tables |
 //! | `x86` | their steps for AVX2, AVX-512 and SHA extensions |
 //! | `aarch64` | their steps for NEON and the SHA2 instructions |
@@ -34,11 +39,11 @@ pub type Md5 = Hash<Md5Function>;
 /// SHA-256 of one stream.
 pub type Sha256 = Hash<Sha256Function>;
 
-/// A hash function over one stream.
+/// The running hash of one stream.
 #[derive(Clone, Debug)]
 pub struct Hash<F: Function> {
     chain: F::Chain,
-    /// The beginning of an incomplete block.
+    /// Buffers the bytes of an incomplete block.
     partial: [u8; BLOCK_BYTES],
     total_bytes: u64,
 }
@@ -64,7 +69,7 @@ impl<F: Function> Hash<F> {
         hash.finish()
     }
 
-    /// Takes the next bytes in.
+    /// Hashes the next bytes of the stream.
     pub fn update(&mut self, bytes: &[u8]) {
         let (rest, is_whole) = self.fill(bytes);
         if is_whole {
@@ -76,12 +81,13 @@ impl<F: Function> Hash<F> {
         self.keep(tail);
     }
 
-    /// The digest of all bytes taken in.
+    /// Ends the stream and returns its digest.
     #[must_use]
     pub fn finish(mut self) -> F::Digest {
         let bits = self.total_bytes.wrapping_mul(8);
         let used = self.partial_bytes();
-        // RFC 1321, sections 3.1 and 3.2, and FIPS 180-4, 5.1.1: a one bit, zeros up to 56 bytes modulo 64, the length in bits.
+        // The padding is a one bit, zeros up to 56 bytes modulo 64, and the length in bits (RFC
+        // 1321, sections 3.1 and 3.2; FIPS 180-4, section 5.1.1).
         let zeros = (BLOCK_BYTES + 55 - used) % BLOCK_BYTES;
         let mut padding = [0; 2 * BLOCK_BYTES];
         padding[0] = 0x80;
@@ -95,8 +101,8 @@ impl<F: Function> Hash<F> {
         (self.total_bytes % BLOCK_BYTES as u64) as usize
     }
 
-    /// Completes the incomplete block. Returns the remaining bytes, which begin with a new block, and whether that
-    /// block is complete and has to be taken in.
+    /// Adds bytes to the incomplete block, if there is one. Returns the remaining bytes, and
+    /// whether that block is now complete. If it is, the caller must hash it.
     fn fill<'b>(&mut self, bytes: &'b [u8]) -> (&'b [u8], bool) {
         let used = self.partial_bytes();
         if used == 0 {
@@ -108,14 +114,14 @@ impl<F: Function> Hash<F> {
         (rest, self.partial_bytes() == 0)
     }
 
-    /// Takes whole blocks in.
+    /// Hashes whole blocks.
     fn compress(&mut self, blocks: &[u8]) {
         let count = blocks.len() / BLOCK_BYTES;
         F::compress(Width::One, std::slice::from_mut(&mut self.chain), &[blocks], count);
         self.total_bytes += blocks.len() as u64;
     }
 
-    /// Keeps the beginning of a new block.
+    /// Buffers `tail` as the start of a new block.
     fn keep(&mut self, tail: &[u8]) {
         if !tail.is_empty() {
             self.partial[..tail.len()].copy_from_slice(tail);
@@ -124,8 +130,8 @@ impl<F: Function> Hash<F> {
     }
 }
 
-/// Takes the next bytes of many streams in, like [`Hash::update`] of each. This takes a fraction of the work when the
-/// streams have similar lengths.
+/// Has the effect of [`Hash::update`] on each stream, but takes a fraction of the work if the
+/// slices have similar lengths.
 pub fn update_many<F: Function>(streams: &mut [(&mut Hash<F>, &[u8])]) {
     update_many_by(F::width(), streams);
 }
@@ -154,7 +160,7 @@ fn update_many_by<F: Function>(width: Width, streams: &mut [(&mut Hash<F>, &[u8]
     }
 }
 
-/// Completes the incomplete blocks, and takes in those that are complete.
+/// Adds bytes to each stream's incomplete block, and hashes the blocks that become complete.
 fn fill_together<F: Function>(width: Width, streams: &mut [(&mut Hash<F>, &[u8])]) {
     let mut whole: Vec<&mut Hash<F>> = Vec::with_capacity(streams.len());
     for (hash, bytes) in streams.iter_mut() {
@@ -172,11 +178,11 @@ fn fill_together<F: Function>(width: Width, streams: &mut [(&mut Hash<F>, &[u8])
     }
 }
 
-/// The digests of messages that lie in pieces. They are computed together.
+/// Computes the digests of several messages together. Each message is a list of pieces.
 #[must_use]
 pub fn digests<F: Function>(messages: &[Vec<impl AsRef<[u8]>>]) -> Vec<F::Digest> {
     let mut hashes = vec![Hash::<F>::new(); messages.len()];
-    // The rest of each message: the rest of one piece, and the pieces behind it.
+    // For each message: the unhashed rest of the current piece, and the pieces after it.
     let mut rests: Vec<(&[u8], _)> =
         messages.iter().map(|pieces| (&[][..], pieces.iter())).collect();
     loop {
@@ -190,7 +196,8 @@ pub fn digests<F: Function>(messages: &[Vec<impl AsRef<[u8]>>]) -> Vec<F::Digest
                 slices.push((hash, *rest));
             }
         }
-        // Every stream takes in as many bytes, because a shorter piece would leave its lane empty.
+        // Every stream gets the same number of bytes, because a shorter slice would leave its lane
+        // idle.
         let Some(len) = slices.iter().map(|(_, rest)| rest.len()).min() else { break };
         slices.iter_mut().for_each(|(_, rest)| *rest = &rest[..len]);
         update_many(&mut slices);
@@ -201,8 +208,8 @@ pub fn digests<F: Function>(messages: &[Vec<impl AsRef<[u8]>>]) -> Vec<F::Digest
     hashes.into_iter().map(Hash::finish).collect()
 }
 
-/// How many streams of this hash cost hardly more than one on this processor; one when they are better hashed one by
-/// one.
+/// How many streams this processor hashes for little more than the cost of one. The result is 1 if
+/// hashing them together gains nothing.
 #[must_use]
 pub fn streams_at_once<F: Function>() -> usize {
     F::width().lanes()

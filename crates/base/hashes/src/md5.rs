@@ -6,15 +6,15 @@ use crate::{
     lanes::{BLOCK_BYTES, Width},
 };
 
-/// One step: `b + rotl(a + f(b, c, d) + word + sine, turn)`. Everything waits for `b`, the result of the step before.
-/// Terms without `b` are therefore added first, and `held` keeps the compiler from changing that order. This saves a
-/// third of the time.
+/// One step: `b + rotl(a + f(b, c, d) + word + sine, turn)`. `b` is the result of the previous
+/// step, so it is available last. Terms without `b` are therefore added first, and `held` keeps the
+/// compiler from changing that order. This saves a third of the time.
 #[inline(always)]
 fn step<const ROUND: usize>([a, b, c, d]: [u32; 4], word: u32, sine: u32, turn: u32) -> u32 {
     let known = a.wrapping_add(word).wrapping_add(sine);
     let sum = match ROUND {
         0 => held(known).wrapping_add(d ^ (b & (c ^ d))),
-        // No bit is set in both halves, so that they can be added one by one.
+        // G is `(b & d) | (c & !d)`. The two terms share no bit, so they can be added separately.
         1 => held(known.wrapping_add(c & !d)).wrapping_add(b & d),
         2 => held(known).wrapping_add(b ^ held(c ^ d)),
         _ => held(known).wrapping_add(c ^ (b | !d)),
@@ -22,7 +22,7 @@ fn step<const ROUND: usize>([a, b, c, d]: [u32; 4], word: u32, sine: u32, turn: 
     sum.rotate_left(turn).wrapping_add(b)
 }
 
-/// Hides the value of the word from the compiler.
+/// An optimisation barrier on x86-64: hides the value of `word` from the compiler.
 #[inline(always)]
 fn held(word: u32) -> u32 {
     #[cfg(target_arch = "x86_64")]
@@ -31,14 +31,14 @@ fn held(word: u32) -> u32 {
     word
 }
 
-/// A round of sixteen steps for each of `N` streams, in turns. `MUL` and `ADD` choose the words:
-/// RFC 1321's tables are linear.
+/// One round of sixteen steps, interleaved for `N` streams.
+/// Step `i` uses word `(MUL * i + ADD) % 16`, which reproduces the order in RFC 1321.
 #[inline(always)]
 fn round<const ROUND: usize, const MUL: usize, const ADD: usize, const N: usize>(
     mut states: [Md5Chain; N],
     words: &[[u32; 16]; N],
 ) -> [Md5Chain; N] {
-    // The compiler does not unroll a loop of this size, and would then rotate by variables.
+    // The compiler does not unroll a loop of this size, and would then rotate by variable amounts.
     macro_rules! steps {
         ($($i:literal)*) => {$(
             for (state, words) in states.iter_mut().zip(words) {
@@ -53,8 +53,8 @@ fn round<const ROUND: usize, const MUL: usize, const ADD: usize, const N: usize>
     states
 }
 
-/// Hashes one block of each of `N` streams. A step waits for the one before it, and the steps of a
-/// second stream fill that time.
+/// Hashes one block of each of `N` streams. A step waits for the result of the previous one, and
+/// the steps of a second stream fill that time.
 fn compress<const N: usize>(chains: &mut [Md5Chain; N], blocks: [&[u8; BLOCK_BYTES]; N]) {
     let mut words = [[0; 16]; N];
     for (words, block) in words.iter_mut().zip(blocks) {
@@ -71,7 +71,7 @@ fn compress<const N: usize>(chains: &mut [Md5Chain; N], blocks: [&[u8; BLOCK_BYT
     }
 }
 
-/// Hashes lanes without vectors, two at a time.
+/// Hashes lanes two at a time, without vector instructions.
 fn compress_in_pairs(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     let (pairs, last) = chains.as_chunks_mut::<2>();
     for (pair, [first, second]) in pairs.iter_mut().zip(lanes.as_chunks::<2>().0) {
@@ -86,7 +86,7 @@ fn compress_in_pairs(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     }
 }
 
-/// From this many lanes on, NEON is faster than pairs of streams in ordinary registers.
+/// With this many lanes or more, NEON is faster than pairs of streams in ordinary registers.
 #[cfg(target_arch = "aarch64")]
 const WORTH_BY_NEON: usize = 5;
 

@@ -1,5 +1,6 @@
-//! SHA-256 (FIPS 180-4): its initial value, and the form of a digest. The `sha2` crate hashes one stream where the
-//! processor has SHA extensions, and on processors with neither these nor AVX2.
+//! SHA-256 (FIPS 180-4): its initial value, the form of a digest, and the choice of an
+//! implementation. A single stream is left to the `sha2` crate, except on x86 processors that have
+//! AVX2 but no SHA extensions.
 
 use crate::{
     constants::Sha256Chain,
@@ -7,11 +8,11 @@ use crate::{
     lanes::{BLOCK_BYTES, Width},
 };
 
-/// From this many lanes on, hashing them together is faster than one after the other.
+/// With this many lanes or more, AVX-512 is faster than hashing one lane after the other.
 #[cfg(target_arch = "x86_64")]
 const WORTH: usize = 4;
 
-/// Takes blocks of one stream in.
+/// Hashes blocks of a single stream.
 fn compress_one(chain: &mut Sha256Chain, blocks: &[[u8; BLOCK_BYTES]]) {
     #[cfg(target_arch = "x86_64")]
     if !crate::x86::has_two_of_sha256() && crate::x86::has_one_of_sha256() {

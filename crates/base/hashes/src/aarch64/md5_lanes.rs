@@ -1,6 +1,6 @@
-//! MD5's steps for eight or sixteen lanes by NEON. A register holds a word of four lanes. A step
-//! waits some ten cycles for the one before it and has seven instructions, so two registers take
-//! the same time as one, and four fill both vector pipes.
+//! MD5 of eight or sixteen lanes with NEON. A register holds one word of each of four lanes. A step
+//! has seven instructions and a latency of about ten cycles, so two registers take the same time as
+//! one, and four keep both vector pipelines busy.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vbslq_u32, vdupq_n_u32, veorq_u32, vld1q_u8, vld1q_u32, vornq_u32,
@@ -13,8 +13,9 @@ use crate::{
     lanes::{BLOCK_BYTES, columns, filled, put_back},
 };
 
-/// A round of sixteen steps. The two factors choose the words: RFC 1321's tables are linear. The instructions want to
-/// be told how far to rotate when they are compiled, so that this is no function.
+/// A round of sixteen steps. Step `i` uses word `($mul * i + $add) % 16`, which reproduces the
+/// order in RFC 1321. This is a macro because the instructions need the rotation amounts at compile
+/// time.
 macro_rules! round {
     ($round:literal, $mul:literal, $add:literal, $state:ident, $words:ident) => {
         for i in (0..16).step_by(4) {
@@ -92,7 +93,7 @@ fn transpose(lanes: &[&[u8]; 4], at: usize, words: &mut [uint32x4_t; 16]) {
     }
 }
 
-/// Rows as columns.
+/// Transposes four rows of four words.
 #[inline]
 #[target_feature(enable = "neon")]
 fn turned_over([a, b, c, d]: [uint32x4_t; 4]) -> [uint32x4_t; 4] {
@@ -109,7 +110,8 @@ fn turned_over([a, b, c, d]: [uint32x4_t; 4]) -> [uint32x4_t; 4] {
     ]
 }
 
-/// A step: `b + rotl(a + f(b, c, d) + word + sine, LEFT)` takes the place of `a`, and all four move on.
+/// One step: computes `b + rotl(a + f(b, c, d) + word + sine, LEFT)`, which becomes the next `b`.
+/// The old `b`, `c` and `d` become the next `c`, `d` and `a`.
 #[inline]
 #[target_feature(enable = "neon")]
 fn step<const ROUND: usize, const LEFT: i32, const RIGHT: i32>(
@@ -118,7 +120,7 @@ fn step<const ROUND: usize, const LEFT: i32, const RIGHT: i32>(
     sine: u32,
 ) -> [uint32x4_t; 4] {
     const { assert!(LEFT + RIGHT == 32) };
-    // Terms that do not depend on the step before are added first.
+    // Terms that do not depend on the previous step are added first.
     let known = vaddq_u32(a, vaddq_u32(word, vdupq_n_u32(sine)));
     let all = vaddq_u32(known, logic::<ROUND>(b, c, d));
     let turned = vsriq_n_u32::<RIGHT>(vshlq_n_u32::<LEFT>(all), all);

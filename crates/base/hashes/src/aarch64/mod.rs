@@ -1,4 +1,5 @@
-//! Block functions for 64-bit ARM. Callers detect the instructions, and each function checks them again.
+//! Block functions for 64-bit ARM. Callers must detect the instructions first. Each function checks
+//! again, and panics if they are missing.
 #![allow(unsafe_code)]
 
 use std::arch::is_aarch64_feature_detected;
@@ -11,7 +12,7 @@ mod sha256_pair;
 /// MD5 of up to sixteen lanes.
 pub fn md5(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(is_aarch64_feature_detected!("neon"), "it was detected");
-    // SAFETY: the processor has what the function was compiled for, as was just checked.
+    // SAFETY: the assertion found the features that the function is compiled for.
     unsafe {
         if lanes.len() <= 8 {
             md5_lanes::hash_lanes::<8, 2>(chains, lanes, blocks);
@@ -21,17 +22,17 @@ pub fn md5(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     }
 }
 
-/// Whether the processor can hash two streams by SHA-256 in turns.
+/// Whether the processor supports [`sha256_of_two`].
 pub(crate) fn has_two_of_sha256() -> bool {
     is_aarch64_feature_detected!("neon") && is_aarch64_feature_detected!("sha2")
 }
 
-/// SHA-256 of two lanes.
+/// SHA-256 of exactly two lanes.
 pub(crate) fn sha256_of_two(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(has_two_of_sha256(), "it was detected");
     let (Ok(chains), Ok(lanes)) = (chains.try_into(), lanes.try_into()) else {
         panic!("there are two")
     };
-    // SAFETY: the processor has what the function was compiled for, as was just checked.
+    // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_pair::two(chains, lanes, blocks) }
 }

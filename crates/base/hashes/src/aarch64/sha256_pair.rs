@@ -1,5 +1,6 @@
-//! SHA-256 of two streams by the SHA2 instructions. Each of these waits for the one before it longer than it keeps the
-//! processor busy, so that two streams in turns cost less than one after the other.
+//! SHA-256 of two streams with the SHA2 instructions. Their latency is longer than the time for
+//! which they occupy the processor, so interleaving two streams is faster than hashing one after
+//! the other.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vdupq_n_u32, vld1q_u8, vld1q_u32, vreinterpretq_u32_u8, vrev32q_u8,
@@ -14,7 +15,7 @@ use crate::{
 /// Four words of each lane.
 type Quads = [uint32x4_t; 2];
 
-/// Takes the first `blocks` blocks of both lanes in.
+/// Hashes the first `blocks` blocks of both lanes.
 #[target_feature(enable = "neon,sha2")]
 pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
     let mut state = load(chains);
@@ -33,7 +34,8 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
         for step in 0..16 {
             let [first, second, third, fourth] = words;
             steps(&mut state, first, step);
-            // The words after the last four steps are not used. Computing them costs less than a condition.
+            // The words that the last four iterations compute are unused, but cost less than a
+            // branch.
             words = [second, third, fourth, next(first, second, third, fourth)];
         }
         for (half, before) in state.iter_mut().zip(before) {
@@ -45,7 +47,8 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
     store(state, chains);
 }
 
-/// Four steps of both lanes, with the constants from `4 * number` on. The state is words a to d and e to h.
+/// Four steps of both lanes, with the constants that start at index `4 * number`. The state's
+/// halves are words a to d and e to h.
 #[inline]
 #[target_feature(enable = "neon,sha2")]
 fn steps([abcd, efgh]: &mut [Quads; 2], words: Quads, number: usize) {

@@ -1,4 +1,4 @@
-//! MD5's steps for eight lanes by AVX2 or AVX-512, and for sixteen by AVX-512.
+//! MD5 of eight lanes with AVX2 or AVX-512, and of sixteen lanes with AVX-512.
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_loadu_si256,
@@ -16,7 +16,7 @@ use crate::{
 /// One register: a word of each of eight lanes.
 type Octet = __m256i;
 
-/// Defines the function for eight lanes, compiled for some processor features.
+/// Defines the function for eight lanes, compiled for the given processor features.
 macro_rules! eight_lanes {
     ($name:ident, $features:literal) => {
         #[target_feature(enable = $features)]
@@ -48,10 +48,10 @@ macro_rules! eight_lanes {
 }
 
 eight_lanes!(eight, "avx2");
-// The compiler then uses one instruction for each rotation and logic function.
+// With AVX-512, the compiler uses one instruction for each rotation and logic function.
 eight_lanes!(eight_avx512, "avx2,avx512vl");
 
-/// As [`round`].
+/// Like [`round`], for eight lanes.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn octet_round<const ROUND: usize, const MUL: usize, const ADD: usize>(
@@ -63,18 +63,19 @@ fn octet_round<const ROUND: usize, const MUL: usize, const ADD: usize>(
     });
 }
 
-/// As [`held`].
+/// Like [`super::held`], for a vector register.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn octet_held(mut words: Octet) -> Octet {
-    // SAFETY: it does nothing.
+    // SAFETY: the assembly is only a comment.
     unsafe {
         std::arch::asm!("/* {0} */", inout(ymm_reg) words, options(pure, nomem, nostack, preserves_flags));
     }
     words
 }
 
-/// Step `i` of a round. Each function takes `b`, the result of the step before, as late as possible.
+/// Step `i` of a round. Each logic function uses `b`, the result of the previous step, as late as
+/// possible.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn octet_step<const ROUND: usize>([a, b, c, d]: [Octet; 4], word: Octet, i: usize) -> [Octet; 4] {
@@ -85,7 +86,7 @@ fn octet_step<const ROUND: usize>([a, b, c, d]: [Octet; 4], word: Octet, i: usiz
             let chosen = _mm256_and_si256(b, _mm256_xor_si256(c, d));
             _mm256_add_epi32(known, _mm256_xor_si256(d, chosen))
         }
-        // No bit is set in both halves, so that they can be added one by one.
+        // G is `(b & d) | (c & !d)`. The two terms share no bit, so they can be added separately.
         1 => {
             let known = octet_held(_mm256_add_epi32(known, _mm256_andnot_si256(d, c)));
             _mm256_add_epi32(known, _mm256_and_si256(b, d))
@@ -127,8 +128,8 @@ pub fn sixteen(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     put_back(&columns, chains);
 }
 
-/// A round of sixteen steps. `LOGIC` is the truth table of RFC 1321's F, G, H or I over b, c, d; `MUL`
-/// and `ADD` choose the words.
+/// A round of sixteen steps. `LOGIC` is the truth table of RFC 1321's F, G, H or I over b, c, d.
+/// Step `i` uses word `(MUL * i + ADD) % 16`.
 #[inline]
 #[target_feature(enable = "avx512f")]
 fn round<const ROUND: usize, const LOGIC: i32, const MUL: usize, const ADD: usize>(
@@ -140,9 +141,9 @@ fn round<const ROUND: usize, const LOGIC: i32, const MUL: usize, const ADD: usiz
     sixteen_times!(I {
         let sine = _mm512_set1_epi32(SINES[16 * ROUND + I] as i32);
         let chosen = _mm512_ternarylogic_epi32::<LOGIC>(b, c, d);
-        // Terms that do not depend on the step before are added first.
+        // Terms that do not depend on the previous step are added first.
         let mut known = _mm512_add_epi32(_mm512_add_epi32(a, sine), words[(MUL * I + ADD) % 16]);
-        // SAFETY: it does nothing, but keeps the compiler from reordering the additions.
+        // SAFETY: the assembly is only a comment. It keeps the compiler from reordering additions.
         unsafe {
             std::arch::asm!("/* {0} */", inout(zmm_reg) known, options(pure, nomem, nostack));
         }

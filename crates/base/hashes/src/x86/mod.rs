@@ -1,5 +1,5 @@
-//! Block functions by instructions that only some x86 processors have. Callers detect the instructions, and each
-//! function checks them again.
+//! Block functions that use instructions which only some x86 processors have. Callers must detect
+//! the instructions first. Each function checks again, and panics if they are missing.
 #![allow(unsafe_code)]
 
 use crate::{
@@ -7,7 +7,8 @@ use crate::{
     lanes::{BLOCK_BYTES, Width},
 };
 
-/// Repeats a block sixteen times, with its number. The compiler would keep a loop as it is, and the words in memory.
+/// Repeats a block sixteen times, with the constant `$number` running from 0 to 15. The compiler
+/// would not unroll a loop, and would then keep the words in memory instead of registers.
 macro_rules! sixteen_times {
     ($number:ident $step:block) => {
         sixteen_times!($number $step 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
@@ -26,21 +27,22 @@ mod sha256_single;
 mod sha256_sixteen;
 mod transpose;
 
-/// Hides the value of the word from the compiler, and keeps it in a register.
+/// An optimisation barrier: hides the value of `word` from the compiler, and keeps it in a
+/// register.
 #[inline(always)]
 pub fn held(mut word: u32) -> u32 {
-    // SAFETY: it does nothing.
+    // SAFETY: the assembly is only a comment.
     unsafe {
         std::arch::asm!("/* {0:e} */", inout(reg) word, options(pure, nomem, nostack, preserves_flags));
     }
     word
 }
 
-/// MD5 of many lanes.
+/// MD5 of up to eight or sixteen lanes, depending on `width`.
 pub fn md5(width: Width, chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(width <= Width::detect(), "the width was detected");
     if width == Width::Sixteen && lanes.len() <= 8 && is_x86_feature_detected!("avx512vl") {
-        // SAFETY: the processor has what the function was compiled for, as was just checked.
+        // SAFETY: the checks above found the features that the function is compiled for.
         unsafe { md5_lanes::eight_avx512(chains, lanes, blocks) }
     } else if width == Width::Sixteen {
         // SAFETY: as above.
@@ -51,43 +53,43 @@ pub fn md5(width: Width, chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize
     }
 }
 
-/// Whether the processor can hash one stream by SHA-256 with AVX2.
+/// Whether the processor supports [`sha256_of_one`].
 pub(crate) fn has_one_of_sha256() -> bool {
     is_x86_feature_detected!("avx2")
         && is_x86_feature_detected!("bmi1")
         && is_x86_feature_detected!("bmi2")
 }
 
-/// SHA-256 of one stream by AVX2.
+/// SHA-256 of one stream with AVX2.
 pub(crate) fn sha256_of_one(chain: &mut Sha256Chain, blocks: &[[u8; BLOCK_BYTES]]) {
     assert!(has_one_of_sha256(), "it was detected");
-    // SAFETY: the processor has what the function was compiled for, as was just checked.
+    // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_single::compress(chain, blocks) }
 }
 
-/// Whether the processor can hash two streams by SHA-256 in turns.
+/// Whether the processor supports [`sha256_of_two`].
 pub(crate) fn has_two_of_sha256() -> bool {
     is_x86_feature_detected!("sha") && is_x86_feature_detected!("sse4.1")
 }
 
-/// SHA-256 of two lanes.
+/// SHA-256 of exactly two lanes with SHA extensions.
 pub(crate) fn sha256_of_two(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(has_two_of_sha256(), "it was detected");
     let (Ok(chains), Ok(lanes)) = (chains.try_into(), lanes.try_into()) else {
         panic!("there are two")
     };
-    // SAFETY: the processor has what the function was compiled for, as was just checked.
+    // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_pair::two(chains, lanes, blocks) }
 }
 
-/// Whether the processor can hash many streams by SHA-256.
+/// Whether the processor supports [`sha256`].
 pub(crate) fn has_sixteen_of_sha256() -> bool {
     is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw")
 }
 
-/// SHA-256 of up to sixteen lanes.
+/// SHA-256 of up to sixteen lanes with AVX-512.
 pub fn sha256(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     assert!(has_sixteen_of_sha256(), "it was detected");
-    // SAFETY: the processor has what the function was compiled for, as was just checked.
+    // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_sixteen::sixteen(chains, lanes, blocks) }
 }

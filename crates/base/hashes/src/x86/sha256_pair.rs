@@ -1,5 +1,5 @@
-//! SHA-256 of two streams by SHA extensions. Each of these instructions waits for the one before it twice as long as it
-//! keeps the processor busy, so that two streams in turns cost little more than one.
+//! SHA-256 of two streams with SHA extensions. The latency of these instructions is twice the time
+//! for which they occupy the processor, so two interleaved streams cost little more than one.
 
 use std::arch::x86_64::{
     __m128i, _mm_add_epi32, _mm_alignr_epi8, _mm_blend_epi16, _mm_loadu_si128, _mm_set_epi64x,
@@ -15,14 +15,14 @@ use crate::{
 /// Four words of each lane.
 type Quads = [__m128i; 2];
 
-/// A chaining value in the order of the instructions: words a, b, e, f and c, d, g, h.
+/// Both chaining values in the layout that the instructions need: words a, b, e, f and c, d, g, h.
 #[derive(Clone, Copy)]
 struct PairState {
     abef: Quads,
     cdgh: Quads,
 }
 
-/// Takes the first `blocks` blocks of both lanes in.
+/// Hashes the first `blocks` blocks of both lanes.
 #[target_feature(enable = "sha,sse2,ssse3,sse4.1")]
 pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
     let mut state = load(chains);
@@ -39,7 +39,8 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
         for step in 0..16 {
             let [first, second, third, fourth] = words;
             steps(&mut state, first, step);
-            // The words after the last four steps are not used. Computing them costs less than a condition.
+            // The words that the last four iterations compute are unused, but cost less than a
+            // branch.
             words = [second, third, fourth, next(first, second, third, fourth)];
         }
         for lane in 0..2 {
@@ -50,7 +51,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
     store(&state, chains);
 }
 
-/// The bytes of every word in the other order.
+/// Reverses the bytes of each word.
 #[inline]
 #[target_feature(enable = "ssse3")]
 fn big_endian(words: __m128i) -> __m128i {
@@ -58,7 +59,7 @@ fn big_endian(words: __m128i) -> __m128i {
     _mm_shuffle_epi8(words, turned)
 }
 
-/// Four steps of both lanes, with the constants from `4 * number` on.
+/// Four steps of both lanes, with the constants that start at index `4 * number`.
 #[inline]
 #[target_feature(enable = "sha,sse2")]
 fn steps(state: &mut PairState, words: Quads, number: usize) {

@@ -1,8 +1,10 @@
-//! SHA-256 of one stream on processors with AVX2 and BMI2 but without SHA extensions: Intel servers before Ice Lake.
+//! SHA-256 of one stream on processors with AVX2 and BMI2 but without SHA extensions, such as Intel
+//! servers before Ice Lake.
 //!
-//! The rounds of a stream wait for each other. Its message schedules (FIPS 180-4, section 6.2.2, step 1) do not: each depends on its
-//! block alone. The schedules of eight blocks are therefore computed at once, one block in each lane of a vector register, and the
-//! rounds are left with additions and rotations. With AVX-512 instead of AVX2 this is slower by a quarter.
+//! Each round depends on the previous one, but a block's message schedule (FIPS 180-4, section
+//! 6.2.2, step 1) depends only on that block. The schedules of eight blocks are therefore computed
+//! at once, one in each lane of a vector register, which leaves less work for the rounds. The same
+//! method with AVX-512 is slower by a quarter.
 
 use std::arch::x86_64::{
     __m256i, _mm256_add_epi32, _mm256_set_epi64x, _mm256_set1_epi32, _mm256_shuffle_epi8,
@@ -19,13 +21,14 @@ type MessageBlock = [u8; BLOCK_BYTES];
 
 const LANES: usize = 8;
 
-/// Message schedules: for each of the 64 rounds the word of every block, with the round's constant added.
+/// Message schedules: for each of the 64 rounds, one word per block, with the round's constant
+/// already added.
 type Schedules<const BLOCKS: usize> = [[u32; BLOCKS]; 64];
 
-/// From this many blocks on, eight schedules at once cost less than one after the other.
+/// With this many blocks or more, computing eight schedules at once is faster than one by one.
 const BLOCKS_MIN: usize = 3;
 
-/// Takes blocks of one stream in.
+/// Hashes blocks of a single stream.
 #[target_feature(enable = "avx2,bmi1,bmi2")]
 pub fn compress(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     let rest = blocks.len() % LANES;
@@ -39,7 +42,7 @@ pub fn compress(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     }
 }
 
-/// Takes blocks in whose schedules are computed together.
+/// Hashes blocks, and computes their schedules eight at a time.
 #[target_feature(enable = "avx2,bmi1,bmi2")]
 fn compress_together(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     let mut schedules = [[0; LANES]; 64];
@@ -77,7 +80,7 @@ fn schedule_together(blocks: &[MessageBlock], schedules: &mut Schedules<LANES>) 
     }
 }
 
-/// The bytes of every word in the other order.
+/// Reverses the bytes of each word.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn big_endian(words: __m256i) -> __m256i {
@@ -85,8 +88,9 @@ fn big_endian(words: __m256i) -> __m256i {
     _mm256_shuffle_epi8(words, _mm256_set_epi64x(high, low, high, low))
 }
 
-/// FIPS 180-4, section 4.1.2: each word rotated right by `A`, rotated right by `B` and shifted right by `C`, combined by exclusive or.
-/// AVX2 has no rotation. `LEFT_A` and `LEFT_B` are the shifts to the left that complete the two.
+/// The XOR of each word rotated right by `A`, rotated right by `B` and shifted right by `C` (FIPS
+/// 180-4, section 4.1.2). AVX2 cannot rotate, so each rotation is a right shift combined with a
+/// left shift by `LEFT_A` or `LEFT_B`.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn sigma<const A: i32, const LEFT_A: i32, const B: i32, const LEFT_B: i32, const C: i32>(
@@ -117,7 +121,8 @@ fn schedule_alone(block: &MessageBlock) -> Schedules<1> {
     std::array::from_fn(|round| [words[round].wrapping_add(CUBES[round])])
 }
 
-/// The 64 rounds of the block whose schedule stands at `lane` (FIPS 180-4, section 6.2.2, steps 2 to 4).
+/// The 64 rounds of the block whose schedule is in `lane` (FIPS 180-4, section 6.2.2, steps 2 to
+/// 4).
 #[inline]
 #[target_feature(enable = "bmi1,bmi2")]
 fn rounds<const BLOCKS: usize>(
@@ -127,13 +132,14 @@ fn rounds<const BLOCKS: usize>(
 ) {
     assert!(lane < BLOCKS);
     let [mut a, mut b, mut c, mut d, mut e, mut f, mut g, mut h] = *chain;
-    // The majority of a, b and c is b where b and c agree, and a elsewhere. The next round uses `a ^ b` as its `b ^ c`.
+    // The majority of a, b and c is b where b and c agree, and a elsewhere. The next round reuses
+    // `a ^ b` as its `b ^ c`.
     let mut b_xor_c = b ^ c;
     for schedules in schedules.as_chunks::<16>().0 {
         sixteen_times!(I {
-            // Terms that do not depend on the round before are added first.
+            // Terms that do not depend on the previous round are added first.
             let known = h.wrapping_add(schedules[I][lane]);
-            // No bit is set in both halves, so that they can be added one by one.
+            // The two terms of the choice function share no bit, so they can be added separately.
             let choice = known.wrapping_add(!e & g).wrapping_add(e & f);
             let first = choice.wrapping_add(e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25));
             let a_xor_b = a ^ b;

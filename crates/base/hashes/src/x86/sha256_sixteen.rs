@@ -1,5 +1,5 @@
-//! SHA-256 of sixteen streams by AVX-512, which rotates and combines bits in one instruction each (FIPS 180-4, section
-//! 6.2.2).
+//! SHA-256 (FIPS 180-4, section 6.2.2) of sixteen streams with AVX-512, which needs only one
+//! instruction for a rotation or for a logic function of three inputs.
 
 use std::arch::x86_64::{
     __m512i, _mm512_add_epi32, _mm512_loadu_si512, _mm512_ror_epi32, _mm512_set1_epi32,
@@ -12,12 +12,12 @@ use crate::{
     lanes::{BLOCK_BYTES, columns, filled, put_back},
 };
 
-/// Truth tables of three bits.
+/// The truth tables of logic functions with three inputs, for `_mm512_ternarylogic_epi32`.
 const XOR: i32 = 0x96;
 const CHOICE: i32 = 0xca;
 const MAJORITY: i32 = 0xe8;
 
-/// Takes whole blocks of up to sixteen lanes in.
+/// Hashes the first `blocks` blocks of up to sixteen lanes.
 #[target_feature(enable = "avx512f,avx512bw")]
 pub fn sixteen(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     let lanes: [&[u8]; 16] = filled(lanes);
@@ -44,7 +44,7 @@ pub fn sixteen(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     put_back(&columns, chains);
 }
 
-/// The bytes of every word in the other order.
+/// Reverses the bytes of each word.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
 fn big_endian(words: __m512i) -> __m512i {
@@ -62,7 +62,7 @@ fn big_endian(words: __m512i) -> __m512i {
     _mm512_shuffle_epi8(words, unsafe { _mm512_loadu_si512(TURNED.as_ptr().cast()) })
 }
 
-/// The next sixteen words of the message schedule in the place of the last.
+/// Replaces sixteen words of the message schedule with the next sixteen.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
 fn schedule(words: &mut [__m512i; 16]) {
@@ -83,7 +83,7 @@ fn schedule(words: &mut [__m512i; 16]) {
     });
 }
 
-/// Sixteen steps, with the constants from `begin` on.
+/// Sixteen steps, with the constants that start at index `begin`.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
 fn round(state: &mut [__m512i; 8], words: &[__m512i; 16], begin: usize) {

@@ -1,4 +1,4 @@
-//! Blocks of many lanes, turned so that a register holds the same word of each lane.
+//! Transposes the blocks of many lanes, so that each register holds the same word of every lane.
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_loadu_si256, _mm256_permute2x128_si256, _mm256_setzero_si256,
@@ -9,11 +9,12 @@ use std::arch::x86_64::{
 
 use crate::lanes::BLOCK_BYTES;
 
-/// Half a block of each lane, word by word: eight rows of eight words are loaded whole and turned in registers.
+/// Loads the half block at offset `at` of each of eight lanes. Register `i` of the result has word
+/// `i` of every lane.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
-    // A loop, not a closure: that would be a call for each row.
+    // With a closure instead of this loop, each row would cost a function call.
     let mut rows = [_mm256_setzero_si256(); 8];
     for (row, lane) in rows.iter_mut().zip(lanes) {
         let half: &[u8; BLOCK_BYTES / 2] =
@@ -21,7 +22,7 @@ pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
         // SAFETY: half a block is 32 bytes, and the load needs no alignment.
         *row = unsafe { _mm256_loadu_si256(half.as_ptr().cast()) };
     }
-    // `fours[4 g + c]` has in its half h the words 4 h + c of rows 4 g to 4 g + 3.
+    // Half h of `fours[4 g + c]` holds word 4 h + c of rows 4 g to 4 g + 3.
     let mut fours = [_mm256_setzero_si256(); 8];
     for group in [0, 4] {
         let [a, b, c, d] = [rows[group], rows[group + 1], rows[group + 2], rows[group + 3]];
@@ -40,8 +41,8 @@ pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
     words
 }
 
-/// A block of each lane, word by word: sixteen rows of sixteen words are loaded whole and turned in
-/// registers, in four steps of sixteen shuffles.
+/// Loads the block at offset `at` of each of sixteen lanes. Register `i` of the result has word `i`
+/// of every lane. The transposition takes four steps of sixteen shuffles.
 #[inline]
 #[target_feature(enable = "avx512f")]
 pub(crate) fn transposed(lanes: &[&[u8]; 16], at: usize) -> [__m512i; 16] {
@@ -58,7 +59,7 @@ pub(crate) fn transposed(lanes: &[&[u8]; 16], at: usize) -> [__m512i; 16] {
         pairs[pair] = _mm512_unpacklo_epi32(x, y);
         pairs[pair + 1] = _mm512_unpackhi_epi32(x, y);
     }
-    // `fours[4 g + c]` has in its quarter q the words 4 q + c of rows 4 g to 4 g + 3.
+    // Quarter q of `fours[4 g + c]` holds word 4 q + c of rows 4 g to 4 g + 3.
     let mut fours = [_mm512_setzero_si512(); 16];
     for group in (0..16).step_by(4) {
         let [a, b, c, d] = [0, 1, 2, 3].map(|row| pairs[group + row]);
