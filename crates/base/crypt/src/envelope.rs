@@ -5,7 +5,7 @@ use prost::Message;
 
 use crate::{error::CryptError, key::Key, stream};
 
-/// What wraps an object key. The numbers are stored.
+/// The kind of key that wraps an object key. The numbers are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Mode {
@@ -47,23 +47,25 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// This envelope with `object_key` in it.
+    /// Returns this envelope with `object_key` in it, wrapped by `wrapping_key`.
     #[must_use]
     pub fn wrap(self, wrapping_key: &Key, object: ObjectName<'_>, object_key: &Key) -> Self {
         let wrapped = stream::encrypt(wrapping_key, &self.binding(object), object_key.expose());
         Self { wrapped: wrapped.into(), ..self }
     }
 
-    /// The object key.
+    /// Unwraps the object key.
     ///
     /// # Errors
-    /// When `wrapping_key` is wrong, or the envelope is of another object, mode or context.
+    /// When `wrapping_key` is wrong, or the envelope was created for another object, mode or
+    /// context.
     pub fn open(&self, wrapping_key: &Key, object: ObjectName<'_>) -> Result<Key, CryptError> {
         let bytes = stream::decrypt(wrapping_key, &self.binding(object), &self.wrapped)?;
         Key::from_slice(&bytes).ok_or(CryptError::Length)
     }
 
-    /// The associated data. The length of the object's key separates it from the context.
+    /// The associated data that binds the wrapped key to its object. The object's name is preceded
+    /// by its length, so that it cannot run into the context.
     fn binding(&self, object: ObjectName<'_>) -> Vec<u8> {
         let fields: [&[u8]; 6] = [
             b"holdfast object key 1",

@@ -56,8 +56,8 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Unpredictable bytes. The clock-and-random interfaces of the other crates are seeded in tests,
-/// so they must never supply keys or nonces.
+/// Unpredictable bytes from the operating system. The `Random` trait that other crates use is
+/// seeded in tests, so it must never supply keys or nonces.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     OsRng.try_fill_bytes(&mut bytes).expect("getrandom does not fail once the system is up");

@@ -14,10 +14,11 @@ const FORMAT: u32 = 1;
 /// The format of any other ring.
 const RECOVERY_FORMAT: u32 = 2;
 
-/// Versions of all keys together. Every node reads the whole ring and unwraps each of them.
+/// The limit on the versions of all keys together, because every node reads the whole ring and
+/// unwraps each of them.
 const VERSIONS_MAX: usize = 10_000;
 
-/// The length of a key's name.
+/// The maximum length of a key's name.
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// A key ring.
@@ -52,10 +53,11 @@ pub struct WrappedVersion {
     /// The key as the root key wrapped it.
     #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub wrapped: Vec<u8>,
-    /// The root key that wraps it, if the ring moved to another one without it.
+    /// The root key that wraps this version, if the ring changed to another root key without
+    /// rewrapping it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// What it may be used for.
+    /// The uses that this version allows.
     #[serde(default, skip_serializing_if = "VersionState::is_active")]
     pub state: VersionState,
     /// Whether it was once stored without the protection of a root key.
@@ -63,7 +65,7 @@ pub struct WrappedVersion {
     pub exposed: bool,
 }
 
-/// What a version may be used for.
+/// The uses that a version allows.
 ///
 /// ```text
 /// Removed <--remove--- Active ---reset--> Lost --remove--> Removed
@@ -135,7 +137,7 @@ impl RingDocument {
         kept.map(|(_, version)| self.root_of(version)).filter(|root| *root != self.root).collect()
     }
 
-    /// Starts over with another root key. The active versions become lost ones.
+    /// Starts over with another root key. All active versions become [`VersionState::Lost`].
     pub fn reset(&mut self, root: &str) {
         let old_root = std::mem::replace(&mut self.root, root.to_owned());
         self.previous_root = None;

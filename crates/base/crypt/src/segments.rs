@@ -1,4 +1,5 @@
-//! Where the plaintext of a stream is in its stored form.
+//! Maps offsets in the plaintext of a stream to offsets in its stored form. A stream is encrypted
+//! in *segments*, each with its own authentication tag.
 //!
 //! ```text
 //! in the record | in the body

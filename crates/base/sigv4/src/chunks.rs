@@ -1,11 +1,12 @@
-//! Bodies in signed chunks (S3 API, "Signature Calculations for the Authorization Header: Transferring Payload in
-//! Multiple Chunks", and the same "Including Trailing Headers").
+//! The signatures of a body that is sent in signed chunks. See "Signature Calculations for the
+//! Authorization Header: Transferring Payload in Multiple Chunks" in the S3 API reference, and its
+//! variant "Including Trailing Headers".
 
 use sha2::{Digest as _, Sha256};
 
 use crate::{HASH_OF_NOTHING, SigningKey};
 
-/// Signatures, each of which covers the one before; the first is the request's.
+/// A sequence of signatures in which each covers the previous one. The first is the request's.
 #[derive(Clone, Debug)]
 pub struct Chain {
     key: SigningKey,
@@ -14,7 +15,7 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Goes on from a request's signature.
+    /// Starts a chain at the request's `signature`.
     #[must_use]
     pub fn new(key: SigningKey, date: &str, signature: &str) -> Self {
         Self { key, date: date.to_owned(), previous: signature.to_owned() }
@@ -26,14 +27,16 @@ impl Chain {
         self.previous.clone()
     }
 
-    /// Whether `signature` is that of the next chunk, whose SHA-256 is `hash`.
+    /// Whether `signature` is valid for the next chunk, whose SHA-256 is `hash`. The chain advances
+    /// in either case.
     pub fn goes_on(&mut self, signature: &str, hash: [u8; 32]) -> bool {
         let is_right = self.key.verifies(&self.of_chunk(hash), signature);
         signature.clone_into(&mut self.previous);
         is_right
     }
 
-    /// Whether `signature` is that of the trailers behind the last chunk, in the form `name:value\n` each.
+    /// Whether `signature` is valid for the trailers after the last chunk. Each trailer in
+    /// `trailers` has the form `name:value\n`.
     #[must_use]
     pub fn ends_with(&self, signature: &str, trailers: &str) -> bool {
         self.key.verifies(&self.of_trailers(trailers), signature)

@@ -1,59 +1,61 @@
-//! What a request says of its signature.
+//! Parses a request's *claim*: the access key, scope, signed headers and signature that it
+//! presents.
 
-/// Who signed, for what, and how. Nothing of it is known to be true.
+/// The signature fields of a request. They are only parsed, not verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim<'r> {
-    /// Whose secret is to verify it.
+    /// The access key whose secret verifies the signature.
     pub access_key: &'r str,
-    /// `20130524`
+    /// The date of the scope, such as `20130524`.
     pub day: &'r str,
-    /// Any text: a region is only part of what is signed. It is empty where an application was given none.
+    /// The region of the scope. Any text is accepted, because it only serves as input to the
+    /// signature. It is empty if the client has no region configured.
     pub region: &'r str,
-    /// `s3`, or `sts` for temporary keys.
+    /// `s3`, or `sts` in a request for temporary credentials.
     pub service: &'r str,
-    /// Names of the headers that are covered: in lower case, in order, each once.
+    /// The names of the signed headers: in lower case, sorted and without duplicates.
     pub headers: Vec<String>,
-    /// In hexadecimal.
+    /// The signature, in hexadecimal.
     pub signature: &'r str,
 }
 
-/// What is wrong with a claim, in AWS's words. They follow on "The authorization header is malformed; " or "Error
-/// parsing the X-Amz-Credential parameter; ".
+/// Why a claim is malformed. The messages are AWS's, and follow the prefix "The authorization
+/// header is malformed; " or "Error parsing the X-Amz-Credential parameter; ".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimFlaw {
-    /// A field of the header lacks.
+    /// A field of the header is missing or empty.
     #[error("the authorization component \"{0}\" is missing.")]
     Missing(&'static str),
-    /// Not five pieces.
+    /// The credential has fewer than five components.
     #[error(
         "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\"."
     )]
     Credential,
-    /// Nobody signed.
+    /// The access key is empty.
     #[error("a non-empty Access Key (AKID) must be provided in the credential.")]
     AccessKey,
-    /// Not a day.
+    /// The credential's date is not eight digits.
     #[error(
         "incorrect date format \"{0}\". This date in the credential must be in the format \"yyyyMMdd\"."
     )]
     Day(String),
-    /// Another day than the request's.
+    /// The credential's date differs from the request's.
     #[error("Invalid credential date \"{0}\". This date is not the same as X-Amz-Date: \"{1}\".")]
     OtherDay(String, String),
-    /// Signed for another service.
+    /// The request was signed for another service.
     #[error("incorrect service \"{0}\". This endpoint belongs to \"s3\".")]
     Service(String),
-    /// Another scheme.
+    /// The credential does not end with `aws4_request`.
     #[error("incorrect terminal \"{0}\". This endpoint uses \"aws4_request\".")]
     Terminal(String),
 }
 
 impl<'r> Claim<'r> {
-    /// Of the fields behind the algorithm's name in an Authorization header: `Credential=..., SignedHeaders=...,
-    /// Signature=...`, in any order, with or without spaces.
+    /// Parses the fields after the algorithm's name in an Authorization header:
+    /// `Credential=..., SignedHeaders=..., Signature=...`, in any order, with or without spaces.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// When a field is missing or the credential is malformed.
     pub fn of_header(fields: &'r str) -> Result<Self, ClaimFlaw> {
         let field = |name: &'static str| {
             let mut fields = fields.split(',').map(str::trim);
@@ -63,12 +65,12 @@ impl<'r> Claim<'r> {
         Self::new(field("Credential")?, field("SignedHeaders")?, field("Signature")?)
     }
 
-    /// Of the three texts that a header and a URL have alike.
+    /// Parses the three fields that an Authorization header and a presigned URL have in common.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// When the credential is malformed.
     pub fn new(credential: &'r str, headers: &str, signature: &'r str) -> Result<Self, ClaimFlaw> {
-        // From the right: an access key may hold slashes.
+        // Split from the right, because an access key may contain slashes.
         let mut pieces = credential.rsplitn(5, '/');
         let (Some(terminal), Some(service), Some(region), Some(day), Some(access_key)) =
             (pieces.next(), pieces.next(), pieces.next(), pieces.next(), pieces.next())
@@ -93,10 +95,10 @@ impl<'r> Claim<'r> {
         Ok(Self { access_key, day, region, service, headers, signature })
     }
 
-    /// Refuses a claim for another service.
+    /// Checks that the claim is for `service`.
     ///
     /// # Errors
-    /// For which it is.
+    /// [`ClaimFlaw::Service`] when it is for another service.
     pub fn is_for(&self, service: &str) -> Result<(), ClaimFlaw> {
         if self.service == service {
             Ok(())
@@ -105,10 +107,10 @@ impl<'r> Claim<'r> {
         }
     }
 
-    /// Refuses a day that is not the request's.
+    /// Checks that the claim's day is the day of `date`, the request's timestamp.
     ///
     /// # Errors
-    /// That it is another.
+    /// [`ClaimFlaw::OtherDay`] when the days differ.
     pub fn is_of(&self, date: &str) -> Result<(), ClaimFlaw> {
         let day = date.get(..8).unwrap_or(date);
         if self.day == day {
@@ -128,8 +130,8 @@ impl<'r> Claim<'r> {
 mod tests {
     use super::*;
 
-    /// Goal: claims are read as they are written, by whomever. Method: fields in other orders, keys with slashes,
-    /// regions of any spelling; and each flaw.
+    /// Goal: the claims of all clients are parsed. Method: fields in other orders, keys with
+    /// slashes, regions of any spelling, and each flaw.
     #[test]
     fn claims_are_read_or_said_to_be_wrong() {
         let of = |credential: &str| {

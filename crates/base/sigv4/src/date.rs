@@ -1,8 +1,8 @@
-//! `20130524T000000Z`, the only form of a time that is signed.
+//! Timestamps such as `20130524T000000Z`, the only format that Signature Version 4 signs.
 
 use time::{Date, OffsetDateTime, macros::format_description};
 
-/// Seconds since the epoch; `None` when `text` is not of that form.
+/// Parses a timestamp into seconds since the Unix epoch; `None` if `text` has another format.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
     let [.., b'T', _, _, _, _, _, _, b'Z'] = <[u8; 16]>::try_from(text.as_bytes()).ok()? else {
@@ -16,7 +16,7 @@ pub fn parse(text: &str) -> Option<i64> {
     Some(at.assume_utc().unix_timestamp())
 }
 
-/// The text of a time.
+/// Formats seconds since the Unix epoch as a timestamp.
 #[must_use]
 pub fn text(seconds: i64) -> String {
     let form = format_description!("[year][month][day]T[hour][minute][second]Z");

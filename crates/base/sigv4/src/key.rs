@@ -1,4 +1,4 @@
-//! What signs.
+//! The signing key that is derived from a secret key.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest as _, Sha256};
@@ -14,7 +14,7 @@ pub struct SigningKey {
 }
 
 impl SigningKey {
-    /// Derives it.
+    /// Derives the key.
     #[must_use]
     pub fn new(secret: &str, day: &str, region: &str, service: &str) -> Self {
         let of_day = hmac(["AWS4", secret].concat().as_bytes(), day.as_bytes());
@@ -24,13 +24,13 @@ impl SigningKey {
         Self { key, scope: [day, region, service, "aws4_request"].join("/") }
     }
 
-    /// The scope that stands in credentials and signed texts.
+    /// The scope, as it appears in the credential and in the string to sign.
     #[must_use]
     pub fn scope(&self) -> &str {
         &self.scope
     }
 
-    /// What is signed of a canonical request made at `date`.
+    /// The string to sign for a canonical request with the timestamp `date`.
     #[must_use]
     pub fn string_to_sign(&self, date: &str, canonical: &[u8]) -> String {
         let mut hash = [0; 64];
@@ -44,7 +44,7 @@ impl SigningKey {
         hex::encode(hmac(&self.key, text.as_bytes()))
     }
 
-    /// Whether `signature` is the text's. Takes as long for a nearly right one as for any other.
+    /// Whether `signature` is valid for `text`. The comparison takes constant time.
     #[must_use]
     pub fn verifies(&self, text: &str, signature: &str) -> bool {
         let mut said = [0; 32];

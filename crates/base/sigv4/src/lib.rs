@@ -1,20 +1,20 @@
-//! AWS Signature Version 4 as S3 has it: of requests, of URLs and of the chunks of a body, made and verified. Of version 2
-//! there is only the verification.
+//! Creates and verifies AWS Signature Version 4 as S3 uses it: for requests, presigned URLs and the
+//! chunks of a body. Signature Version 2 is only verified.
 //!
-//! Owns the texts that are signed. Knows no HTTP library, no clock and no store of secrets, and never decides
-//! who may do what. Sources: the S3 API's "Authenticating Requests (AWS Signature Version 4)" with its examples,
-//! which are this crate's tests.
+//! This crate owns the strings that are signed. It has no HTTP library, clock or store of secrets,
+//! and does not authorize requests. It follows "Authenticating Requests (AWS Signature Version 4)"
+//! in the S3 API reference, whose examples are its tests.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`claim`] | what a request says of its signature, and what is wrong with it in AWS's words |
-//! | [`sent`] | a request as it came, and whether a claim about it is true |
-//! | [`chunks`] | signatures of chunks and trailers, each of which covers the one before |
-//! | [`sign`] | the same from the client's side |
-//! | [`text`] | canonical forms: escapes, queries, requests |
-//! | [`date`] | `20130524T000000Z` |
-//! | [`token`] | tokens that are sealed with a secret key, for who reads metrics |
-//! | [`version_2`] | requests, URLs and forms of older clients |
+//! | [`claim`] | parsing the signature fields of a request, with AWS's error messages |
+//! | [`sent`] | verifying a signature against the request as it was received |
+//! | [`chunks`] | the chained signatures of chunks and trailers |
+//! | [`sign`] | signing requests and chunks as a client |
+//! | [`text`] | the canonical forms of paths, queries and requests |
+//! | [`date`] | timestamps such as `20130524T000000Z` |
+//! | [`token`] | bearer tokens for metrics scrapers, signed with a secret key |
+//! | [`version_2`] | verifying the requests, URLs and forms of older clients |
 
 pub mod chunks;
 pub mod claim;
@@ -31,12 +31,12 @@ pub use claim::{Claim, ClaimFlaw};
 pub use key::SigningKey;
 pub use sent::Sent;
 
-/// The one algorithm.
+/// The only supported algorithm of Signature Version 4.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// What a body that is not signed is signed as.
+/// Replaces the body's hash in the canonical request if the body is not signed.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
-/// SHA-256 of nothing.
+/// The SHA-256 of the empty string.
 pub(crate) const HASH_OF_NOTHING: &str =
     "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

@@ -1,30 +1,33 @@
-//! A request as it came.
+//! Verifies a signature against the request as it was received.
 //!
-//! Its canonical form has few choices, and clients differ in them. Each is tried; none changes what is read of the
-//! request, so that a signature that fits one of them was made by who has the secret, for this very request:
+//! Clients differ in a few details of the canonical request, so each variant is tried. This is safe
+//! because no variant changes how the request is interpreted: a signature that matches any of them
+//! was made with the secret key, for this very request. The variants are:
 //!
-//! - a path is signed as AWS escapes it, or as it was sent;
-//! - white space in headers is folded as ASCII has it, or as Unicode has it (Python's `split`);
-//! - values of a parameter that comes several times are signed in order, or as they were sent (Go);
-//! - a header that is not UTF-8 is Latin-1 on the wire and UTF-8 in the signature (Python's `http.client`).
+//! - The path is signed with AWS's escapes, or as it was sent.
+//! - Runs of ASCII white space in headers are collapsed, or runs of Unicode white space (Python's
+//!   `split`).
+//! - The values of a repeated parameter are sorted, or signed in the order sent (Go).
+//! - A header that is not UTF-8 is Latin-1 on the wire and UTF-8 in the signature (Python's
+//!   `http.client`).
 
 use std::borrow::Cow;
 
 use crate::{Claim, SigningKey, text};
 
-/// What is signed of a request, as it was sent.
+/// The signed parts of a request, as the client sent them.
 pub struct Sent<'r> {
     /// `GET` and so on.
     pub method: &'r str,
-    /// As it stands in the request line.
+    /// The path from the request line, not decoded.
     pub path: &'r str,
     /// Decoded names and values, without `X-Amz-Signature`.
     pub query: &'r [(Cow<'r, str>, Cow<'r, str>)],
     /// Values of each header that the claim covers, in the claim's order.
     pub headers: Vec<(&'r str, Vec<&'r [u8]>)>,
-    /// `x-amz-content-sha256`, or what stands for it.
+    /// The value of `x-amz-content-sha256`, or the text that is signed in its place.
     pub payload: &'r str,
-    /// `20130524T000000Z`
+    /// The request's timestamp, such as `20130524T000000Z`.
     pub date: &'r str,
 }
 
@@ -35,7 +38,7 @@ enum Spaces {
 }
 
 impl Sent<'_> {
-    /// Whether whoever has `key` made this claim about this request.
+    /// Whether the claim's signature was made with `key` for this request.
     #[must_use]
     pub fn is_signed(&self, key: &SigningKey, claim: &Claim<'_>) -> bool {
         let escaped = self.escaped_path();
@@ -60,7 +63,8 @@ impl Sent<'_> {
         as_sent != in_order && is_signed(&as_sent)
     }
 
-    /// The same for a query that lost bytes when it was decoded as UTF-8, such as `?v=%E9`.
+    /// Like [`Self::is_signed`], for a raw `query` that does not decode to UTF-8, such as `v=%E9`.
+    /// Only AWS's own canonical form is tried.
     #[must_use]
     pub fn is_signed_as_bytes(&self, query: &str, key: &SigningKey, claim: &Claim<'_>) -> bool {
         let query = text::binary_query(query);
@@ -68,7 +72,7 @@ impl Sent<'_> {
         key.verifies(&key.string_to_sign(self.date, &canonical), claim.signature)
     }
 
-    /// The canonical form as AWS has it: for people who look for a difference.
+    /// The canonical request in AWS's own form, to help a user find out why a signature differs.
     #[must_use]
     pub fn canonical(&self) -> Vec<u8> {
         self.canonical_by(&self.escaped_path(), &text::query(self.query), Spaces::Ascii)
@@ -96,8 +100,8 @@ impl Sent<'_> {
     }
 }
 
-/// Values of one header as they are signed: without spaces around them and with one where several were, commas
-/// between them.
+/// The canonical form of one header's values: each is trimmed, runs of white space become one
+/// space, and commas join the values.
 fn folded<'v>(values: &[&'v [u8]], spaces: Spaces) -> Cow<'v, [u8]> {
     if let [value] = values
         && value.iter().all(u8::is_ascii_graphic)

@@ -1,17 +1,17 @@
-//! The client's side: the Authorization header of a request, and the chunks of its body.
+//! Signing as a client: the Authorization header of a request, and the chunks of its body.
 
 use sha2::{Digest as _, Sha256};
 
 pub use crate::UNSIGNED_PAYLOAD;
 use crate::{ALGORITHM, Chain, SigningKey, text};
 
-/// What a body is signed as whose chunks are signed one by one.
+/// Replaces the body's hash in the canonical request if each chunk is signed separately.
 pub const SIGNED_CHUNKS: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 
-/// Bytes of a chunk, as SDKs cut them.
+/// The size of a chunk, as in the SDKs.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Who signs.
+/// The credentials that sign requests.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     /// Access key.
@@ -22,19 +22,19 @@ pub struct Credentials {
     pub region: String,
 }
 
-/// What is signed.
+/// The signed parts of a request.
 pub struct Request<'a> {
     /// `GET` and so on.
     pub method: &'a str,
-    /// Escaped by [`escape_path`].
+    /// The path, escaped by [`escape_path`].
     pub path: &'a str,
-    /// Made by [`canonical_query`].
+    /// The query, as [`canonical_query`] returns it.
     pub query: &'a str,
     /// Names in lower case with their values, in any order; all of them are signed.
     pub headers: &'a [(&'a str, &'a str)],
     /// SHA-256 of the body in hexadecimal, or [`UNSIGNED_PAYLOAD`].
     pub payload_hash: &'a str,
-    /// `20130524T000000Z`.
+    /// The request's timestamp, such as `20130524T000000Z`.
     pub date: &'a str,
 }
 
@@ -59,7 +59,7 @@ impl Credentials {
         )
     }
 
-    /// What signs the chunks of a body whose request has this `authorization`.
+    /// The signer for the body of the request whose Authorization header is `authorization`.
     #[must_use]
     pub fn chunks(&self, authorization: &str, date: &str) -> ChunkSigner {
         let seed = authorization.rsplit('=').next().unwrap_or_default();
@@ -71,12 +71,12 @@ impl Credentials {
     }
 }
 
-/// Signs chunks, each with the signature before it.
+/// Signs the chunks of a body. Each signature covers the previous one.
 #[derive(Clone, Debug)]
 pub struct ChunkSigner(Chain);
 
 impl ChunkSigner {
-    /// The chunks of `data`; the last one, which is empty, when there is none.
+    /// Splits `data` into signed chunks. Empty `data` gives the empty chunk that ends a body.
     pub fn frame(&mut self, data: &[u8]) -> Vec<u8> {
         let mut framed = Vec::with_capacity(Self::framed_len(data.len() as u64) as usize);
         let empty = data.is_empty().then_some(data);
@@ -90,7 +90,8 @@ impl ChunkSigner {
         framed
     }
 
-    /// How long chunks of so many bytes are with their lines, the last one, which is empty, not counted unless it is that.
+    /// The length of the result of [`Self::frame`] for this many bytes. It includes the final empty
+    /// chunk only if `bytes` is 0.
     #[must_use]
     pub fn framed_len(bytes: u64) -> u64 {
         let line = |size: u64| format!("{size:x};chunk-signature=\r\n\r\n").len() as u64 + 64;
@@ -100,13 +101,13 @@ impl ChunkSigner {
     }
 }
 
-/// A path with what must be escaped escaped.
+/// Percent-encodes a path.
 #[must_use]
 pub fn escape_path(path: &str) -> String {
     text::path(path.as_bytes())
 }
 
-/// Parameters escaped and in order.
+/// Percent-encodes and sorts query parameters.
 #[must_use]
 pub fn canonical_query(parameters: &[(&str, &str)]) -> String {
     text::query(parameters)

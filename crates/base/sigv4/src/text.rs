@@ -1,4 +1,4 @@
-//! Canonical forms.
+//! The canonical forms of paths, queries and requests, and the decoding of URL escapes.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_'
 /// Characters that a path must escape.
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
-/// A path, decoded, with what must be escaped escaped.
+/// Percent-encodes a decoded path.
 #[must_use]
 pub fn path(decoded: &[u8]) -> String {
     Cow::from(percent_encode(decoded, PATH)).into_owned()
@@ -22,7 +22,7 @@ pub fn is_plain_path(path: &str) -> bool {
     percent_encode(path.as_bytes(), PATH).next().is_none_or(|unescaped| unescaped == path)
 }
 
-/// Decoded names and values, escaped and in order.
+/// The canonical query for decoded names and values: percent-encoded, and sorted by name and value.
 #[must_use]
 pub fn query<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> String {
     let mut escaped = escaped(pairs);
@@ -30,7 +30,7 @@ pub fn query<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> String {
     joined(&escaped)
 }
 
-/// The same, but that several values of one name stay as they are.
+/// Like [`query`], but the values of a repeated parameter keep their order.
 #[must_use]
 pub(crate) fn query_by_name<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> String {
     let mut escaped = escaped(pairs);
@@ -38,7 +38,8 @@ pub(crate) fn query_by_name<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> S
     joined(&escaped)
 }
 
-/// The canonical form of a query as it was sent, whose escapes need not be UTF-8.
+/// The canonical form of a raw query whose escapes need not decode to UTF-8. It omits
+/// `X-Amz-Signature`.
 pub(crate) fn binary_query(sent: &str) -> String {
     let escape = |text| percent_encode(&decode_query(text), QUERY).to_string();
     let pairs = sent.split('&').filter(|pair| !pair.is_empty());
@@ -58,8 +59,8 @@ fn joined(pairs: &[(String, String)]) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
 
-/// A piece of a query as it was meant: in queries a plus is a space (HTML, "URL-encoded form data"), and S3 reads
-/// it so. In a path it is a plus.
+/// Decodes a name or value of a query. As in HTML's "URL-encoded form data", S3 reads a plus in a
+/// query as a space.
 #[must_use]
 pub fn decode_query(text: &str) -> Cow<'_, [u8]> {
     if text.contains('+') {
@@ -69,13 +70,14 @@ pub fn decode_query(text: &str) -> Cow<'_, [u8]> {
     percent_decode(text.as_bytes()).into()
 }
 
-/// A path as it was meant.
+/// Decodes a path. A plus stays a plus.
 #[must_use]
 pub fn decode_path(text: &str) -> Cow<'_, [u8]> {
     percent_decode(text.as_bytes()).into()
 }
 
-/// A request as it is signed. `headers` are in order, their values folded.
+/// The canonical request. `headers` must be sorted, with the white space in their values already
+/// normalized.
 #[must_use]
 pub fn request(
     method: &str,

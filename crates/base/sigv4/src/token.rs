@@ -1,29 +1,30 @@
-//! Tokens that a client seals with its secret key, as scrape configurations for MinIO have them: JSON Web Tokens
-//! (RFC 7519) of HS512. Nobody keeps them: they hold for as long as the key does, or until the time they name.
+//! Bearer tokens that a client signs with its secret key, as in Prometheus scrape configurations
+//! for MinIO. They are JSON Web Tokens (RFC 7519) with the algorithm HS512. The server does not
+//! store them: a token is valid as long as its key is, or until the expiry time that it contains.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha512;
 
-/// Tokens have some 200 bytes.
+/// The longest accepted token. A normal one has about 200 bytes.
 const BYTES_MAX: usize = 4096;
 
 const ALGORITHM: &str = "HS512";
 
-/// Why a token does not hold.
+/// Why a token is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TokenFlaw {
-    /// It is no token.
+    /// The text is not a JSON Web Token that names an access key.
     #[error("the token is malformed")]
     Malformed,
-    /// It names another algorithm. A token may not choose how it is checked (RFC 8725, 3.1).
+    /// The token names another algorithm. It must not choose how it is verified (RFC 8725, 3.1).
     #[error("the token is not signed with HS512")]
     Algorithm,
-    /// Somebody else made it, or changed it.
+    /// The signature does not match: the token was signed with another key, or modified.
     #[error("the token is not signed with the secret key of its access key")]
     Seal,
-    /// Its time is over.
+    /// The token's expiry time has passed.
     #[error("the token has expired")]
     Expired,
 }
@@ -39,17 +40,17 @@ struct TokenHeader<'t> {
 struct Claims {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sub: Option<String>,
-    /// What `sub` was called before.
+    /// The older name of `sub`.
     #[serde(default, rename = "accessKey", skip_serializing_if = "Option::is_none")]
     access_key: Option<String>,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exp: Option<f64>,
 }
 
-/// A token as it came: nothing of it is true before [`Token::check`].
+/// A parsed token. Nothing in it can be trusted until [`Token::check`] succeeds.
 pub struct Token<'t> {
-    /// Whose it says it is.
+    /// The access key that the token names.
     pub access_key: String,
     ends: Option<f64>,
     sealed: &'t str,
@@ -57,7 +58,7 @@ pub struct Token<'t> {
 }
 
 impl<'t> Token<'t> {
-    /// Reads a token.
+    /// Parses a token without verifying it.
     ///
     /// # Errors
     /// [`TokenFlaw::Malformed`], [`TokenFlaw::Algorithm`].
@@ -74,8 +75,8 @@ impl<'t> Token<'t> {
         Ok(Self { access_key, ends: claims.exp, sealed, seal: bytes(seal)? })
     }
 
-    /// Checks at `now`, in seconds since 1970, that the token is of who has `secret`. Takes as long for a nearly right seal
-    /// as for any other.
+    /// Checks that the token was signed with `secret`, and has not expired at `now` (seconds since
+    /// 1970). The signature is compared in constant time.
     ///
     /// # Errors
     /// [`TokenFlaw::Seal`], [`TokenFlaw::Expired`].
@@ -86,7 +87,8 @@ impl<'t> Token<'t> {
     }
 }
 
-/// A token for who has these keys. It holds until `ends`, in seconds since 1970, or for as long as they do.
+/// Creates a token for these credentials. It expires at `ends` (seconds since 1970). Without
+/// `ends`, it is valid as long as the credentials are.
 #[must_use]
 pub fn make(access_key: &str, secret: &str, ends: Option<i64>) -> String {
     let header = TokenHeader { alg: ALGORITHM, typ: "JWT" };

@@ -10,8 +10,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 
-/// Parameters that are signed: all that choose what a request does, and those that change headers of its answer. Whoever has a
-/// URL may add others.
+/// The query parameters that are signed: those that select the operation, and those that override
+/// response headers. Anyone who has a signed URL can add other parameters.
 pub const SUB_RESOURCES: [&str; 43] = [
     "accelerate",
     "acl",
@@ -61,15 +61,15 @@ pub const SUB_RESOURCES: [&str; 43] = [
 /// The signed parts of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct SignedParts<'r> {
-    /// `GET`
+    /// The HTTP method.
     pub method: &'r str,
-    /// The value of `Content-MD5`, or nothing.
+    /// The value of `Content-MD5`; empty if there is none.
     pub content_md5: &'r str,
-    /// The value of `Content-Type`, or nothing.
+    /// The value of `Content-Type`; empty if there is none.
     pub content_type: &'r str,
     /// `Expires` of a presigned URL, or else the `Date` header.
     pub time: &'r str,
-    /// `x-amz-*` headers by their names in lower case, in order.
+    /// The `x-amz-*` headers, sorted by their lower-case names.
     pub headers: &'r [(String, String)],
     /// `/BUCKET/KEY`, escaped as it was sent.
     pub path: &'r str,
@@ -78,7 +78,7 @@ pub struct SignedParts<'r> {
 }
 
 impl SignedParts<'_> {
-    /// What is signed of it.
+    /// The string to sign for this request.
     #[must_use]
     pub fn string_to_sign(&self) -> String {
         let mut text = [self.method, self.content_md5, self.content_type, self.time].join("\n");
@@ -100,7 +100,7 @@ impl SignedParts<'_> {
     }
 }
 
-/// Whether whoever has `secret` signed a text. Takes as long for a nearly right signature as for any other.
+/// Whether `signature` was made with `secret` for `text`. The comparison takes constant time.
 #[must_use]
 pub fn verifies(secret: &str, text: &str, signature: &str) -> bool {
     let mac = Hmac::<Sha1>::new_from_slice(secret.as_bytes());

@@ -1,4 +1,4 @@
-//! [`Certs`]: a certificates folder, renewed when its files change.
+//! [`Certs`]: the content of a certificates directory, which can be reloaded while it is in use.
 
 use std::{
     fmt, fs,
@@ -22,19 +22,19 @@ use crate::{
     roots::{certificates, host_name, read, system_certificates, trust, trusting},
 };
 
-/// Files of authorities at most.
+/// The maximum number of files in `CAs/`.
 const AUTHORITY_FILES_MAX: usize = 256;
 
-/// A certificates folder. The content of its files takes effect with [`Certs::open`] and each successful
-/// [`Certs::reload`].
+/// A certificates directory. The content of its files takes effect with [`Certs::open`] and with
+/// each successful [`Certs::reload`].
 pub struct Certs {
     dir: PathBuf,
     current: RwLock<Arc<Loaded>>,
-    /// The host by which peers reach this node, if it has any.
+    /// The host name by which peers reach this node. [`Certs::check_name`] sets it.
     peers_know_it_as: OnceLock<String>,
 }
 
-/// The bytes of the files, which show changes.
+/// The raw content of the files, which a reload compares to detect changes.
 #[derive(PartialEq, Eq)]
 struct CertificateFiles {
     own: IdentityFiles,
@@ -46,9 +46,9 @@ struct CertificateFiles {
 struct Loaded {
     files: CertificateFiles,
     own: ServedCertificate,
-    /// Certificates for further names.
+    /// The certificates for additional host names.
     further: Vec<ServedCertificate>,
-    /// The configuration for connections to peers; `None` without authorities.
+    /// The configuration for connections to peers; `None` if `CAs/` has no certificates.
     client: Option<Arc<ClientConfig>>,
     review: CertificateReview,
 }
@@ -60,26 +60,27 @@ impl fmt::Debug for Certs {
 }
 
 impl Certs {
-    /// Reads and checks the folder.
+    /// Reads and checks the directory.
     ///
     /// # Errors
-    /// [`TlsError`] for the first thing that is wrong.
+    /// [`TlsError`] for the first problem found.
     pub fn open(dir: &Path) -> Result<Arc<Self>, TlsError> {
         let loaded = Loaded::of(CertificateFiles::read(dir)?)?;
         let current = RwLock::new(Arc::new(loaded));
         Ok(Arc::new(Self { dir: dir.to_owned(), current, peers_know_it_as: OnceLock::new() }))
     }
 
-    /// The folder.
+    /// The path of the directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Reads the files again, and returns whether they have changed. New connections use the new content.
+    /// Reads the files again, and returns whether they have changed. New connections use the new
+    /// content.
     ///
     /// # Errors
-    /// [`TlsError`] for the first thing that is wrong. The old content stays in effect.
+    /// [`TlsError`] for the first problem found. The old content stays in effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let files = CertificateFiles::read(&self.dir)?;
         if files == self.current().files {
@@ -94,9 +95,12 @@ impl Certs {
         Ok(true)
     }
 
-    /// A server's configuration: TLS 1.2 and 1.3, resumption by tickets. It follows renewals by itself. It prefers
-    /// HTTP/1.1, so that a client that has both versions uses a connection for each request in flight, and large bodies
-    /// do not hold each other up. Peers offer HTTP/2 alone.
+    /// The server configuration: TLS 1.2 and 1.3, with session tickets. It picks up reloaded
+    /// certificates by itself.
+    ///
+    /// It prefers HTTP/1.1, so that a client that supports both HTTP versions uses one connection
+    /// for each request in flight, and large bodies do not delay each other. Peers offer only
+    /// HTTP/2.
     #[must_use]
     pub fn server_config(self: &Arc<Self>) -> Arc<ServerConfig> {
         let mut config = ServerConfig::builder_with_provider(provider())
@@ -105,9 +109,10 @@ impl Certs {
             .with_no_client_auth()
             .with_cert_resolver(self.clone());
         config.alpn_protocols = vec![HTTP_1.to_vec(), H2.to_vec()];
-        // OpenSSL's clients list AES-256 first.
+        // Use the server's order of cipher suites, because OpenSSL's clients list AES-256 first.
         config.ignore_client_order = true;
-        // Tickets cost the server no memory. Without them, for lack of randomness, sessions are only not resumed.
+        // Tickets cost the server no memory. This fails only if there is no randomness, and the
+        // server then works without tickets.
         if let Ok(ticketer) = rustls::crypto::ring::Ticketer::new() {
             config.ticketer = ticketer;
         }
@@ -117,25 +122,25 @@ impl Certs {
     /// The configuration for connections to peers.
     ///
     /// # Errors
-    /// [`TlsError::NoAuthorities`] when the folder has none.
+    /// [`TlsError::NoAuthorities`] when `CAs/` has no certificates.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         self.current().client(&self.dir)
     }
 
-    /// Checks that the certificate is for `host`, by which peers reach this node. Renewed certificates are checked,
-    /// too.
+    /// Checks that the certificate is valid for `host`, by which peers reach this node. After a
+    /// success, every reload repeats the check and also requires a CA in `CAs/`.
     ///
     /// # Errors
-    /// [`TlsError::OtherName`] when it is not.
+    /// [`TlsError`] when it is not, or when `host` is not a host name or IP address.
     pub fn check_name(&self, host: &str) -> Result<(), TlsError> {
         self.current().check_name(&self.dir, host)?;
-        // A node has one name, so that a second call sets the same one.
+        // A node has only one name, so a second call has nothing to change.
         let _ = self.peers_know_it_as.set(host.to_owned());
         Ok(())
     }
 
-    /// The files with certificates in use, and when the first in each expires, in seconds since
-    /// 1970. They include the CA in `CAs/` that issued a served chain.
+    /// Each file with certificates in use, and the earliest of their expiry times (seconds since
+    /// the Unix epoch). This includes the file in `CAs/` whose CA issued a served chain.
     #[must_use]
     pub fn expiries(&self) -> Vec<(PathBuf, u64)> {
         self.current().review.expiries.clone().into_iter().collect()
@@ -168,7 +173,7 @@ impl CertificateFiles {
     }
 }
 
-/// The files of the authorities' folder in the order of their names; none when the folder is missing.
+/// Reads the files in `CAs/`, sorted by name. A missing directory counts as empty.
 fn authorities(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, TlsError> {
     let unreadable = |cause: String| TlsError::Unreadable { path: dir.to_owned(), cause };
     let entries = match fs::read_dir(dir) {
@@ -207,8 +212,9 @@ impl Loaded {
         Err(TlsError::OtherName { path: dir.join(CERTIFICATE), host: host.to_owned() })
     }
 
-    /// The certificate for a host that a client asks for: the node's own, unless only another one is for that name.
-    /// Clients name no addresses (RFC 6066, section 3).
+    /// The certificate for the host that a client requests: the node's own, unless only an
+    /// additional one is valid for that name. An IP address always gets the node's own, because
+    /// clients do not send addresses in SNI (RFC 6066, section 3).
     fn identity(&self, host: Option<&str>) -> &ServedCertificate {
         let name = host.filter(|_| !self.further.is_empty()).and_then(|host| host_name(host).ok());
         let name = name.filter(|name| matches!(name, ServerName::DnsName(_)));
@@ -221,7 +227,7 @@ impl Loaded {
     fn of(files: CertificateFiles) -> Result<Self, TlsError> {
         let own = ServedCertificate::of(&files.own)?;
         own.check_time(UnixTime::now())?;
-        // One of these that has expired concerns its own name alone.
+        // An additional certificate may have expired, because that affects only its own names.
         let further: Vec<_> =
             files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
         let mut store = RootCertStore::empty();
@@ -248,8 +254,8 @@ mod tests {
     use super::*;
     use crate::identity::unusable;
 
-    /// Goal: every kind of bad folder is refused with cause and cure, and a good one is accepted. Method: a good
-    /// folder, damaged in each way.
+    /// Goal: every kind of bad directory is refused with its cause and fix, and a good one is
+    /// accepted. Method: a good directory, damaged in each way.
     #[test]
     fn bad_folders_are_refused_with_cause_and_cure() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -371,7 +377,7 @@ mod tests {
         assert_eq!(shown(&certs), second);
     }
 
-    /// Whether a client that trusts the folder's authorities finds `host` there.
+    /// Whether a client that trusts the directory's CAs accepts the server as `host`.
     fn is_found(certs: &Arc<Certs>, host: &str) -> bool {
         let trusting = certs.client_config().expect("authorities");
         let name = host_name(host).expect("a name");
@@ -392,8 +398,9 @@ mod tests {
         true
     }
 
-    /// Goal: each name is served with a certificate for it, and those of further names are read again like the rest.
-    /// Method: a folder for another name, asked for by clients; then renewed, and broken.
+    /// Goal: each name is served with a certificate for it, and additional certificates are
+    /// reloaded too. Method: a directory for another name, which clients request; then its files
+    /// are renewed, and broken.
     #[test]
     fn further_names_have_their_own_certificates() {
         let dir = tempfile::tempdir().expect("a folder");

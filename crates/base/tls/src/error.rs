@@ -1,32 +1,33 @@
-//! Why there is no TLS: one line of cause, one of cure.
+//! [`TlsError`]: why TLS cannot be set up. Each error has one line for its cause and one for its
+//! fix.
 
 use std::path::PathBuf;
 
-/// What is wrong with the files.
+/// A problem with the certificate files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
-    /// A file or folder cannot be read.
+    /// A file or directory cannot be read.
     #[error("cannot read {}: {cause}", .path.display())]
     Unreadable {
-        /// The file.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The reason, usually the operating system's error.
         cause: String,
     },
-    /// A file holds no certificate.
+    /// A file contains no valid certificate.
     #[error("cannot use {}: it contains no PEM certificate: {cause}", .path.display())]
     NoCertificate {
         /// The file.
         path: PathBuf,
-        /// What was found instead.
+        /// Why parsing failed.
         cause: String,
     },
-    /// The key's file holds no key that can be used.
+    /// The key file contains no usable key.
     #[error("cannot use {}: it contains no usable private key: {cause}", .path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
-        /// What was found instead.
+        /// Why the key cannot be used.
         cause: String,
     },
     /// Certificate and key do not belong together.
@@ -37,23 +38,23 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
-    /// A certificate's time is over or has not come.
+    /// A certificate has expired or is not valid yet.
     #[error("cannot use {}: the certificate {state} {at}", .path.display())]
     Untimely {
         /// The file.
         path: PathBuf,
         /// `expired on` or `is valid only from`.
         state: &'static str,
-        /// When, UTC.
+        /// The date, in UTC.
         at: String,
     },
-    /// The folder has no authorities.
+    /// No CA certificate was found.
     #[error("cannot use {}: no CA certificate was found there", .path.display())]
     NoAuthorities {
-        /// The folder.
+        /// The path that was searched.
         path: PathBuf,
     },
-    /// A name that no certificate can be for.
+    /// The host is neither a DNS name nor an IP address.
     #[error("cannot check certificates for {host}: that is not a host name or IP address")]
     Name {
         /// The name.
@@ -68,18 +69,18 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
     },
-    /// The certificate is for other names.
+    /// The certificate is not valid for the required host.
     #[error("cannot use {}: the certificate is not valid for {host}", .path.display())]
     OtherName {
         /// The file.
         path: PathBuf,
-        /// The name it should have.
+        /// The required host.
         host: String,
     },
 }
 
 impl TlsError {
-    /// What to do next.
+    /// How to fix the problem.
     #[must_use]
     pub const fn cure(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! A certificate with its key: the files `public.crt` and `private.key` of one folder.
+//! A certificate with its key: the files `public.crt` and `private.key` of one directory.
 
 use std::{
     fs,
@@ -21,19 +21,19 @@ use crate::{
     x509::CertificateFields,
 };
 
-/// The certificate, within its folder.
+/// The name of the certificate file.
 pub const CERTIFICATE: &str = "public.crt";
 
-/// Its key.
+/// The name of the private key file.
 pub const KEY: &str = "private.key";
 
-/// The folder of the authorities' certificates.
+/// The name of the directory with the CA certificates.
 pub const AUTHORITIES: &str = "CAs";
 
-/// Folders with certificates for further names at most.
+/// The maximum number of directories with certificates for additional host names.
 const FURTHER_MAX: usize = 256;
 
-/// The files as bytes, which show changes.
+/// The raw content of both files, which a reload compares to detect changes.
 #[derive(PartialEq, Eq)]
 pub(crate) struct IdentityFiles {
     dir: PathBuf,
@@ -47,14 +47,15 @@ impl IdentityFiles {
         Ok(Self { dir: dir.to_owned(), certificate, key })
     }
 
-    /// Those of the folders within `dir` that hold a certificate, in the order of their names.
+    /// Reads the files of each subdirectory of `dir` that has a certificate, sorted by name.
     pub(crate) fn read_further(dir: &Path) -> Result<Vec<Self>, TlsError> {
         let unreadable = |cause: String| TlsError::Unreadable { path: dir.to_owned(), cause };
         let entries = fs::read_dir(dir).map_err(|error| unreadable(error.to_string()))?;
         let folders = entries.flatten().map(|entry| entry.path());
-        // A self-signed certificate is trusted by copying it there, without its key.
+        // `CAs/` may have a `public.crt` without a key, copied there to trust a self-signed
+        // certificate.
         let folders = folders.filter(|path| !path.ends_with(AUTHORITIES));
-        // Kubernetes keeps the files themselves in hidden folders.
+        // Kubernetes keeps the real files in hidden directories.
         let is_hidden = |path: &PathBuf| {
             path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."))
         };
@@ -79,7 +80,7 @@ impl ServedCertificate {
         Ok(Self { path: files.dir.join(CERTIFICATE), key: Arc::new(parse(files)?) })
     }
 
-    /// Whether the certificate is for a host.
+    /// Whether the certificate is valid for `host`.
     pub(crate) fn is_for(&self, host: &ServerName<'_>) -> bool {
         let parsed = self.key.cert.first().map(ParsedCertificate::try_from);
         parsed.is_some_and(|parsed| parsed.is_ok_and(|own| verify_server_name(&own, host).is_ok()))
@@ -90,8 +91,8 @@ impl ServedCertificate {
         lacks_alt_names(&self.key.cert)
     }
 
-    /// Checks that the certificate is valid at `time`. The verifier checks that before it looks for an issuer, so
-    /// that it does not matter that it trusts only the certificate itself.
+    /// Checks that the certificate is valid at `time`. The verifier checks the dates before it
+    /// looks for an issuer, so it does not need the real CA, and its other errors are ignored.
     pub(crate) fn check_time(&self, time: UnixTime) -> Result<(), TlsError> {
         let Some(own) = self.key.cert.first() else { return Ok(()) };
         let mut store = RootCertStore::empty();
@@ -132,8 +133,8 @@ fn day(at: Option<UnixTime>) -> String {
     at.map_or("an unknown date".to_owned(), |at| at.date().to_string())
 }
 
-/// Reads the certificate and the key that belongs to it. The key's own certificate goes first, wherever it stands in
-/// the file, because clients take the first one for the server's own.
+/// Parses the certificate chain and its key. The certificate that matches the key is moved to the
+/// front, because clients expect the server's own certificate first.
 fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
     let (certificate, key) = (files.dir.join(CERTIFICATE), files.dir.join(KEY));
     let mut chain = certificates(&certificate, &files.certificate)?;
@@ -141,7 +142,8 @@ fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
     let private = PrivateKeyDer::from_pem_slice(&plain_pem(&files.key)).map_err(|error| {
         let encrypted = files.key.windows(9).any(|word| word == b"ENCRYPTED");
         match error {
-            // These searches do not find PKCS #8. In the older form the text is not read at all.
+            // The parser does not report encryption. It skips an encrypted PKCS #8 section, and
+            // fails to decode an encrypted key in the older format.
             _ if encrypted => no_key("it is encrypted".to_owned()),
             other => no_key(other.to_string()),
         }
@@ -153,7 +155,7 @@ fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
         CertifiedKey::from_der(vec![one.clone()], private.clone_key(), &provider()).is_ok()
     };
     match chain.iter().position(is_own) {
-        // The authority came first, so that the whole chain is reversed.
+        // The server's certificate is last, so the whole chain is in reverse order.
         Some(at) if at > 0 && at + 1 == chain.len() => chain.reverse(),
         Some(at) => chain[..=at].rotate_right(1),
         None => {}
@@ -174,12 +176,12 @@ fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
     })
 }
 
-/// The name of a key's kind that cannot sign here.
+/// Why the crypto provider cannot sign with `key`, if it is of a kind known to be unsupported.
 pub(crate) fn unusable(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
-    /// Object identifiers as they stand in a key's bytes (RFC 5480, RFC 8017).
+    /// Object identifiers as they are encoded in a key (RFC 5480, RFC 8017).
     const P_521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
-    /// An RSA key of 4,096 bits has some 2,380 bytes.
+    /// An RSA key of 4,096 bits has about 2,380 bytes.
     const RSA_BYTES_MAX: usize = 2_500;
     let bytes = key.secret_der();
     let names = |id: &[u8]| bytes.windows(id.len()).take(64).any(|window| window == id);

@@ -1,25 +1,28 @@
-//! TLS configurations from PEM files, and explanations of what is wrong with them.
+//! Builds TLS configurations from PEM files, and explains what is wrong with those files.
 //!
-//! Owns the choice of protocol versions and crypto provider, and the certificates folder:
+//! This crate owns the choice of protocol versions and crypto provider, and the layout of the
+//! certificates directory, here called `C`:
 //!
 //! ```text
-//! C/public.crt    this node's certificate, followed by those between it and its authority
-//! C/private.key   its key
-//! C/CAs/*         certificates of the authorities that peers' certificates are checked against
-//! C/NAME/         public.crt and private.key for a further name, for clients that ask for it
+//! C/public.crt    this node's certificate, followed by any intermediate certificates
+//! C/private.key   its private key
+//! C/CAs/*         the CA certificates against which the certificates of peers are verified
+//! C/NAME/         public.crt and private.key for an additional host name, selected by SNI
 //! ```
-//! Never opens a socket, never reads a clock other than rustls's own, and never falls back to unchecked connections.
 //!
-//! | module | holds |
+//! It never opens a socket, reads no clock but rustls's own, and never falls back to unverified
+//! connections.
+//!
+//! | module | contents |
 //! |---|---|
-//! | [`certs`] | [`Certs`], the folder, renewed when its files change |
+//! | [`certs`] | [`Certs`]: the directory's content, which can be reloaded |
 //! | `identity` | a certificate with its key |
 //! | `review` | warnings about expiry, missing names and incomplete chains |
 //! | `x509` | the fields of a certificate that those warnings need |
-//! | [`roots`] | authorities, and the client's configuration that trusts them |
-//! | `self_signed` | servers whose own certificate is trusted |
-//! | [`error`] | [`TlsError`]: cause and cure |
-//! | [`peer`] | why a handshake failed, in words |
+//! | [`roots`] | trusted CAs, and client configurations that use them |
+//! | `self_signed` | verification of servers whose own certificate is trusted |
+//! | [`error`] | [`TlsError`]: a problem with the files, and its fix |
+//! | [`peer`] | explanations of failed handshakes |
 
 pub mod certs;
 pub mod error;
@@ -36,14 +39,15 @@ pub use certs::Certs;
 pub use error::TlsError;
 use rustls::crypto::{CryptoProvider, ring, ring::cipher_suite};
 
-/// HTTP/2, which the fabric speaks.
+/// The ALPN name of HTTP/2, which the fabric uses.
 pub const H2: &[u8] = b"h2";
 
-/// HTTP/1.1.
+/// The ALPN name of HTTP/1.1.
 pub const HTTP_1: &[u8] = b"http/1.1";
 
-/// ring, which builds with the C compiler alone. It is never installed for the whole process: each configuration names
-/// its provider. AES-128-GCM comes first, because it takes a fifth less CPU time than AES-256-GCM.
+/// The crypto provider: ring, which needs only a C compiler to build. It is never installed as the
+/// process default, so each configuration must name it. AES-128-GCM is preferred, because it takes
+/// a fifth less CPU time than AES-256-GCM.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();

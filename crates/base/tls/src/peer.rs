@@ -1,11 +1,11 @@
-//! Explains why a handshake with a server failed, to the person who can repair it.
+//! Explains to an operator why a handshake with a server failed.
 
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-/// One line for the error of a TLS connection to `url`: what happened, and what to do. `authorities`
-/// names where trusted certificates come from.
+/// Describes the error of a TLS connection to `url` in one line, with its fix. `authorities` is the
+/// place where the operator should put CA certificates.
 #[must_use]
 pub fn explain(error: &io::Error, url: &str, authorities: &str) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {

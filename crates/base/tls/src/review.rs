@@ -24,7 +24,7 @@ pub(crate) struct KnownIssuers {
 /// The findings about a certificates directory.
 #[derive(Default)]
 pub(crate) struct CertificateReview {
-    /// When the first certificate in use of each file expires, in seconds since 1970.
+    /// For each file, the earliest expiry time of its certificates in use, in seconds since 1970.
     pub(crate) expiries: BTreeMap<PathBuf, u64>,
     /// Problems that do not depend on the time.
     flaws: Vec<String>,
@@ -91,7 +91,7 @@ fn issuing_path(chain: &[CertificateFields]) -> Vec<&CertificateFields> {
     path.take(chain.len()).collect()
 }
 
-/// Whether a client that trusts only root CAs misses a link above the certificates in `used`.
+/// Whether a client that trusts only root CAs lacks an intermediate certificate to verify `used`.
 fn lacks_issuer(used: &[&CertificateFields], known: &KnownIssuers) -> bool {
     let all = || known.own.iter().map(|(_, ca)| ca).chain(&known.system);
     let is_anchored = |one: &&CertificateFields| {

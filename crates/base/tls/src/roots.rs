@@ -1,4 +1,4 @@
-//! Trusted authorities, and the configuration of a client that trusts them alone.
+//! Reads CA certificates, and builds client configurations that trust them.
 
 use std::{
     fs,
@@ -15,14 +15,14 @@ use rustls::{
 
 use crate::{TlsError, provider, self_signed::SelfSignedVerifier};
 
-/// The most bytes of a PEM file. The bundle of a whole operating system has a quarter of that.
+/// The maximum size of a PEM file. An operating system's whole CA bundle has a quarter of that.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Where operating systems keep the authorities they trust: Debian, Red Hat, Alpine.
+/// The paths of the operating system's CA bundle on Debian, Red Hat and Alpine.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// Reads a whole file of bounded size.
+/// Reads a whole file of at most [`FILE_BYTES_MAX`].
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let unreadable = |cause: String| TlsError::Unreadable { path: path.to_owned(), cause };
     let length = fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
@@ -32,8 +32,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|error| unreadable(error.to_string()))
 }
 
-/// Normalizes a PEM text that editors and `cat` have left: removes a byte-order mark, converts wide letters, and puts
-/// each section on lines of its own.
+/// Repairs what editors and `cat` do to PEM files: removes a byte-order mark, converts UTF-16 to
+/// UTF-8, and separates sections that were joined without a line break.
 pub(crate) fn plain_pem(bytes: &[u8]) -> Vec<u8> {
     let wide = |word: fn([u8; 2]) -> u16| {
         let words: Vec<u16> =
@@ -69,7 +69,7 @@ pub(crate) fn system_certificates() -> Vec<CertificateDer<'static>> {
     bundles.find_map(|path| certificates(path, &read(path).ok()?).ok()).unwrap_or_default()
 }
 
-/// Adds a file's certificates to those trusted.
+/// Adds the certificates in `pem` to `store`. `path` is only for error messages.
 pub(crate) fn trust(store: &mut RootCertStore, path: &Path, pem: &[u8]) -> Result<(), TlsError> {
     for certificate in certificates(path, pem)? {
         store.add(certificate).map_err(|error| TlsError::NoCertificate {
@@ -80,8 +80,8 @@ pub(crate) fn trust(store: &mut RootCertStore, path: &Path, pem: &[u8]) -> Resul
     Ok(())
 }
 
-/// A client's configuration that trusts the authorities of one PEM file, or those of the operating system when none is
-/// named. `alpn` lists the protocols that it offers.
+/// A client configuration that trusts the CAs in the PEM file `ca`, or the operating system's CAs
+/// if `ca` is `None`. `alpn` lists the protocols that the client offers.
 ///
 /// # Errors
 /// [`TlsError`] when the file cannot be read or holds no certificate.
@@ -93,11 +93,11 @@ pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConf
     Ok(trusting_self_signed(store, certificates(path, &pem)?, alpn))
 }
 
-/// A client's configuration that trusts the operating system's CAs, and those in some PEM files and
-/// directories of such files.
+/// A client configuration that trusts the operating system's CAs and those in `paths`. Each path is
+/// a PEM file or a directory of such files. Unreadable files are skipped.
 ///
 /// # Errors
-/// [`TlsError`] when none of them can be read.
+/// [`TlsError::NoAuthorities`] when no CA certificate is found at all.
 pub fn client_config_with_system(
     paths: &[PathBuf],
     alpn: &[&[u8]],
@@ -121,7 +121,8 @@ pub fn client_config_with_system(
     Ok(trusting_self_signed(store, trusted, alpn))
 }
 
-/// As [`trusting`], but a server may also present one of `trusted`, the store's own certificates.
+/// Like [`trusting`], but a server may also present one of the store's own certificates, which are
+/// listed in `trusted`.
 fn trusting_self_signed(
     store: RootCertStore,
     trusted: Vec<CertificateDer<'static>>,
@@ -154,7 +155,7 @@ pub fn with_client_certificate(
     Ok(Arc::new(config))
 }
 
-/// As [`client_config`], for authorities that were read elsewhere: on another machine, say.
+/// A client configuration that trusts only the CAs in `pem`, for callers that have no file.
 ///
 /// # Errors
 /// [`TlsError`] when `pem` holds no certificate.
@@ -164,7 +165,7 @@ pub fn client_config_of(pem: &[u8], alpn: &[&[u8]]) -> Result<Arc<ClientConfig>,
     Ok(trusting(store, alpn))
 }
 
-/// The configuration of a client that trusts only these CAs.
+/// A client configuration that trusts only the CAs in `store`.
 #[must_use]
 pub fn trusting(store: RootCertStore, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -176,11 +177,11 @@ pub fn trusting(store: RootCertStore, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// The name that a server's certificate has to be for: the host of an `authority`, without port and
-/// brackets.
+/// The name that a server's certificate must be valid for: the host of a URL's `authority`, without
+/// port and brackets.
 ///
 /// # Errors
-/// [`TlsError::Name`] when it is none.
+/// [`TlsError::Name`] when the host is neither a DNS name nor an IP address.
 pub fn server_name(authority: &str) -> Result<ServerName<'static>, TlsError> {
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => host,
@@ -189,10 +190,10 @@ pub fn server_name(authority: &str) -> Result<ServerName<'static>, TlsError> {
     host_name(host.trim_start_matches('[').trim_end_matches(']'))
 }
 
-/// A host's name or address, without port and brackets, as certificates have it.
+/// Parses a DNS name or IP address that has no port and no brackets.
 ///
 /// # Errors
-/// [`TlsError::Name`] when it is none.
+/// [`TlsError::Name`] when `host` is neither.
 pub fn host_name(host: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Name { host: host.to_owned() })
 }

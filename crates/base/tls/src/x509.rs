@@ -12,7 +12,7 @@ const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 /// The fields of one certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CertificateFields {
-    /// The encoded names.
+    /// The issuer's name in DER, like `subject`.
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     /// The end of its validity, in seconds since 1970.
