@@ -1,8 +1,8 @@
-//! [`ErrorClass`] as a gRPC status and back. Each class has a code of its own, so that any gRPC
-//! client sees what it can do, and the class survives the wire (INV-FAB-1).
+//! Converts between [`ErrorClass`] and gRPC statuses. Each class has its own status code, so that
+//! any gRPC client knows how to react, and an error keeps its class between nodes (INV-FAB-1).
 //!
-//! A status of ours also names its class in the header [`CLASS_HEADER`]: a status without it was made
-//! by the transport underneath, and says nothing about what the peer did.
+//! A status that a node creates also names its class in the header [`CLASS_HEADER`]. A status
+//! without that header comes from the transport, and says nothing about what the peer did.
 
 use bytes::Bytes;
 use holdfast_types::ErrorClass;
@@ -11,7 +11,7 @@ use tonic::{Code, Status, metadata::MetadataMap};
 /// The header (or trailer) in which a status names its class.
 pub(crate) const CLASS_HEADER: &str = "holdfast-class";
 
-/// The code of a class.
+/// The gRPC status code of a class.
 #[must_use]
 pub const fn code_of(class: ErrorClass) -> Code {
     match class {
@@ -38,8 +38,8 @@ pub fn status(class: ErrorClass, message: impl Into<String>, details: Bytes) -> 
     Status::with_details_and_metadata(code_of(class), message, details, metadata)
 }
 
-/// The class that the peer gave `status`; `None` when the transport made it, so that nothing is
-/// known about what the peer did.
+/// The class that the peer gave `status`. `None` means that the transport created the status, so it
+/// is unknown what the peer did.
 #[must_use]
 pub fn class_named(status: &Status) -> Option<ErrorClass> {
     let named = status.metadata().get(CLASS_HEADER)?.to_str().ok()?;

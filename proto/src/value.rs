@@ -1,4 +1,5 @@
-//! The vocabulary's values as bytes fields and back. Nothing here panics on what the wire brings.
+//! Converts the values of `holdfast-types` to and from protobuf `bytes` fields. No input from the
+//! network makes these functions panic.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -9,28 +10,29 @@ use holdfast_types::{
 
 use crate::WireError;
 
-/// Bytes of a register key at most: every byte of a key escaped, keyspace, bucket, terminators, an
-/// upload id and a part number, escaped once more as a part's name.
+/// The maximum size of an encoded register key. The longest is a part's key, in which escaping can
+/// double each byte of the object's key twice. The rest is for the keyspace, bucket, terminators,
+/// upload ID and part number.
 const KEY_FIELD_BYTES_MAX: usize = 4 * limits::KEY_BYTES_MAX + 128;
 
-/// Bytes of an entry's record at most: metadata, the longest part list, the fixed fields.
+/// The maximum size of an encoded entry: its metadata, the longest part list and the fixed fields.
 const ENTRY_FIELD_BYTES_MAX: usize = limits::METADATA_BYTES_MAX + limits::PARTS_MAX * 48 + 256;
 
-/// An identifier (or version) as a field.
+/// Encodes an ID or a version ID.
 #[must_use]
 pub fn id(bytes: [u8; 16]) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-/// The 16 bytes of an identifier.
+/// The inverse of [`id`].
 ///
 /// # Errors
-/// [`WireError::Malformed`] when there are not exactly 16.
+/// [`WireError::Malformed`] when there are not exactly 16 bytes.
 pub fn read_id(bytes: &[u8], field: &'static str) -> Result<[u8; 16], WireError> {
     bytes.try_into().map_err(|_| WireError::Malformed(field))
 }
 
-/// A version as a field.
+/// Encodes a version ID.
 #[must_use]
 pub fn version(version: VersionId) -> Bytes {
     if version == VersionId::NULL {
@@ -48,7 +50,7 @@ pub fn read_version(bytes: &[u8]) -> Result<VersionId, WireError> {
     read_id(bytes, "version").map(|raw| VersionId(u128::from_be_bytes(raw)))
 }
 
-/// A ballot as a field.
+/// Encodes a ballot.
 #[must_use]
 pub fn ballot(ballot: &Ballot) -> Bytes {
     written(28, |out| ballot.encode(out))
@@ -57,12 +59,12 @@ pub fn ballot(ballot: &Ballot) -> Bytes {
 /// The inverse of [`ballot`].
 ///
 /// # Errors
-/// [`WireError`] when the bytes are no ballot.
+/// [`WireError`] when the bytes are not a ballot.
 pub fn read_ballot(bytes: &[u8]) -> Result<Ballot, WireError> {
     whole(bytes, "ballot", Ballot::decode)
 }
 
-/// A bucket stamp as a field.
+/// Encodes a bucket stamp.
 #[must_use]
 pub fn stamp(stamp: &BucketStamp) -> Bytes {
     written(28, |out| stamp.encode(out))
@@ -71,12 +73,12 @@ pub fn stamp(stamp: &BucketStamp) -> Bytes {
 /// The inverse of [`stamp`].
 ///
 /// # Errors
-/// [`WireError`] when the bytes are no stamp.
+/// [`WireError`] when the bytes are not a bucket stamp.
 pub fn read_stamp(bytes: &[u8]) -> Result<BucketStamp, WireError> {
     whole(bytes, "bucket stamp", BucketStamp::decode)
 }
 
-/// A geometry as a field.
+/// Encodes a geometry.
 #[must_use]
 pub fn geometry(geometry: &Geometry) -> Bytes {
     written(16, |out| geometry.encode(out))
@@ -85,12 +87,12 @@ pub fn geometry(geometry: &Geometry) -> Bytes {
 /// The inverse of [`geometry`].
 ///
 /// # Errors
-/// [`WireError`] when the bytes are no geometry.
+/// [`WireError`] when the bytes are not a geometry.
 pub fn read_geometry(bytes: &[u8]) -> Result<Geometry, WireError> {
     whole(bytes, "geometry", Geometry::decode)
 }
 
-/// A register key as a field.
+/// Encodes a register key.
 #[must_use]
 pub fn key(key: &RegisterKey) -> Bytes {
     key.encode().into()
@@ -99,7 +101,7 @@ pub fn key(key: &RegisterKey) -> Bytes {
 /// The inverse of [`key`].
 ///
 /// # Errors
-/// [`WireError`] when the bytes are no key, or beyond the limit of keys.
+/// [`WireError`] when the bytes are too long or are not a key.
 pub fn read_key(bytes: &[u8]) -> Result<RegisterKey, WireError> {
     if bytes.len() > KEY_FIELD_BYTES_MAX {
         return Err(WireError::TooLong("key"));
@@ -110,7 +112,7 @@ pub fn read_key(bytes: &[u8]) -> Result<RegisterKey, WireError> {
 /// The inverse of [`Entry::to_bytes`].
 ///
 /// # Errors
-/// [`WireError`] when the bytes are no entry, or beyond the limit of entries.
+/// [`WireError`] when the bytes are too long or are not an entry.
 pub fn read_entry(bytes: &[u8]) -> Result<Entry, WireError> {
     if bytes.len() > ENTRY_FIELD_BYTES_MAX {
         return Err(WireError::TooLong("entry"));
@@ -118,10 +120,10 @@ pub fn read_entry(bytes: &[u8]) -> Result<Entry, WireError> {
     whole(bytes, "entry", Entry::decode)
 }
 
-/// A number that must fit a narrower type.
+/// Converts a number to a narrower type.
 ///
 /// # Errors
-/// [`WireError::Malformed`] when it does not.
+/// [`WireError::Malformed`] when the number does not fit.
 pub fn narrow<T: TryFrom<u32>>(value: u32, field: &'static str) -> Result<T, WireError> {
     T::try_from(value).map_err(|_| WireError::Malformed(field))
 }

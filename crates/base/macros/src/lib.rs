@@ -18,8 +18,8 @@ use syn::{parse_macro_input, parse_quote};
 /// awaits itself, and at that crate's optimisation level. A boxed one is compiled once, in its own
 /// crate.
 ///
-/// The future owns every named argument until it ends, as that of an `async fn` does. An argument
-/// whose pattern is `_` is dropped when the method is called.
+/// The future owns every named argument until it ends, like the future of an `async fn`. An
+/// argument whose pattern is `_` is dropped when the method is called.
 ///
 /// ```
 /// use holdfast_macros::dyn_async;

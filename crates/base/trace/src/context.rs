@@ -1,4 +1,5 @@
-//! The context of a trace as it travels: `traceparent` and `tracestate` of W3C Trace Context.
+//! Passes a trace from one process to the next, in the `traceparent` and `tracestate` headers of
+//! W3C Trace Context.
 
 use std::str::FromStr;
 
@@ -7,25 +8,25 @@ use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, Tra
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// `00-<trace>-<span>-<flags>`.
+/// Identifies the caller's span, as `00-<trace>-<span>-<flags>`.
 const PARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// What vendors add.
+/// Carries vendor-specific data.
 const STATE: HeaderName = HeaderName::from_static("tracestate");
 
-/// Bytes of a `tracestate` that are passed on. W3C: at least 512 must be.
+/// A longer `tracestate` is dropped. W3C requires that at least 512 bytes are passed on.
 const STATE_BYTES_MAX: usize = 512;
 
-/// The context of a span, as text.
+/// The context of a span, as the text of the two headers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Context {
-    /// `traceparent`.
+    /// The value of `traceparent`.
     pub parent: String,
-    /// `tracestate`, or nothing.
+    /// The value of `tracestate`; empty if there is none.
     pub state: String,
 }
 
-/// The context that calls made now carry; `None` when nothing is traced.
+/// The context to send with a call from the current span; `None` if the work is not traced.
 #[must_use]
 pub fn outgoing() -> Option<Context> {
     let span = Span::current();
@@ -41,8 +42,8 @@ pub fn outgoing() -> Option<Context> {
     })
 }
 
-/// The span of work that was asked for by a peer under `context`, made by `span`; none when the peer does
-/// not trace it.
+/// Creates the span for a peer's call with `span`, as a child of `context`. Returns [`Span::none`]
+/// if the peer does not trace the call.
 pub fn incoming(context: &Context, span: impl FnOnce() -> Span) -> Span {
     match context.remote() {
         Some(remote) if remote.is_sampled() => {
@@ -54,15 +55,15 @@ pub fn incoming(context: &Context, span: impl FnOnce() -> Span) -> Span {
     }
 }
 
-/// Makes `span` a child of one elsewhere.
+/// Makes `span` a child of a span in another process.
 pub(crate) fn adopt(span: &Span, remote: SpanContext) {
     let parent = opentelemetry::Context::new().with_remote_span_context(remote);
-    // Fails for a span that nobody listens to.
+    // This fails only if no layer exports the span.
     let _ = span.set_parent(parent);
 }
 
 impl Context {
-    /// What a request's headers say; empty when they say nothing.
+    /// Reads the context from a request's headers. A missing header gives an empty field.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -73,7 +74,7 @@ impl Context {
         }
     }
 
-    /// Adds it to a request's headers.
+    /// Adds the context to a request's headers.
     pub fn write(&self, headers: &mut HeaderMap) {
         for (name, text) in [(PARENT, &self.parent), (STATE, &self.state)] {
             if let (false, Ok(value)) = (text.is_empty(), HeaderValue::from_str(text)) {
@@ -82,7 +83,7 @@ impl Context {
         }
     }
 
-    /// The span it speaks of; `None` when it is malformed, which W3C says to take as absent.
+    /// The caller's span; `None` if `traceparent` is missing or malformed, which W3C treats alike.
     pub(crate) fn remote(&self) -> Option<SpanContext> {
         let mut fields = self.parent.split('-');
         let [version, trace, span, flags] = [(); 4].map(|()| fields.next().unwrap_or_default());
@@ -90,7 +91,7 @@ impl Context {
             text.len() == length
                 && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
         };
-        // Later versions may have more fields behind these four.
+        // Later versions may have more fields after these four.
         let more = fields.next().is_some();
         if !hex(version, 2) || version == "ff" || (version == "00" && more) || !hex(flags, 2) {
             return None;

@@ -1,6 +1,6 @@
 //! Counters for benchmarks: the CPU time of sections that only one thread can run at a time, and
-//! the number of some events. They are off unless the testbed turns them on, and then cost a load
-//! and a branch.
+//! the number of some events. Only the testbed turns them on. While they are off, each use costs a
+//! load and a branch.
 
 use std::{
     future::poll_fn,
@@ -24,7 +24,7 @@ const NAMES: [&str; 8] = [
     "slowed_micros",
 ];
 
-/// What each pass through a slowed section sleeps. It outweighs the section's own work.
+/// How long each pass through a slowed section sleeps. This outweighs the section's own work.
 const SLOWED_BY: Duration = Duration::from_millis(1);
 
 /// A flag in a cache line of its own, because every allocation on every core reads it.

@@ -1,17 +1,18 @@
-//! Traces: the spans of one request, from the S3 call through sets, nodes and drives, and how they find
-//! each other over the network (W3C Trace Context).
+//! Distributed tracing. A trace consists of the spans of one request, from the S3 call through
+//! sets, nodes and drives.
 //!
-//! Owns the name that all spans share, the decision whether a request is traced, and the context's form
-//! in headers. Never exports anything: the daemon does.
+//! This crate owns the `tracing` target that these spans share, the decision whether a request is
+//! traced (sampling), and the headers that link spans across the network (W3C Trace Context). It
+//! also has the [`Counter`]s for benchmarks. Exporting the spans is left to the daemon.
 //!
 //! ```text
 //! s3.request -> set.write -> node.call ----------------------------> drive.request -> log.append
 //!                         `> fabric.call ~~ network ~~> fabric.serve -> node.call -> ...
 //! ```
 //!
-//! Cost: the spans have a target of their own, which only the exporting layer listens to. Without one
-//! a span is a load and a branch. With one, a request that is not sampled has no root, and without a
-//! root there are no spans below it ([`is_wanted`]).
+//! Only the exporting layer subscribes to that target. Without such a layer, a span costs a load
+//! and a branch. With one, a request that is not sampled gets no root span, and therefore no child
+//! spans either ([`is_wanted`]).
 
 mod context;
 mod counters;
@@ -24,14 +25,14 @@ pub use sampling::{Sampling, install, root};
 pub use tracing;
 use tracing::Metadata;
 
-/// What all spans of a trace have as their target.
+/// The `tracing` target of every span of a trace.
 pub const TARGET: &str = "holdfast_trace";
 
 /// The spans that begin a trace on this node.
 const ROOTS: [&str; 2] = ["s3.request", "fabric.serve"];
 
-/// A span of a trace: a name, and fields as `tracing::span!` takes them. Nothing when the request is
-/// not traced.
+/// Creates a span of a trace from a name, and fields as `tracing::span!` takes them. The span is
+/// disabled if the request is not traced.
 #[macro_export]
 macro_rules! span {
     ($name:literal) => {
@@ -42,8 +43,9 @@ macro_rules! span {
     };
 }
 
-/// Whether the exporting layer wants a span: one that begins a trace (who makes it has asked
-/// [`root`]), or one within a traced request.
+/// Whether the exporting layer should record a span. `within` says whether the current request is
+/// traced. A span that begins a trace is always recorded, because [`root`] and [`incoming`] create
+/// one only for a sampled request.
 #[must_use]
 pub fn is_wanted(metadata: &Metadata<'_>, within: bool) -> bool {
     metadata.is_span()
@@ -51,7 +53,7 @@ pub fn is_wanted(metadata: &Metadata<'_>, within: bool) -> bool {
         && (within || ROOTS.contains(&metadata.name()))
 }
 
-/// Whether anything is traced on this thread now.
+/// Whether this thread is inside a span now.
 #[must_use]
 pub fn is_active() -> bool {
     !tracing::Span::current().is_none()

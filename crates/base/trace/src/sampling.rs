@@ -1,4 +1,5 @@
-//! Which requests are traced. Decided once, where they come in: what is not sampled has no spans at all.
+//! Decides which requests are traced. The decision is made once, when a client's request arrives. A
+//! request that is not sampled has no spans at all.
 
 use std::sync::OnceLock;
 
@@ -12,24 +13,24 @@ static SAMPLING: OnceLock<Sampling> = OnceLock::new();
 /// Which requests are traced (`OTEL_TRACES_SAMPLER`, `OTEL_TRACES_SAMPLER_ARG`).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Sampling {
-    /// Whether the caller's decision, where there is one, is ours.
+    /// Whether to follow the caller's sampling decision, if the request carries one.
     parent_based: bool,
-    /// Of those that we decide about, from 0 to 1.
+    /// The share of the other requests that is traced, from 0 to 1.
     ratio: f64,
 }
 
 impl Default for Sampling {
-    /// What the caller traces, and all that it does not decide about.
+    /// Follows the caller's decision, and traces every request that carries none.
     fn default() -> Self {
         Self { parent_based: true, ratio: 1.0 }
     }
 }
 
 impl Sampling {
-    /// Reads the two variables; all that the caller does not trace otherwise is traced by default.
+    /// Parses the values of the two variables. Without a `sampler`, the result is the default.
     ///
     /// # Errors
-    /// A line about what is not understood.
+    /// A message that names the invalid variable and its value.
     pub fn read(sampler: Option<&str>, argument: Option<&str>) -> Result<Self, String> {
         let name = sampler.unwrap_or("parentbased_always_on");
         let (parent_based, kind) = match name.strip_prefix("parentbased_") {
@@ -59,12 +60,14 @@ impl Sampling {
     }
 }
 
-/// Begins to trace. Once for the process; without it nothing ever is.
+/// Turns tracing on for the process. Only the first call has an effect, and [`root`] samples no
+/// request before it.
 pub fn install(sampling: Sampling) {
     let _ = SAMPLING.set(sampling);
 }
 
-/// The span of a request that came from a client, made by `span`; none when it is not traced.
+/// Creates the root span of a client's request with `span`. Returns [`Span::none`] if the request
+/// is not sampled.
 pub fn root(
     headers: &HeaderMap,
     random: impl FnOnce() -> u64,
