@@ -1,8 +1,9 @@
-//! Amounts of bytes and of time as people write them.
+//! Parses and formats sizes and durations for people.
 
 use std::time::Duration;
 
-/// Units by their names in small letters: the decimal ones count by thousands, the binary ones by 1,024.
+/// The units by their lower-case names. Decimal units are powers of 1,000, and binary units of
+/// 1,024.
 const UNITS: [(&str, u64); 14] = [
     ("", 1),
     ("b", 1),
@@ -20,10 +21,10 @@ const UNITS: [(&str, u64); 14] = [
     ("tib", 1 << 40),
 ];
 
-/// Reads `50000000`, `512M` or `2 GiB`.
+/// Parses a size such as `50000000`, `512M` or `2 GiB`.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A message for the user that describes the problem.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
@@ -37,7 +38,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     count.checked_mul(unit).ok_or_else(|| "the number is too large".to_owned())
 }
 
-/// An amount for people: binary units with one decimal.
+/// Formats a size in binary units with one decimal, such as `1.5 KiB`.
 #[must_use]
 pub fn show_bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -49,7 +50,7 @@ pub fn show_bytes(count: u64) -> String {
     format!("{value:.1} {}", UNITS[power - 1])
 }
 
-/// Reads a duration as Go writes it (`1m30.5s`, `100ms`), or with days (`7d`).
+/// Parses a duration in Go's format (`1m30.5s`, `100ms`), or with days (`7d`).
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut sum = 0.0;

@@ -7,15 +7,15 @@ use crate::{
     limits,
 };
 
-/// What a drive stores for a version besides its key, metadata and shard: ballots, IDs, checksums
-/// and the location of the shard.
+/// The bytes that a drive stores for a version besides its key, metadata and shard: ballots, IDs,
+/// checksums and the location of the shard.
 const VERSION_RECORD_BYTES: u64 = 200;
 
 /// The same for each part of a version.
 const PART_RECORD_BYTES: u64 = 80;
 
-/// A record takes its size in the log, in a sorted run, and in the space that the drive keeps free
-/// for merging its runs.
+/// A record needs space three times: in the log, in a sorted run, and in the space that the drive
+/// keeps free for merging its runs.
 const RECORD_COPIES: u64 = 3;
 
 /// Sums over object versions. Every drive of a healed set counts the same.
@@ -32,7 +32,7 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// What one version or delete marker adds.
+    /// The footprint of one version or delete marker.
     #[must_use]
     pub fn of_version(key_bytes: usize, entry: &Entry) -> Self {
         if entry.kind == EntryKind::Tombstone {
@@ -52,7 +52,7 @@ impl Footprint {
         sum
     }
 
-    /// What a version without a body adds, whose key and metadata have this size.
+    /// The footprint of a version without a body, whose key and metadata have `bytes` together.
     #[must_use]
     pub fn of_record(bytes: usize) -> Self {
         Self { record_bytes: VERSION_RECORD_BYTES + bytes as u64, ..Self::default() }

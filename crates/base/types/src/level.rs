@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterLevel(pub u8);
 
 impl ClusterLevel {
-    /// What the first release reads and writes.
+    /// The formats of the first release.
     pub const FIRST: Self = Self(1);
 
     /// Adds versions, object lock, typed metadata, usage counts, quotas and encryption.
@@ -43,7 +43,7 @@ impl ClusterLevel {
 }
 
 impl Default for ClusterLevel {
-    /// The level of anything that states none, because it predates levels.
+    /// Data and messages that state no level predate levels, and so have the first one.
     fn default() -> Self {
         Self::FIRST
     }

@@ -32,7 +32,7 @@ pub struct MoveStatus {
     pub buckets_left: u64,
     /// The buckets that nodes are moving now.
     pub active: Vec<ActiveMove>,
-    /// What holds the move up.
+    /// The problems that block the move.
     pub blockers: Vec<MoveBlocker>,
     /// The result of the final scan of each pool that was emptied.
     pub proofs: Vec<PoolProof>,
@@ -58,7 +58,7 @@ pub struct ActiveMove {
     pub position: String,
 }
 
-/// Something that holds a move up.
+/// A problem that blocks a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveBlocker {

@@ -1,5 +1,5 @@
-//! Bytes as somebody would send them who means harm, for tests of whatever reads bytes: made of right ones, by the changes that
-//! readers stumble over. Reproducible: a seed names them all.
+//! A mutation fuzzer for the tests of parsers. A *mutant* is a valid sample with a few random
+//! changes of the kinds that break parsers. The same seed always gives the same mutants.
 
 mod memory;
 
@@ -7,7 +7,8 @@ use crate::seam::{Random, SeededRandom};
 
 pub use memory::{Counting, most_taken};
 
-/// What lengths and counts are replaced by: ends of ranges, and what overflows when something is added.
+/// The values that overwrite lengths and counts: the limits of integer types, and values that
+/// overflow in an addition.
 const NUMBERS: [u64; 12] = [
     0,
     1,
@@ -23,17 +24,19 @@ const NUMBERS: [u64; 12] = [
     u64::MAX,
 ];
 
-/// Changes made to one sample at most.
+/// The maximum number of changes in one mutant.
 const CHANGES_MAX: u64 = 4;
 
-/// What a reader may take whatever it is given: tables that are built in, room for as many parts as a format allows.
+/// The memory that a parser may allocate for any input, such as built-in tables, or space for as
+/// many parts as a format allows.
 const TAKEN_BYTES_MAX: usize = 1 << 20;
 
-/// What it may take for each byte that it is given: in memory a record is larger than the few bytes that say it is empty.
+/// The additional memory that a parser may allocate for each input byte. An empty record is encoded
+/// in a few bytes, but is much larger in memory.
 const TAKEN_FACTOR: usize = 256;
 
-/// How often a test feeds `parser` with mutants: `few` times, or `HOLDFAST_FUZZ_ROUNDS`, which goes on for as long as one
-/// likes. `HOLDFAST_FUZZ_ONLY` is a part of the names of those that are fed at all.
+/// The number of mutants for `parser`: `HOLDFAST_FUZZ_ROUNDS` if it is set, otherwise `few`. If
+/// `HOLDFAST_FUZZ_ONLY` is set, a parser whose name does not contain that text gets none.
 #[must_use]
 pub fn rounds(parser: &str, few: usize) -> usize {
     let only = std::env::var("HOLDFAST_FUZZ_ONLY").unwrap_or_default();
@@ -44,11 +47,11 @@ pub fn rounds(parser: &str, few: usize) -> usize {
     said.unwrap_or(few)
 }
 
-/// Feeds `read` with mutants of `samples`, as often as [`rounds`] says. It tells whether it took bytes for right ones, as it does the
-/// samples. It neither panics nor takes much more memory than its input is long. The test's allocator is [`Counting`].
+/// Calls `read` with as many mutants of `samples` as [`rounds`] allows. `read` returns whether it
+/// accepted the bytes. The test must use [`Counting`] as its allocator.
 ///
 /// # Panics
-/// When it does not keep to that.
+/// When `read` rejects a sample, panics, or allocates much more memory than the size of its input.
 pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8]) -> bool) {
     for (at, sample) in samples.iter().enumerate() {
         assert!(read(sample), "{parser}: sample {at} is refused");
@@ -63,7 +66,7 @@ pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8
     }
 }
 
-/// What a reader was given when the test panics.
+/// Prints the parser's input if the test panics.
 struct PrintOnPanic<'t> {
     parser: &'t str,
     round: usize,
@@ -78,14 +81,14 @@ impl Drop for PrintOnPanic<'_> {
     }
 }
 
-/// Makes harmful bytes of right ones.
+/// Generates mutants from valid samples.
 #[derive(Debug)]
 pub struct Mutants {
     random: SeededRandom,
 }
 
 impl Mutants {
-    /// The mutants that belong to `seed`. Who goes on for long a second time sees others by another `HOLDFAST_FUZZ_SEED`.
+    /// The generator for `seed`. Set `HOLDFAST_FUZZ_SEED` to get different mutants in another run.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let said = std::env::var("HOLDFAST_FUZZ_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -93,15 +96,15 @@ impl Mutants {
         Self { random: SeededRandom::new(seed.wrapping_add(more << 32)) }
     }
 
-    /// A number below `end`, or 0.
+    /// A random number below `end`; 0 if `end` is 0.
     pub fn below(&self, end: usize) -> usize {
         (self.random.next_u64() % end.max(1) as u64) as usize
     }
 
-    /// One of `samples`, changed in a few places.
+    /// One of `samples`, with a few random changes.
     ///
     /// # Panics
-    /// Without any sample.
+    /// When `samples` is empty.
     pub fn next(&self, samples: &[Vec<u8>]) -> Vec<u8> {
         assert!(!samples.is_empty(), "mutants are made of samples");
         let mut bytes = samples[self.below(samples.len())].clone();
@@ -144,7 +147,8 @@ impl Mutants {
     }
 }
 
-/// Writes over what is there, and not beyond it.
+/// Overwrites `bytes` with `over` from offset `at`. The part of `over` that does not fit is
+/// dropped.
 fn put(bytes: &mut [u8], at: usize, over: &[u8]) {
     bytes.iter_mut().skip(at).zip(over).for_each(|(byte, new)| *byte = *new);
 }

@@ -1,6 +1,6 @@
-//! The URL of a node, `http://node1:9000`, and the shorter names that people call the node by.
+//! The parts of a node's URL, such as `http://node1:9000`, which also serve as short names for it.
 
-/// `host:port` of a node's URL: what makes it that node, however it is spoken to.
+/// The `host:port` of a node's URL, which identifies the node regardless of the scheme.
 #[must_use]
 pub fn authority_of(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, authority)| authority)
@@ -13,7 +13,7 @@ pub fn host_of(url: &str) -> &str {
     authority.rsplit_once(':').map_or(authority, |(host, _)| host)
 }
 
-/// Whether a node is called by its URL, by host and port, or by host.
+/// Whether `name` is the node's URL, its `host:port` or its host.
 #[must_use]
 pub fn is_named(url: &str, name: &str) -> bool {
     [url, authority_of(url), host_of(url)].contains(&name)

@@ -24,7 +24,7 @@ pub fn note_in(metadata: &[u8]) -> Option<&[u8]> {
     split_note(split_lock(metadata).1).map(|(note, _)| note)
 }
 
-/// `metadata`, which has no note, with this one.
+/// Returns `metadata` with `note` inserted. `metadata` must not have a note yet.
 #[must_use]
 pub fn with_note(metadata: &[u8], note: &[u8]) -> Bytes {
     let (lock, rest) = split_lock(metadata);

@@ -42,7 +42,8 @@ pub const OWNER: &str = "x-amz-holdfast-owner";
 /// `ALGORITHM:BASE64`, or `none`.
 pub const SINGLE_PART: &str = "x-amz-holdfast-single-part";
 
-/// `true` makes a PUT or DELETE a trial, which stores nothing.
+/// `true` makes a PUT or DELETE a *trial*, which checks that the write is allowed and stores
+/// nothing.
 pub const CHECK: &str = "x-minio-source-replication-check";
 
 /// The cluster's ID, in the response to a trial.

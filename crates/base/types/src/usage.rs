@@ -7,7 +7,7 @@ use crate::entry::{Entry, EntryKind};
 /// The sizes in bytes at which one range of [`BucketUsage::by_size`] ends and the next begins.
 const SIZE_BOUNDS: [u64; 6] = [1 << 10, 1 << 20, 10 << 20, 64 << 20, 128 << 20, 512 << 20];
 
-/// The counters of a [`BucketUsage`].
+/// The number of counters in a [`BucketUsage`].
 pub const COUNTERS: usize = 4 + SIZE_BOUNDS.len() + 1;
 
 /// How much a bucket contains. Incomplete multipart uploads are not included.
@@ -27,7 +27,8 @@ pub struct BucketUsage {
 }
 
 impl BucketUsage {
-    /// What one version adds. [`Self::objects`] depends on the key's other versions, and is 0.
+    /// The usage of one version. [`Self::objects`] is 0, because it depends on the key's other
+    /// versions.
     #[must_use]
     pub fn of_version(entry: &Entry) -> Self {
         let mut usage = Self::default();

@@ -18,13 +18,14 @@ const WRITER_BITS: u32 = 58;
 /// The version and variant bits of a UUID of version 8.
 const UUID_BITS: u128 = 0x8 << 76 | 0b10 << 62;
 
-/// Where those bits are.
+/// The positions of the version and variant bits.
 const UUID_MASK: u128 = 0xf << 76 | 0b11 << 62;
 
 /// The digits of each group in the text form.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
-/// A version of an object. A smaller ID is a newer version, except for [`Self::NULL`].
+/// A version of an object. A smaller ID is a newer version, except for [`Self::NULL`] and
+/// [foreign](Self::is_foreign) IDs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct VersionId(pub u128);
 
@@ -32,7 +33,7 @@ impl VersionId {
     /// The version that S3 calls `null`: what is written while versioning is not enabled.
     pub const NULL: Self = Self(0);
 
-    /// Sorts behind every version.
+    /// Sorts after every version.
     pub const LAST: Self = Self(u128::MAX);
 
     /// The ID of the version that is first written under `order`.

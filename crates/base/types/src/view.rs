@@ -1,8 +1,8 @@
-//! The cluster as operators see it: what the administrative paths of the gateway answer as JSON and
-//! adminctl prints.
+//! The cluster as operators see it. A *view* is a JSON document that the admin API returns and
+//! `adminctl` prints. The bodies of some admin requests are defined here too.
 //!
-//! Names of states appear only as values of `state`, so that a script may search for them. Fields are
-//! added, never renamed; readers take a missing one for its default.
+//! The name of a state appears only as the value of a `state` field, so that scripts can search for
+//! it. Fields are added but never renamed, and a reader uses the default for a missing field.
 
 mod acceptance;
 mod capacity;
@@ -76,11 +76,11 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterView {
-    /// The cluster's id.
+    /// The cluster's ID.
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
-    /// The cluster level; 1 from releases that have none.
+    /// The cluster level; 1 from releases without levels.
     pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,
@@ -90,7 +90,8 @@ pub struct ClusterView {
     pub sets: Vec<SetView>,
     /// Every drive of every node.
     pub drives: Vec<DriveView>,
-    /// What would be lost together though it looks apart: drives on one disk, pools on one host.
+    /// Warnings about shared failure domains, such as drives on one disk or pools on one host, and
+    /// about settings that differ between nodes.
     pub warnings: Vec<String>,
     /// The result of [`Self::capacity`], for readers of the JSON such as the console.
     pub total: Capacity,
@@ -104,11 +105,11 @@ pub struct NodeView {
     pub index: u32,
     /// Its URL.
     pub node: String,
-    /// Whether it answers.
+    /// Whether it responds.
     pub answers: bool,
     /// How many drives it has.
     pub drives: u32,
-    /// Why the node that was asked does not reach it; empty when it does.
+    /// Why the queried node cannot reach it; empty if it can.
     pub detail: String,
 }
 
@@ -144,24 +145,24 @@ pub struct SetView {
     pub pool: u32,
     /// How many drives it has.
     pub drives: u32,
-    /// How many of them serve.
+    /// How many of them serve requests and do not hang.
     pub drives_serving: u32,
-    /// How many of them are being rebuilt: they take writes and do not count yet.
+    /// How many of them are being rebuilt. These accept writes, but are not counting drives yet.
     pub drives_rebuilding: u32,
-    /// Its epoch: raised by every change of its drives.
+    /// The set epoch, which increases with every membership change.
     pub epoch: u64,
-    /// How many more drives may fail while writes go on; `None` when they do not now.
+    /// How many more drives can fail before writes stop; `None` if they have already stopped.
     pub write_failures_left: Option<u32>,
-    /// How many more drives may fail while reads go on; `None` when they do not now.
+    /// How many more drives can fail before reads stop; `None` if they have already stopped.
     pub read_failures_left: Option<u32>,
-    /// How many of its drives each node has, when that is not the same on all: more may be lost with one node than
-    /// was planned. Empty when it is.
+    /// The number of the set's drives on each node, if the numbers differ; otherwise empty. The
+    /// loss of one node may then take more drives than planned.
     pub uneven: String,
-    /// What an operator can do when writes have stopped; empty when they go on.
+    /// The fix for an operator if writes have stopped; otherwise empty.
     pub cure: String,
-    /// Whether that is `adminctl set recover`.
+    /// Whether that fix is `adminctl set recover`.
     pub can_recover: bool,
-    /// What the comparison of its drives has found.
+    /// The results of the comparison of its drives.
     pub redundancy: RedundancyView,
 }
 
@@ -170,7 +171,7 @@ pub struct SetView {
 pub struct DriveView {
     /// The URL of its node.
     pub node: String,
-    /// Its id.
+    /// Its ID.
     pub drive: String,
     /// Its path on the node.
     pub path: String,
@@ -179,28 +180,30 @@ pub struct DriveView {
     /// Its set.
     #[serde(default)]
     pub set: u32,
-    /// Its bytes; 0 when it does not answer.
+    /// Its size; 0 if it does not respond.
     #[serde(default)]
     pub capacity_bytes: u64,
     /// Its used bytes.
     #[serde(default)]
     pub used_bytes: u64,
-    /// Bytes that new objects may still take; 0 when it is full, or does not answer.
+    /// The bytes available for new objects; 0 if it is full or does not respond.
     #[serde(default)]
     pub free_bytes: u64,
-    /// Its share of the space, for sums; `None` from older releases. Use [`Self::space`].
+    /// Its space in a form that can be added up; `None` from older releases. Use [`Self::space`].
     #[serde(default)]
     pub share: Option<DriveSpace>,
-    /// Why it does not serve, or what is the matter though it does, in words that are no state's name.
+    /// Why it is out of service, or a problem that it has while serving. The text never contains
+    /// the name of a state.
     #[serde(default)]
     pub detail: String,
-    /// Why it does not serve; `None` from older releases. Use [`Self::has_cause`].
+    /// Why it is out of service; `None` from older releases. Use [`Self::has_cause`].
     #[serde(default)]
     pub cause: Option<DriveCause>,
-    /// The place the layout gives it, `http://host:port/path`, when it was moved away from there; else empty.
+    /// Its location in the layout, as `http://host:port/path`, if it was moved from there;
+    /// otherwise empty.
     #[serde(default)]
     pub moved_from: String,
-    /// What its device did since it was opened.
+    /// The I/O statistics of its device since the drive was opened.
     #[serde(default)]
     pub io: DriveIo,
 }
@@ -223,44 +226,44 @@ pub struct RebuildView {
     pub drive: String,
     /// The URL of its node.
     pub node: String,
-    /// Its path there.
+    /// Its path on the node.
     pub path: String,
     /// `starting`, `urgent`, `all`, `proof` or `done`.
     pub phase: String,
     /// Registers compared in this phase.
     pub seen: u64,
-    /// Registers there are, about.
+    /// The approximate total number of registers.
     pub registers: u64,
-    /// Versions brought to the drive.
+    /// Versions restored to the drive.
     pub restored: u64,
-    /// Bytes of shards brought.
+    /// Bytes of shards restored.
     pub bytes: u64,
-    /// Bytes a second, over the whole rebuild.
+    /// The average speed of the rebuild, in bytes per second.
     pub rate: u64,
     /// Seconds since it began.
     pub seconds: u64,
     /// The estimated seconds until the rebuild is complete.
     pub seconds_left: Option<u64>,
-    /// Proof: versions counted.
+    /// Versions that the `proof` phase has checked.
     pub versions: u64,
-    /// Proof: those whose shards are all there.
+    /// How many of them have all their shards.
     pub whole: u64,
-    /// Proof: those that lack shards on other drives.
+    /// How many of them lack shards on other drives.
     pub short_count: u64,
-    /// The first of those, with the reason.
+    /// The first few versions that lack shards, each with the reason.
     pub short: Vec<ShortView>,
-    /// Why it did not come to its end last time; empty when nothing was in the way.
+    /// Why the last attempt did not finish; empty if there was no error.
     pub error: String,
-    /// On its node's monotonic clock: when it began, and when this phase did.
+    /// When the rebuild began, on its node's monotonic clock.
     #[serde(skip)]
     pub began_micros: u64,
-    /// See `began_micros`.
+    /// When the current phase began, on the same clock.
     #[serde(skip)]
     pub phase_micros: u64,
 }
 
 impl RebuildView {
-    /// Brings times and rates up to `now` on the monotonic clock.
+    /// Updates the elapsed time, the rate and the estimate for the monotonic time `now`.
     pub fn progressed(&mut self, now: u64) {
         if self.began_micros == 0 {
             self.began_micros = now;
@@ -283,30 +286,31 @@ impl RebuildView {
     }
 }
 
-/// Lets one order be carried out, once, at the node that gave it.
+/// A ticket that protects an admin request against replay. It is valid once, and only at the node
+/// that issued it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TicketView {
-    /// Goes into the order's query.
+    /// The value for the request's `ticket` query parameter.
     pub ticket: String,
 }
 
-/// What brings a node's drives back to full width.
+/// The state of healing, rebuilding and re-encoding on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealView {
     /// The node's URL.
     pub node: String,
-    /// Whether rebuilding is held.
+    /// Whether rebuilding is paused.
     pub paused: bool,
-    /// Bytes a second that rebuilding may bring; 0: as fast as it goes.
+    /// The limit on rebuild throughput; 0 means no limit.
     pub bytes_per_second: u64,
-    /// Rebuilds of its drives since it was started.
+    /// The rebuilds of its drives since the node started.
     pub rebuilds: Vec<RebuildView>,
     /// Its background workers.
     pub workers: Vec<WorkerView>,
     /// The re-encoding in each set in which it has drives.
     pub reencoding: Vec<ReencodingView>,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 
@@ -318,7 +322,7 @@ pub struct WorkerView {
     pub name: String,
     /// `busy`, `throttled` or `idle`.
     pub doing: String,
-    /// Items worked off since the start.
+    /// Items completed since the node started.
     pub done: u64,
     /// Items left for later in the last pass.
     pub left: u64,
@@ -334,7 +338,7 @@ pub struct ScrubView {
     pub drives: Vec<ScrubRow>,
 }
 
-/// The scrub of a drive: every live byte is read again, at a set rate.
+/// The scrub of one drive, which rereads every live byte at a limited rate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubRow {
@@ -344,35 +348,36 @@ pub struct ScrubRow {
     pub path: String,
     /// The drive.
     pub drive: String,
-    /// `idle`, `shards` or `runs`, which it reads, or `paused`; empty when the drive says nothing.
+    /// `idle`, `paused`, or what it is reading: `shards` or `runs`. Empty if the drive sent no
+    /// report.
     pub state: String,
-    /// Bytes a second at most.
+    /// The limit on the read rate.
     pub bytes_per_second: u64,
-    /// The pass under way, or the last; 0: there was none.
+    /// The number of the current or last pass; 0 if there has been none.
     pub pass: u64,
-    /// When it began, in seconds since 1970.
+    /// When that pass began, in seconds since 1970.
     pub started_at: u64,
-    /// Shards read in it.
+    /// Shards read in that pass.
     pub shards_read: u64,
-    /// Bytes read in it.
+    /// Bytes read in that pass.
     pub bytes_read: u64,
-    /// Live shards that it has not read yet.
+    /// Live shards that the pass has not read yet.
     pub shards_left: u64,
-    /// Live bytes that it has not read yet.
+    /// Live bytes that the pass has not read yet.
     pub bytes_left: u64,
-    /// Shards it found rotten.
+    /// Shards found corrupt during the pass.
     pub found: u64,
-    /// Seconds left at this rate, while it runs.
+    /// The time left at the rate limit; `None` while the scrub is idle or paused.
     pub seconds_left: Option<u64>,
-    /// The last pass that came to its end.
+    /// The last pass that finished.
     pub last: Option<ScrubPassView>,
-    /// The last one that read every live byte.
+    /// The last pass that read every live byte.
     pub last_complete: Option<ScrubPassView>,
-    /// Why the drive says nothing; empty when it does.
+    /// Why the drive sent no report; empty if it sent one.
     pub error: String,
 }
 
-/// A pass of the scrub that came to its end.
+/// A finished pass of the scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubPassView {
@@ -382,7 +387,7 @@ pub struct ScrubPassView {
     pub started_at: u64,
     /// When it ended.
     pub finished_at: u64,
-    /// Whether it read every byte that was live when it began and still was when it came by.
+    /// Whether it read every byte that was live at its start and still live when it got there.
     pub complete: bool,
     /// Shards read.
     pub shards: u64,
@@ -390,25 +395,25 @@ pub struct ScrubPassView {
     pub bytes: u64,
     /// Bytes of runs read.
     pub run_bytes: u64,
-    /// Shards found rotten.
+    /// Shards found corrupt.
     pub found: u64,
     /// Live shards that were not read.
     pub shards_missed: u64,
-    /// Live bytes that were not read, or are not what was written.
+    /// Live bytes that were not read, or that differ from what was written.
     pub bytes_missed: u64,
 }
 
-/// Versions that a node knows to be short of good shards everywhere.
+/// One node's quarantine: the versions that have too few intact shards on all drives together.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuarantineView {
     /// The node's URL.
     pub node: String,
-    /// Those on record.
+    /// The quarantined versions.
     pub entries: Vec<QuarantineRow>,
-    /// How often one was not entered since the start, for the record was full.
+    /// How often since the node started a version was not added because the list was full.
     pub refused: u64,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 
@@ -416,13 +421,13 @@ pub struct QuarantineView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuarantineRow {
-    /// Names it in requests: its register, in hexadecimal digits.
+    /// Its register's key in hexadecimal, which identifies it in admin requests.
     pub register: String,
-    /// Its bucket; the bucket's id when the name is not known.
+    /// Its bucket's name, or the bucket's ID if the name is unknown.
     pub bucket: String,
     /// Its key.
     pub key: String,
-    /// The part, of an upload that is not completed.
+    /// The part number, if it is a part of an incomplete upload.
     pub part: Option<u32>,
     /// Its version; `null` in unversioned buckets.
     pub version: String,
@@ -430,13 +435,13 @@ pub struct QuarantineRow {
     pub operation: String,
     /// Its set.
     pub set: u32,
-    /// Good shards that all drives together have.
+    /// The number of intact shards on all drives together.
     pub good: u32,
-    /// Shards that its bytes need.
+    /// The number of shards needed to read it.
     pub need: u32,
-    /// Since when that is known, in seconds since 1970.
+    /// When it was quarantined, in seconds since 1970.
     pub since: u64,
-    /// What the last try failed on.
+    /// Why the last attempt to restore it failed.
     pub why: String,
 }
 
@@ -446,13 +451,13 @@ pub struct QuarantineRow {
 pub struct ShortView {
     /// Its key.
     pub key: String,
-    /// Good shards it has.
+    /// The number of its intact shards.
     pub good: u32,
-    /// Where the others should be, and why they are not.
+    /// The drives that should have the other shards, and why they do not.
     pub why: String,
 }
 
-/// Where an object lies.
+/// Where an object is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObjectView {
@@ -488,10 +493,10 @@ pub struct ShardView {
     pub drive: String,
     /// The drive's path.
     pub path: String,
-    /// Where on the drive: `inline`, or volume and offset; empty when it is not there.
+    /// Where the drive stores it: `inline` or `volume`. Empty if it is not present or has no bytes.
     #[serde(default)]
     pub place: String,
-    /// Whether it is there.
+    /// Whether the drive has it.
     pub state: ShardState,
 }
 
@@ -501,9 +506,9 @@ pub struct ShardView {
 pub enum ShardState {
     /// The drive holds its bytes.
     Present,
-    /// The drive answers and does not hold it.
+    /// The drive responds, but does not have the shard.
     Missing,
-    /// The drive does not answer.
+    /// The drive does not respond.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! What a piece of code takes of memory, for tests of whatever reads bytes.
+//! Measures the peak memory use of a piece of code, for the tests of parsers.
 #![expect(unsafe_code, reason = "an allocator counts what is taken")]
 
 use std::{
@@ -11,12 +11,12 @@ thread_local! {
     static MOST: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The system's allocator, which counts what each thread takes. A test has it as its own:
-/// `#[global_allocator] static ALLOCATOR: Counting = Counting;`
+/// The system allocator, with a count of the bytes that each thread allocates. A test installs it
+/// with `#[global_allocator] static ALLOCATOR: Counting = Counting;`.
 #[derive(Debug)]
 pub struct Counting;
 
-/// The most bytes that this thread has at a time while `run` runs, beside those that it had before.
+/// The peak of this thread's allocated bytes during `run`, not counting earlier allocations.
 ///
 /// # Panics
 /// When [`Counting`] is not the allocator.
@@ -30,7 +30,7 @@ pub fn most_taken(run: impl FnOnce()) -> usize {
 }
 
 fn came(bytes: usize) {
-    // A thread that ends may have no count any more.
+    // The thread-local counters may already be destroyed while a thread exits.
     let _ = TAKEN.try_with(|taken| {
         taken.set(taken.get().saturating_add(bytes));
         MOST.with(|most| most.set(most.get().max(taken.get())));
@@ -41,31 +41,31 @@ fn went(bytes: usize) {
     let _ = TAKEN.try_with(|taken| taken.set(taken.get().saturating_sub(bytes)));
 }
 
-// SAFETY: all is handed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         came(layout.size());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds this method's contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         came(layout.size());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds this method's contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, piece: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // For a moment there may be both.
+        // The old and the new block may exist at the same time.
         came(size);
         went(layout.size());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds this method's contract.
         unsafe { System.realloc(piece, layout, size) }
     }
 
     unsafe fn dealloc(&self, piece: *mut u8, layout: Layout) {
         went(layout.size());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds this method's contract.
         unsafe { System.dealloc(piece, layout) }
     }
 }

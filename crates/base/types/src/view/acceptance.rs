@@ -1,4 +1,5 @@
-//! The plan and the results of `adminctl drive accept`.
+//! The plan and the results of `adminctl drive accept`. That command returns drives that have lost
+//! writes to service without a rebuild (INV-ACCEPT-1).
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ pub struct InspectedDrive {
     pub drive: DriveId,
     /// Its node and path.
     pub place: String,
-    /// What it has lost, if that keeps it closed. Otherwise empty.
+    /// A description of the loss that keeps it closed; empty if there is none.
     pub loss: String,
     /// Whether its directory contains nothing that could be opened.
     pub is_empty: bool,
@@ -42,7 +43,7 @@ pub struct InspectedDrive {
     pub changes: Vec<LossView>,
 }
 
-/// What the command would do with one erasure set.
+/// The command's plan for one erasure set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SetAcceptance {
@@ -58,7 +59,7 @@ pub struct SetAcceptance {
     pub empty_slots: u16,
 }
 
-/// What the command would do.
+/// The command's plan for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AcceptPlan {
@@ -70,19 +71,19 @@ pub struct AcceptPlan {
     pub obstacles: Vec<String>,
 }
 
-/// What has happened to an object or a record.
+/// The effect of a loss on an object or a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LossKind {
     /// Too few of its shards are left.
     Lost,
-    /// Its newest state is lost, and it has an earlier one.
+    /// Its newest state is lost, so it has returned to an earlier one.
     Reverted,
     /// It was changed in a lost part of a log.
     ChangeLost,
     /// It is intact, but a client may have deleted it.
     MaybeDeleted,
-    /// A bucket has lost its name and settings, and has got a new name.
+    /// A bucket has lost its name and settings, and was given a new name.
     Renamed,
     /// Some drives still had a bucket that a client has deleted. It stays deleted.
     Deleted,
@@ -97,7 +98,7 @@ pub struct LossView {
     pub key: String,
     /// The version ID, or empty for the version `null`.
     pub version: String,
-    /// What has happened.
+    /// The effect of the loss.
     pub outcome: LossKind,
 }
 
@@ -134,7 +135,7 @@ pub struct AcceptProgress {
     pub epoch: u64,
     /// The registers that were compared.
     pub compared: u64,
-    /// What was lost.
+    /// The objects and records that are affected.
     pub losses: Vec<LossView>,
     /// Where the comparison continues, if it is not complete.
     pub next: Option<String>,

@@ -23,7 +23,7 @@ pub struct DriveSpace {
 }
 
 impl DriveSpace {
-    /// The bytes that shards can have in all, which excludes the reserve and other files.
+    /// The total space for shards, used or free. It excludes the reserve and other files.
     #[must_use]
     pub const fn room_bytes(&self) -> u64 {
         self.used_bytes.saturating_add(self.free_bytes)
@@ -37,7 +37,7 @@ impl DriveSpace {
 }
 
 impl DriveView {
-    /// The drive's share of the space, or its own figures if the node reports no share.
+    /// The drive's share of the space, or its own numbers if the node reports no share.
     #[must_use]
     pub fn space(&self) -> DriveSpace {
         self.share.unwrap_or(DriveSpace {
@@ -49,7 +49,7 @@ impl DriveView {
     }
 }
 
-/// The space of some erasure sets. The raw figures include parity, and the usable ones do not.
+/// The space of some erasure sets. The raw sizes include parity, and the usable ones do not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Capacity {
@@ -75,7 +75,7 @@ impl Capacity {
     }
 }
 
-/// A file system that leaves no room for shards is full, even if it stores none.
+/// A file system that leaves no space for shards is full, even if it stores none.
 fn percent(used: u64, room: u64, capacity: u64) -> u64 {
     let without_room = if capacity > 0 { 100 } else { 0 };
     (u128::from(used) * 100).checked_div(room.into()).unwrap_or(without_room) as u64
@@ -90,7 +90,7 @@ impl ClusterView {
 
     /// The space of the sets that a filter chooses.
     ///
-    /// Every object has a shard on each drive of its set, so the drive with the least room limits
+    /// Every object has a shard on each drive of its set, so the drive with the least space limits
     /// the set. Keys are hashed to sets by weight, so the set that fills first limits the others.
     #[must_use]
     pub fn capacity_of(&self, is_chosen: impl Fn(&SetView) -> bool) -> Capacity {

@@ -1,4 +1,4 @@
-//! How one node fares, beside what every node knows of the cluster.
+//! The state that only a node itself knows, which complements the view of the cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,15 +14,15 @@ pub struct NodeConditionView {
     pub release: String,
     /// The commit of that build; empty if it is unknown, as in 0.1.0.
     pub commit: String,
-    /// What it rebuilds and heals.
+    /// Its rebuilds and healing.
     pub heal: HealView,
-    /// What it has on record as beyond repair.
+    /// The versions that it has found to be beyond repair.
     pub quarantine: QuarantineView,
     /// Its background workers; none for an older release.
     pub workers: Vec<NodeWorkerView>,
-    /// What it takes on at a time.
+    /// Its resource limits.
     pub sizes: SizesView,
-    /// Requests that it remembers as failed on its side, with a 5xx.
+    /// The number of its recent requests that failed with a 5xx status other than 501.
     pub failed_requests: u64,
     /// Problems of its certificates, each with its fix.
     pub certificate_warnings: Vec<String>,
@@ -36,7 +36,7 @@ pub struct NodeConditionView {
     pub abandoned_uploads: Option<AbandonedUploads>,
     /// The cluster's replication destinations, if this node is the one that watches them.
     pub destinations: Vec<DestinationView>,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 
@@ -72,6 +72,6 @@ pub struct LogView {
     pub node: String,
     /// The lines, oldest first.
     pub lines: Vec<String>,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }

@@ -1,4 +1,4 @@
-//! What a node counted since its process began. Rates follow from two of these.
+//! A node's counters since its process started. A reader computes rates from two samples.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 pub struct CountersView {
     /// The node's URL.
     pub node: String,
-    /// When they were read, in microseconds since its process began.
+    /// When they were read, in microseconds since its process started.
     pub at_micros: u64,
-    /// The bounds of [`OperationCounters::durations`], in microseconds. What takes longer than the last one comes behind it.
+    /// The upper bounds of the histogram [`OperationCounters::durations`], in microseconds. The
+    /// histogram has one more entry, for longer requests.
     pub duration_bounds: Vec<u64>,
-    /// Every operation that its clients asked for.
+    /// Each operation that its clients have requested.
     pub operations: Vec<OperationCounters>,
     /// Its traffic with each other node.
     pub peers: Vec<PeerCounters>,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 
@@ -26,7 +27,7 @@ pub struct CountersView {
 pub struct OperationCounters {
     /// S3's name of the operation.
     pub operation: String,
-    /// Requests under way.
+    /// Requests in flight.
     pub in_flight: u64,
     /// Requests that got a 4xx.
     pub client_errors: u64,
@@ -36,18 +37,19 @@ pub struct OperationCounters {
     pub received_bytes: u64,
     /// Bytes of the responses' bodies.
     pub sent_bytes: u64,
-    /// Requests that have ended, by how long they took: as many as each bound allows and the one before it does not.
+    /// A histogram of the durations of finished requests, by [`CountersView::duration_bounds`]. It
+    /// is not cumulative: each request counts in one entry.
     pub durations: Vec<u64>,
 }
 
-/// The traffic with another node, on the connections that this one made.
+/// The traffic with another node, on the connections that this node opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerCounters {
     /// The other node's URL.
     pub node: String,
-    /// Bytes that came from there.
+    /// Bytes received from that node.
     pub received_bytes: u64,
-    /// Bytes that went there.
+    /// Bytes sent to that node.
     pub sent_bytes: u64,
 }

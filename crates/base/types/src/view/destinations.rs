@@ -24,7 +24,7 @@ pub struct DestinationView {
     pub bandwidth: u64,
     /// When it was added, in microseconds since the Unix epoch.
     pub created_micros: u64,
-    /// Whether new writes are sent to it, which takes an enabled rule, a mirror or a site.
+    /// Whether new writes are sent to it. That requires an enabled rule, a mirror or a site.
     pub is_used: bool,
     /// Changes that it does not have yet.
     pub waiting: u64,
@@ -50,7 +50,7 @@ pub struct DestinationView {
     pub error: String,
     /// Some keys whose last attempt failed.
     pub failing_keys: Vec<FailingKeyView>,
-    /// The failing or slow write that later deletes wait for, and the way out; empty if none.
+    /// The failing or slow write that later deletes wait for, with the fix; empty if there is none.
     pub blocking_write: String,
 }
 

@@ -1,4 +1,5 @@
-//! Which requests an operator wants to see. Every node applies this to its own, so that a busy cluster does not send all.
+//! Selects the requests that an operator wants to trace. Each node filters its own requests, so
+//! that a busy cluster does not have to send all of them.
 
 use std::net::IpAddr;
 
@@ -7,29 +8,30 @@ use serde::{Deserialize, Serialize};
 use super::RequestView;
 use crate::node_url::{authority_of, host_of};
 
-/// Conditions that must all hold. Those that are not set always do. In texts `*` stands for any characters, and case does
-/// not matter.
+/// Conditions that a request must all meet. An empty condition matches every request. The patterns
+/// for operations, node, bucket and client ignore case, and `*` matches any characters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestFilter {
-    /// Names of operations, one of which must fit: `GetObject`, `Put*`.
+    /// Patterns for the operation, one of which must match: `GetObject`, `Put*`.
     pub operations: Vec<String>,
-    /// Statuses, one of which must fit: `404`, `5xx`.
+    /// Statuses or classes of them, one of which must match: `404`, `5xx`.
     pub statuses: Vec<String>,
-    /// The shortest duration, in microseconds.
+    /// The minimum duration, in microseconds.
     pub duration_micros_min: u64,
-    /// The node that answered: its URL, its host with or without the port, or the first label of it.
+    /// The node that served the request: its URL, its host with or without the port, or the first
+    /// label of its host name.
     pub node: String,
     /// The bucket.
     pub bucket: String,
     /// The client's address.
     pub client: String,
-    /// Whether requests are left out that succeeded.
+    /// Whether to match only requests that failed or whose response was not sent completely.
     pub errors_only: bool,
 }
 
 impl RequestFilter {
-    /// Whether requests of the node with this URL can pass.
+    /// Whether the node with this URL matches.
     #[must_use]
     pub fn takes_node(&self, url: &str) -> bool {
         let host = host_of(url);
@@ -39,7 +41,7 @@ impl RequestFilter {
         self.node.is_empty() || names.iter().any(|name| fits(self.node.trim_end_matches('/'), name))
     }
 
-    /// Whether a request passes. Its node was looked at before ([`Self::takes_node`]).
+    /// Whether a request matches. The caller checks its node separately, with [`Self::takes_node`].
     #[must_use]
     pub fn takes(&self, request: &RequestView) -> bool {
         let (operations, statuses) = (&self.operations, &self.statuses);
@@ -53,7 +55,7 @@ impl RequestFilter {
     }
 }
 
-/// Whether `text` is a status, or a class of them: three digits, the last ones of which may be `x`.
+/// Whether `text` is an HTTP status such as `404`, or a class such as `5xx` or `50x`.
 #[must_use]
 pub fn is_status(text: &str) -> bool {
     let digits = text.trim_end_matches(['x', 'X']);
@@ -61,18 +63,19 @@ pub fn is_status(text: &str) -> bool {
     text.len() == 3 && is_number && matches!(digits.as_bytes().first(), Some(b'1'..=b'5'))
 }
 
-/// Whether `wanted`, as [`is_status`] takes it, has this status.
+/// Whether `status` matches `wanted`, which has the form that [`is_status`] accepts.
 fn has_status(wanted: &str, status: u16) -> bool {
     let digits = wanted.trim_end_matches(['x', 'X']);
     let shown = status.to_string();
     wanted.len() == shown.len() && shown.starts_with(digits)
 }
 
-/// Whether a pattern fits all of a text. `*` stands for any characters.
+/// Whether `pattern` matches all of `text`, ignoring ASCII case. `*` matches any characters.
 fn fits(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut at, mut seen) = (0, 0);
-    // Where to go on when something does not fit: behind the last star, one character later.
+    // The positions in the pattern and the text after the last `*`. On a mismatch, that `*`
+    // consumes one more character.
     let mut retry = None;
     while seen < text.len() {
         match pattern.get(at) {

@@ -1,4 +1,4 @@
-//! What `adminctl import` reads of the destination.
+//! The views that `adminctl import` reads from the cluster into which it imports.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub struct ImportMarkView {
     pub identity: ImportSourceIdentity,
 }
 
-/// What tells a source's bucket from a later one with the same URL and name.
+/// Distinguishes a source's bucket from a later one with the same URL and name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportSourceIdentity {
@@ -64,7 +64,7 @@ pub struct ImportedVersion {
     pub details: VersionDetails,
 }
 
-/// What can change in a version without changing its ID or content.
+/// The attributes of a version that can change while its ID and content stay the same.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VersionDetails {

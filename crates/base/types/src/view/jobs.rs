@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct JobsView {
     /// Oldest first.
     pub jobs: Vec<JobView>,
-    /// The percentage of the time in which a job works, by kind.
+    /// For each kind of job, the percentage of the time that it may spend working.
     pub paces: BTreeMap<String, u8>,
 }
 
@@ -18,13 +18,13 @@ pub struct JobsView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobView {
-    /// Random hex digits.
+    /// Its ID: random hex digits.
     pub id: String,
-    /// Such as `lifecycle` or `heal`.
+    /// Its kind, such as `lifecycle` or `heal`.
     pub kind: String,
-    /// Empty for all buckets.
+    /// Its bucket; empty for all buckets.
     pub bucket: String,
-    /// Their meaning depends on the kind.
+    /// Its arguments, whose meaning depends on the kind.
     pub arguments: BTreeMap<String, String>,
     /// Whether and how it has ended.
     pub state: JobState,
@@ -36,7 +36,7 @@ pub struct JobView {
     pub updated_micros: u64,
     /// Why it failed, or why it waits.
     pub error: String,
-    /// How far it is.
+    /// Its position and results so far.
     pub progress: JobProgress,
 }
 

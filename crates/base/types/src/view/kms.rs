@@ -34,7 +34,7 @@ pub struct InactiveKeyView {
     pub versions: usize,
 }
 
-/// What depends on a key in one page of a bucket.
+/// The uses of a key in one page of a bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyUsageView {
@@ -83,7 +83,7 @@ pub struct NodeKmsView {
     /// The warning which says that it cannot unwrap the whole ring; empty if it can, and `None`
     /// from older releases. Use [`Self::unwrap_failure`].
     pub unwrap_error: Option<String>,
-    /// Why it reported nothing; empty if it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::level::ClusterLevel;
 
-/// The cluster level, as the node that was asked finds it.
+/// The cluster level, as the queried node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LevelView {

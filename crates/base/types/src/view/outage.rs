@@ -1,13 +1,15 @@
-//! What stops when a node does: one answer for operators, scripts and load balancers.
+//! Computes which sets stop if a node does, so that operators, scripts and load balancers all get
+//! the same result.
 
 use super::ClusterView;
 
 impl ClusterView {
-    /// The sets that take no writes, or with `is_read` no reads; also without the drives of the node `without`, when it
-    /// stops now. A gateway has no drives.
+    /// The sets that cannot serve writes, or reads if `is_read` is true. If `without` names a node,
+    /// the result also has the sets that would stop without its drives. A gateway has no drives.
     #[must_use]
     pub fn stopped_sets(&self, is_read: bool, without: Option<&str>) -> Vec<u32> {
-        // A single node may have another address than its drives were formatted under.
+        // The only node of a cluster may have a different URL now than when its drives were
+        // formatted.
         let is_alone = self.nodes.len() == 1;
         let is_lost = |node: &str| {
             without.is_some_and(|lost| node == lost || (is_alone && lost.contains("://")))

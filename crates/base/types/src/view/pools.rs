@@ -32,9 +32,9 @@ pub struct PoolStatus {
     /// Its size. The space is 0 while it is joining or retired.
     #[serde(flatten)]
     pub pool: PoolView,
-    /// What it is doing.
+    /// Its phase.
     pub state: PoolPhase,
-    /// Its volume argument; empty if the node that was asked does not know it.
+    /// Its volume argument; empty if the queried node does not know it.
     pub argument: String,
     /// Its share of the stored bytes, from 0 to 1.
     pub share_now: f64,
@@ -46,7 +46,7 @@ pub struct PoolStatus {
     pub lost_sets: Vec<u32>,
 }
 
-/// What a pool is doing.
+/// The phase in a pool's life cycle.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PoolPhase {
@@ -84,7 +84,7 @@ impl PoolPhase {
     }
 }
 
-/// What a pool command does.
+/// The planned effect of a pool command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PoolPlanView {

@@ -1,4 +1,4 @@
-//! The process of a node.
+//! The state of a node's process, and the commands that restart or stop it.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,20 +14,20 @@ pub struct ProcessView {
     pub commit: String,
     /// Seconds since it was started.
     pub uptime_seconds: u64,
-    /// When that was, in microseconds since 1970: each start has another time.
+    /// When it started, in microseconds since 1970. A changed value shows that it has restarted.
     pub began_at: u64,
-    /// Whether the node takes requests.
+    /// Whether the node accepts requests.
     pub is_ready: bool,
 }
 
-/// What an operator wants a node's process to do.
+/// An operator's command to a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProcessOrder {
-    /// Say whether it could restart.
+    /// Only check that the process could restart.
     CheckRestart,
-    /// End in order, and begin anew.
+    /// Shut down gracefully and start again.
     Restart,
-    /// End in order, until somebody starts it.
+    /// Shut down gracefully and stay stopped.
     Stop,
 }

@@ -1,40 +1,41 @@
-//! What one node asks all others on behalf of an operator.
+//! The queries that one node sends to other nodes, mostly on behalf of an operator.
 
 use serde::{Deserialize, Serialize};
 
 use super::{AcceptOrder, ProcessOrder, RequestFilter, TestBounds};
 
-/// A question that every node answers for itself, with JSON documents: one, or one after another for what goes on.
+/// A query about the node that receives it. The reply is one JSON document, or a stream of them.
+/// Each variant describes its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeQuestion {
-    /// The requests of its clients from now on that pass the filter, each as a [`RequestView`](super::RequestView) when
-    /// it has ended. Between them there are [`FeedNotice`](super::FeedNotice)s.
+    /// A [`RequestView`](super::RequestView) for each client request that ends from now on and
+    /// matches the filter, mixed with [`FeedNotice`](super::FeedNotice)s.
     Requests(RequestFilter),
-    /// The slow and failed requests that it remembers, newest first, or the one with this id: a
-    /// [`RequestView`](super::RequestView) each.
+    /// A [`RequestView`](super::RequestView) for each recent slow or failed request, newest first,
+    /// or only for the request with this ID.
     Remembered(Option<String>),
-    /// What it counted since it began: a [`CountersView`](super::CountersView).
+    /// Its [`CountersView`](super::CountersView).
     Counters,
-    /// Its figures for Prometheus, by the names that MinIO gives them.
+    /// Its Prometheus metrics, under MinIO's names.
     Metrics,
-    /// The requests of its clients by bucket, by such names.
+    /// Its request metrics for each bucket, under MinIO's names.
     BucketMetrics,
     /// Its [`NodeConditionView`](super::NodeConditionView).
     Condition,
-    /// The process: a [`ProcessView`](super::ProcessView).
+    /// Its [`ProcessView`](super::ProcessView).
     Process,
-    /// The same, once the process has taken an order. It is about to carry it out then.
+    /// The same, after the process has accepted this command but before it has carried it out.
     Order(ProcessOrder),
-    /// What brings its drives back to full width: a [`HealView`](super::HealView).
+    /// Its [`HealView`](super::HealView).
     Healing,
-    /// The same, once it has healed what can be healed now.
+    /// The same, after it has healed everything that can be healed now.
     HealNow,
     /// The last lines of its log: a [`LogView`](super::LogView).
     Log,
-    /// The same, and then the lines that come: a [`LogView`](super::LogView) each time that there are some.
+    /// The same, followed by a [`LogView`](super::LogView) whenever there are new lines.
     LogFeed,
-    /// Its settings without secrets: texts by their names in the environment.
+    /// Its settings without secrets, by the names of their environment variables.
     Settings,
     /// Its [`NodeKmsView`](super::NodeKmsView), after it has unwrapped all keys again.
     Keys,
@@ -48,17 +49,18 @@ pub enum NodeQuestion {
     Destinations,
     /// `true`, after it has started to send its share of the changes that a repair has queued.
     SendRepairs,
-    /// Its list of [`NodeWorkerView`](super::NodeWorkerView)s. Nodes ask this of each other.
+    /// Its list of [`NodeWorkerView`](super::NodeWorkerView)s. Nodes request this from each other.
     Workers,
     /// The object events of one bucket from now on, or of all buckets if the name is empty.
     Events(String),
-    /// What it knows about its machine, as `holdfast-preflight` judges it.
+    /// The facts about its machine that `holdfast-preflight` checks.
     Machine,
-    /// How fast its drives are: a [`DriveSpeedView`](super::DriveSpeedView) each, one after the other.
+    /// A [`DriveSpeedView`](super::DriveSpeedView) for each of its drives, tested one at a time.
     DriveSpeed(TestBounds),
-    /// How fast the other nodes send to it: a `NodeLink` of `holdfast-preflight` each, one after the other.
+    /// A `NodeLink` of `holdfast-preflight` for each other node, tested one at a time, with the
+    /// speed at which that node sends to it.
     LinkSpeed(TestBounds),
-    /// How fast it writes and reads objects: its [`ObjectSpeedView`](super::ObjectSpeedView).
+    /// Its [`ObjectSpeedView`](super::ObjectSpeedView), after it has written and read test objects.
     ObjectSpeed(TestBounds),
     /// The generation of the layout, after it has read the stored one.
     LayoutGeneration,
@@ -66,8 +68,8 @@ pub enum NodeQuestion {
     ServingDrives,
     /// A step of `adminctl drive accept`: any number of [`InspectedDrive`](super::InspectedDrive)s.
     Accept(AcceptOrder),
-    /// The time by its clock, in microseconds since 1970. Nodes ask this of each other.
+    /// The time on its clock, in microseconds since 1970. Nodes request this from each other.
     Time,
-    /// So many bytes, which are no document. Nodes ask this of each other.
+    /// This many raw bytes instead of JSON. Nodes request this from each other to test a link.
     Payload(u64),
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ClusterView;
 
-/// What is known about the shards of a set. The worst state is the smallest.
+/// The known redundancy of a set. A worse state compares as smaller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RedundancyState {
@@ -70,7 +70,7 @@ pub struct ComparisonView {
     pub degraded: u64,
     /// Entries with too few shards on all drives together.
     pub unrecoverable: u64,
-    /// The most drives that were left out at any point.
+    /// The largest number of drives that the comparison had to leave out at one time.
     pub drives_unseen: u32,
     /// Why the last entry that could not be healed failed.
     pub error: String,

@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 pub struct ReencodingView {
     /// The set.
     pub set: u32,
-    /// Versions that wait in the whole set; `None` until a drive of this node has counted them.
+    /// Versions in the whole set that wait for re-encoding; `None` until a drive of this node has
+    /// counted them.
     pub pending_versions: Option<u64>,
-    /// Their bytes that wait, without parity.
+    /// The bytes to re-encode in those versions, without parity.
     pub pending_bytes: Option<u64>,
     /// Versions that this node has re-encoded since its start.
     pub done: u64,
-    /// Why versions wait, and what to do about it; empty if nothing is in the way.
+    /// Why re-encoding is blocked, with the fix; empty if it is not.
     pub obstacle: String,
 }

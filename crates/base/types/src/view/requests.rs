@@ -1,25 +1,25 @@
-//! A request of a client as operators see it: in traces, and in the audit log.
+//! Client requests as operators see them in traces and in the audit log.
 
 use serde::{Deserialize, Serialize};
 
 use super::RequestTimes;
 
-/// A request whose response is gone, or whose client is.
+/// A request that has ended, because its response was sent or its client disconnected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestView {
-    /// The URL of the node that answered.
+    /// The URL of the node that served it.
     pub node: String,
-    /// Its id, which the client has in `x-amz-request-id`.
+    /// Its ID, which the client receives in `x-amz-request-id`.
     pub request_id: String,
-    /// When it came, in microseconds since 1970.
+    /// When it arrived, in microseconds since 1970.
     pub began_at: u64,
-    /// S3's name of the operation, such as `GetObject`; `Admin` for administrative paths, `Rejected` when the request
-    /// was refused before its operation was known.
+    /// S3's name of the operation, such as `GetObject`. It is `Admin` for the admin API, and
+    /// `Rejected` if the request was refused before its operation was known.
     pub operation: String,
     /// The HTTP method.
     pub method: String,
-    /// The path as it came.
+    /// The path as it was received.
     pub path: String,
     /// The query, without signatures and tokens.
     pub query: String,
@@ -30,91 +30,98 @@ pub struct RequestView {
     /// The version that the request created, read or deleted; empty when there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version_id: String,
-    /// The status; 499 when the client left before there was any.
+    /// The HTTP status; 499 if the client disconnected before the response began.
     pub status: u16,
-    /// S3's code of the error; empty when there was none, or the response had no body.
+    /// The S3 error code; empty if there was no error, or the response had no body.
     pub error: String,
-    /// Bytes of the request's body that came.
+    /// Bytes received of the request's body.
     pub received_bytes: u64,
-    /// Bytes of the response's body that went.
+    /// Bytes sent of the response's body.
     pub sent_bytes: u64,
-    /// Whether all of the response went.
+    /// Whether the whole response was sent.
     pub is_complete: bool,
-    /// Microseconds from the request's head to the response's.
+    /// Microseconds from the request's headers to the response's headers.
     pub first_byte_micros: u64,
-    /// Microseconds from the request's head to the end of the response.
+    /// Microseconds from the request's headers to the end of the response.
     pub duration_micros: u64,
-    /// What it waited for.
+    /// The time that it spent waiting, by cause.
     pub times: RequestTimes,
     /// The address that the connection came from.
     pub client: String,
-    /// The access key; empty when the signature was not that of a known one.
+    /// The access key; empty unless a known key signed the request.
     pub access_key: String,
-    /// How the client names itself.
+    /// The `User-Agent` header.
     pub user_agent: String,
-    /// With what it is signed: `root`, the own keys of root; `user`, those of a user; `access-key`, a further key of
-    /// somebody; `session`, a temporary one; `anonymous`, nothing; `lifecycle`, a deletion by a
-    /// rule. Empty when the signature was not that of a known key.
+    /// The kind of credentials: `root`, `user` (a user's own key), `access-key` (an additional
+    /// key), `session` (temporary credentials), `site` (the other site) or `anonymous`. It is
+    /// `lifecycle` for a deletion by a lifecycle rule, and empty if the signature was not that of a
+    /// known key.
     pub identity: String,
-    /// Who is behind that: root's name, a user's, or `PROVIDER/NAME` of an identity provider. Empty for strangers.
+    /// The owner of the credentials: root's name, a user's name, or `PROVIDER/NAME` for a user of
+    /// an identity provider. Empty for anonymous and unauthenticated clients.
     pub user: String,
-    /// `refused` when rights forbade it or a part of it, else `allowed`. Empty when it failed before that was decided.
+    /// `refused` if authentication failed or any part of the request was denied, otherwise
+    /// `allowed`. Empty if the request failed before that was decided.
     pub decision: String,
-    /// What decided it, as `adminctl policy explain` says it; empty when no rights had to be looked up.
+    /// The reason for the decision, as `adminctl policy explain` words it; empty if no permissions
+    /// were evaluated.
     pub why: String,
-    /// What was decided about, as policies name it: the part that was refused, or the first.
+    /// The policy action that was refused, or else the first one that was evaluated.
     pub action: String,
-    /// To what that is done.
+    /// The resource of that action.
     pub resource: String,
-    /// All that was decided about when that was several things, such as the keys of a bulk delete, and the source of a copy.
+    /// Every decision, if the request needed several, as for the keys of a bulk delete or the
+    /// source of a copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<DecidedPart>,
 }
 
-/// One of the things that a request asked for.
+/// The authorization decision for one action and resource of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecidedPart {
     /// `allowed` or `refused`.
     pub decision: String,
-    /// What was asked for, as policies name it.
+    /// The policy action.
     pub action: String,
-    /// To what that is done.
+    /// The resource of that action.
     pub resource: String,
     /// The version that was named; empty when none was.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version_id: String,
 }
 
-/// So many requests of strangers were refused that the audit log has no line for each.
+/// Stands in the audit log for refused requests of unauthenticated clients that were too numerous
+/// to get a line each.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RefusalSummary {
     /// The URL of the node that refused them.
     pub node: String,
-    /// The address that they came from, or the network; empty for all that came from too many others.
+    /// The client's IPv4 address or IPv6 /64 prefix. When there are too many clients, the rest
+    /// share a summary in which this is empty.
     pub client: String,
-    /// How many.
+    /// The number of refused requests that have no line of their own.
     pub refused: u64,
-    /// When the first came, in microseconds since 1970.
+    /// When the first of them arrived, in microseconds since 1970.
     pub began_at: u64,
-    /// When the last came.
+    /// When the last of them arrived.
     pub ended_at: u64,
 }
 
-/// Something that a reader of requests has to know of a node: one of these is set.
+/// A notice about a node in a live stream of requests. Only one field besides `node` is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FeedNotice {
     /// The node's URL.
     pub node: String,
-    /// So many requests were not told, because the reader is too slow.
+    /// The number of requests that were dropped from the stream because the reader is too slow.
     #[serde(skip_serializing_if = "is_zero")]
     pub missed: u64,
-    /// Why the node tells nothing more for now.
+    /// Why the node's stream is interrupted.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// The node is back.
+    /// Whether the node's stream has resumed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_back: bool,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a cluster is in its pair of sites.
+/// A cluster's role in its pair of sites.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterRole {
@@ -72,7 +72,7 @@ pub struct SiteView {
     pub promoted_from_micros: Option<u64>,
     /// Why the site makes no progress; empty if it does.
     pub problem: String,
-    /// What a rejoin has saved, discarded or left in place.
+    /// Notes on the data that a rejoin has saved, discarded or left in place.
     pub notes: Vec<String>,
     /// The bucket with the writes that a rejoin has saved; empty if there were none.
     pub rescue_bucket: String,

@@ -1,8 +1,8 @@
-//! What a node takes on at a time, and how large it makes things.
+//! A node's limits on concurrency and memory, and the sizes of its drives' files and caches.
 
 use serde::{Deserialize, Serialize};
 
-/// The sizes of a node, and what they follow from.
+/// The limits of a node, and the resources from which they are derived.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SizesView {
@@ -10,35 +10,35 @@ pub struct SizesView {
     pub node: String,
     /// Memory that it may use.
     pub memory_bytes: u64,
-    /// Where that number comes from: the machine, its container, or the setting.
+    /// The source of that number: `machine`, `container` or `setting`.
     pub memory_of: String,
     /// Processors that it may use.
     pub processors: u64,
     /// Files and connections that it may have open.
     pub open_files_max: u64,
-    /// What the sizes of its drives are divided by; 1 but for tests.
+    /// The divisor for the sizes of its drives; 1 except in tests.
     pub scale: u64,
-    /// S3 requests worked on at a time; more wait for their turn.
+    /// The limit on concurrent S3 requests. Further requests wait in a queue.
     pub requests: u64,
-    /// Bytes of bodies in memory at a time.
+    /// The memory for object bodies.
     pub body_bytes: u64,
-    /// Bytes of shards in memory that are being restored.
+    /// The memory for restoring shards.
     pub restored_bytes: u64,
-    /// Bytes on their way into the logs of all drives.
+    /// The memory for data that waits to be written to the logs of all drives.
     pub log_bytes: u64,
-    /// Bytes on their way into the volumes of all drives.
+    /// The memory for data that waits to be written to the volumes of all drives.
     pub stream_bytes: u64,
-    /// Bytes of other nodes' calls in memory.
+    /// The memory for calls from other nodes.
     pub peer_bytes: u64,
-    /// Bytes in memory of requests that are read whole before anything can be done.
+    /// The memory for bodies that are buffered before their request is processed, such as XML.
     pub held_bytes: u64,
-    /// Registers that a rebuild works on at a time when clients ask for nothing.
+    /// The number of registers that a rebuild works on at a time while clients are idle.
     pub rebuilt_at_once: u64,
-    /// Memory that all of these bounds, and those of the drives, come to.
+    /// The sum of all memory limits, including those of the drives.
     pub bounded_bytes: u64,
     /// The drives.
     pub drives: Vec<DriveSizesView>,
-    /// Why the node said nothing; empty when it did.
+    /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }
 
@@ -54,14 +54,14 @@ pub struct DriveSizesView {
     pub segment_bytes: u64,
     /// Bytes of its largest volumes.
     pub volume_bytes: u64,
-    /// Records in memory at which a run is written, at the latest.
+    /// The size of the memtable at which a sorted run is written at the latest.
     pub overlay_bytes: u64,
-    /// Blocks of runs kept in memory.
+    /// The size of the cache for blocks of sorted runs.
     pub cache_bytes: u64,
-    /// Volumes, and as many log segments, that are open at a time.
+    /// The limit on open volumes, which also applies to open log segments.
     pub open_files_max: u64,
-    /// Bytes that Puts leave free.
+    /// The free space that writes of new data may not use.
     pub reserve_bytes: u64,
-    /// Seconds from the begin of a scrub to that of the next.
+    /// Seconds from the start of one scrub pass to the start of the next.
     pub scrub_every_seconds: u64,
 }

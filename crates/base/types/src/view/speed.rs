@@ -1,13 +1,13 @@
-//! Tests of speed: how they are bounded, and what came of them.
+//! The limits and results of speed tests.
 
 use serde::{Deserialize, Serialize};
 
-/// The bounds of a test of speed.
+/// The limits of a speed test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestBounds {
     /// Bytes of the test file, or of each test object.
     pub bytes: u64,
-    /// How long each step takes at most, in milliseconds.
+    /// The time limit of each step, in milliseconds.
     pub millis: u64,
 }
 
@@ -15,11 +15,11 @@ impl TestBounds {
     /// The largest test file or object. It exceeds the caches of drives.
     pub const BYTES_MAX: u64 = 64 << 30;
 
-    /// The longest step: ten minutes, after which the warmest drive is warm.
+    /// The longest step: ten minutes, which is enough for any drive to warm up.
     pub const MILLIS_MAX: u64 = 600_000;
 }
 
-/// How fast a drive is.
+/// The measured speed of a drive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DriveSpeedView {
@@ -29,40 +29,40 @@ pub struct DriveSpeedView {
     pub path: String,
     /// Bytes written and read.
     pub bytes: u64,
-    /// Bytes a second written in order, flushed at the end.
+    /// The sequential write speed in bytes per second, including the final flush.
     pub write_rate: u64,
-    /// Bytes a second read in order.
+    /// The sequential read speed in bytes per second.
     pub read_rate: u64,
     /// Why it was not tested; empty when it was.
     pub error: String,
 }
 
-/// How fast objects are written and read at one node.
+/// The measured speed at which one node writes and reads objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObjectSpeedView {
     /// The node's URL.
     pub node: String,
-    /// Bytes of an object.
+    /// The size of each test object.
     pub object_bytes: u64,
-    /// Writing them.
+    /// The speed of the writes.
     pub put: RequestSpeed,
-    /// Reading them.
+    /// The speed of the reads.
     pub get: RequestSpeed,
-    /// Why it was not tested to the end; empty when it was.
+    /// Why the test did not finish; empty if it did.
     pub error: String,
 }
 
-/// How fast requests of one kind were.
+/// The measured speed of one kind of request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestSpeed {
-    /// How many there were.
+    /// The number of requests.
     pub requests: u64,
-    /// Bytes a second while they were under way.
+    /// The throughput in bytes per second while they were in flight.
     pub rate: u64,
-    /// Half of them took no longer.
+    /// The median latency.
     pub median_micros: u64,
-    /// The slowest.
+    /// The highest latency.
     pub longest_micros: u64,
 }

@@ -1,34 +1,37 @@
-//! Where the time of a request went.
+//! The breakdown of a request's duration.
 
 use serde::{Deserialize, Serialize};
 
 use super::RequestView;
 
-/// What a request waited for, in microseconds. The rest was the node's own work: signatures, hashes, codes.
+/// The time that a request spent waiting, in microseconds. Besides these waits and sending the
+/// response, its duration is the node's own work: signatures, hashes and erasure coding.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestTimes {
-    /// Its turn among the requests of the node.
+    /// Waiting in the node's admission queue.
     pub queued_micros: u64,
-    /// Bytes of its body, which the client sends.
+    /// Waiting for the client to send the body.
     pub receiving_micros: u64,
-    /// Answers of drives, until its response began.
+    /// Waiting for drives before the response began.
     pub drives_micros: u64,
-    /// Bytes of its response, which the drives have.
+    /// Waiting for drives to deliver the response's body.
     pub reading_micros: u64,
-    /// The drives that the longest of these waits was for, as `http://node:9000/mnt/x`; none when no wait was long.
+    /// The drives that caused the longest wait, as `http://node:9000/mnt/x`; empty if no wait was
+    /// long.
     pub late_drives: Vec<String>,
 }
 
 impl RequestView {
-    /// How long the client took to take the response.
+    /// The time spent waiting for the client to receive the response.
     #[must_use]
     pub const fn sending_micros(&self) -> u64 {
         let responding = self.duration_micros.saturating_sub(self.first_byte_micros);
         responding.saturating_sub(self.times.reading_micros)
     }
 
-    /// How long it took without the client's share: what operators can do something about.
+    /// The duration without the waits for the client, which is the part that operators can
+    /// influence.
     #[must_use]
     pub const fn own_micros(&self) -> u64 {
         let client = self.times.receiving_micros + self.sending_micros();

@@ -1,6 +1,7 @@
-//! Users, groups, policies and access keys: what adminctl is shown of them, and what it asks for.
+//! The views of users, groups, policies and access keys, and the admin requests about them.
 //!
-//! Times are seconds since 1970; 0: never. No view has a secret but [`MadeKeyView`], which is answered once.
+//! Times are in seconds since 1970, and 0 means never. The only view with a secret is
+//! [`MadeKeyView`], which is returned just once.
 
 use std::fmt;
 
@@ -10,19 +11,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UserView {
-    /// His name, which is his access key.
+    /// The user's name, which is also their access key.
     pub user: String,
-    /// Whether he and his keys may sign.
+    /// Whether the user and their access keys can sign requests.
     pub is_enabled: bool,
-    /// Policies attached to him.
+    /// The policies attached to the user.
     pub policies: Vec<String>,
-    /// Groups that he is in.
+    /// The user's groups.
     pub groups: Vec<String>,
-    /// How many further keys he has.
+    /// The number of the user's additional access keys.
     pub access_keys: usize,
-    /// When he was made.
+    /// When the user was created.
     pub created_at: u64,
-    /// When he was changed last.
+    /// When the user was last changed.
     pub updated_at: u64,
 }
 
@@ -32,13 +33,13 @@ pub struct UserView {
 pub struct GroupView {
     /// Its name.
     pub group: String,
-    /// Whether members have its policies.
+    /// Whether its policies apply to its members.
     pub is_enabled: bool,
     /// Policies attached to it.
     pub policies: Vec<String>,
-    /// Users who are in it.
+    /// Its members.
     pub members: Vec<String>,
-    /// When it was changed last.
+    /// When it was last changed.
     pub updated_at: u64,
 }
 
@@ -48,39 +49,39 @@ pub struct GroupView {
 pub struct PolicyView {
     /// Its name.
     pub policy: String,
-    /// Whether it is there from the start, and stays as it is.
+    /// Whether it is predefined and cannot be changed.
     pub is_built_in: bool,
-    /// Users who have it.
+    /// The users that it is attached to.
     pub users: Vec<String>,
-    /// Groups that have it.
+    /// The groups that it is attached to.
     pub groups: Vec<String>,
     /// The document, as it was written.
     pub document: String,
     /// Whether the document is evaluated by MinIO's rules instead of AWS's.
     pub is_minio: bool,
-    /// When it was changed last.
+    /// When it was last changed.
     pub updated_at: u64,
 }
 
-/// A further access key of somebody.
+/// An additional access key of a user, which MinIO also calls a service account.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AccessKeyView {
     /// The key.
     pub access_key: String,
-    /// Whose it is.
+    /// The user that owns it.
     pub user: String,
-    /// Whether it may sign.
+    /// Whether it can sign requests.
     pub is_enabled: bool,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// For people.
+    /// A free-form description.
     pub description: String,
-    /// The policy that limits it; empty when it may do what its user may.
+    /// The policy that restricts it; empty if it has all of its user's permissions.
     pub policy: String,
-    /// When it ends.
+    /// When it expires.
     pub expires_at: u64,
-    /// When it was made.
+    /// When it was created.
     pub created_at: u64,
 }
 
@@ -88,67 +89,68 @@ pub struct AccessKeyView {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MadeKeyView {
-    /// Whose it is.
+    /// The user that owns it.
     pub user: String,
     /// The key.
     pub access_key: String,
-    /// Its secret key. Nobody is shown it again.
+    /// Its secret key, which is never shown again.
     pub secret_key: SecretText,
-    /// When it ends.
+    /// When it expires.
     pub expires_at: u64,
 }
 
-/// What became of an entry of an import.
+/// The result of importing one user, group, policy, access key or policy attachment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportedView {
-    /// `user`, `group`, `policy`, `access key`, or whose policies these are.
+    /// `user`, `group`, `policy`, `access key`, `policies of user` or `policies of group`.
     pub kind: String,
-    /// Its name here.
+    /// Its name in this cluster.
     pub name: String,
-    /// `added`, `skipped` or `failed`; for `adminctl import` also `updated` or `removed`.
+    /// `added`, `skipped`, `failed`, or `withheld` if it got less access than it has at the source.
+    /// For `adminctl import` also `updated` or `removed`.
     pub outcome: String,
-    /// Why it was not added.
+    /// Why it was skipped, was withheld or failed.
     pub why: String,
     /// Whether it was skipped although the cluster lacks it; `None` from older releases.
     pub is_left_out: Option<bool>,
 }
 
-/// Whether somebody may do something.
+/// The response to a [`DecisionQuestion`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionView {
-    /// Who; `nobody` for those who do not sign.
+    /// The user or access key that was evaluated; `nobody` for an anonymous client.
     pub user: String,
-    /// What.
+    /// The policy action.
     pub action: String,
-    /// To what, as policies name it.
+    /// The resource, as policies name it.
     pub resource: String,
-    /// Whether he may.
+    /// Whether the action is allowed.
     pub is_allowed: bool,
-    /// What decides it.
+    /// The reason for the decision.
     pub why: String,
-    /// What else there is to know: that there is no such object, say.
+    /// An additional remark, for example that the object does not exist.
     pub note: String,
 }
 
-/// Somebody who may or may not do something.
+/// A query whether a user would be allowed an action on a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionQuestion {
-    /// Who: a user or an access key. Empty: whoever asks.
+    /// A user or an access key; empty for the caller.
     pub user: String,
-    /// Whether those who do not sign are meant.
+    /// Whether to evaluate an anonymous client instead of `user`.
     pub is_anonymous: bool,
-    /// What: `s3:GetObject`.
+    /// The policy action, such as `s3:GetObject`.
     pub action: String,
-    /// To what: `bucket/key`, `bucket`, or an ARN.
+    /// The resource: `bucket/key`, `bucket`, or an ARN.
     pub resource: String,
-    /// The address that he comes from; empty: that of whoever asks.
+    /// The client address to assume; empty for the caller's address.
     pub source_ip: String,
-    /// What he asks a list for.
+    /// The prefix, if the action is a listing.
     pub prefix: String,
-    /// Where its names end: `/` for a list of one folder.
+    /// The delimiter of that listing: `/` to list one directory.
     pub delimiter: String,
 }
 
@@ -156,68 +158,68 @@ pub struct DecisionQuestion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UserOrder {
-    /// Makes a user.
+    /// Creates a user.
     AddUser {
-        /// His name.
+        /// The user's name.
         user: String,
-        /// His secret key; empty: one is made.
+        /// The secret key; empty to generate one.
         secret_key: SecretText,
-        /// Policies that he gets.
+        /// The policies to attach.
         policies: Vec<String>,
-        /// Groups that he comes into.
+        /// The groups to join.
         groups: Vec<String>,
     },
-    /// Gives a user another secret key.
+    /// Replaces a user's secret key.
     SetSecretKey {
-        /// His name.
+        /// The user's name.
         user: String,
-        /// The secret key; empty: one is made.
+        /// The secret key; empty to generate one.
         secret_key: SecretText,
     },
-    /// Lets a user sign, or keeps him from it.
+    /// Enables or disables a user.
     EnableUser {
-        /// His name.
+        /// The user's name.
         user: String,
-        /// Whether he may sign.
+        /// Whether the user can sign requests.
         is_enabled: bool,
     },
-    /// Removes a user with all that he has here but his buckets.
+    /// Removes a user and their access keys. Their buckets stay.
     RemoveUser {
-        /// His name.
+        /// The user's name.
         user: String,
     },
-    /// Ends a user's temporary keys.
+    /// Revokes a user's temporary credentials.
     EndSessions {
-        /// His name.
+        /// The user's name.
         user: String,
     },
-    /// Brings users into a group, which is made if there is none.
+    /// Adds users to a group, and creates the group if it does not exist.
     AddMembers {
-        /// Its name.
+        /// The group's name.
         group: String,
-        /// Their names.
+        /// The users' names.
         users: Vec<String>,
     },
-    /// Takes users out of a group.
+    /// Removes users from a group.
     RemoveMembers {
-        /// Its name.
+        /// The group's name.
         group: String,
-        /// Their names.
+        /// The users' names.
         users: Vec<String>,
     },
-    /// Gives members the group's policies, or takes them away.
+    /// Enables or disables a group.
     EnableGroup {
         /// Its name.
         group: String,
-        /// Whether members have them.
+        /// Whether its policies apply to its members.
         is_enabled: bool,
     },
-    /// Removes a group that nobody is in.
+    /// Removes a group that has no members.
     RemoveGroup {
         /// Its name.
         group: String,
     },
-    /// Makes a policy, or replaces it for all who have it.
+    /// Creates a policy, or replaces it for all users and groups that it is attached to.
     SetPolicy {
         /// Its name.
         policy: String,
@@ -231,32 +233,32 @@ pub enum UserOrder {
         /// The document.
         document: String,
     },
-    /// Removes a policy that nobody has.
+    /// Removes a policy that is not attached to any user or group.
     RemovePolicy {
         /// Its name.
         policy: String,
     },
-    /// Gives policies to a user or a group.
+    /// Attaches policies to a user or a group.
     Attach {
-        /// Their names.
+        /// The policies' names.
         policies: Vec<String>,
-        /// Who gets them.
+        /// The user or group.
         holder: PolicyHolder,
     },
-    /// Takes policies away from a user or a group.
+    /// Detaches policies from a user or a group.
     Detach {
-        /// Their names.
+        /// The policies' names.
         policies: Vec<String>,
-        /// Who has them.
+        /// The user or group.
         holder: PolicyHolder,
     },
-    /// Makes an access key.
+    /// Creates an access key.
     AddAccessKey(NewAccessKey),
-    /// Lets an access key sign, or keeps it from it.
+    /// Enables or disables an access key.
     EnableAccessKey {
         /// The key.
         access_key: String,
-        /// Whether it may sign.
+        /// Whether it can sign requests.
         is_enabled: bool,
     },
     /// Removes an access key.
@@ -266,7 +268,7 @@ pub enum UserOrder {
     },
 }
 
-/// Who policies are attached to.
+/// The user or group that policies are attached to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PolicyHolder {
@@ -276,23 +278,23 @@ pub enum PolicyHolder {
     Group(String),
 }
 
-/// An access key that is to be made.
+/// A request to create an access key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NewAccessKey {
-    /// Whose it will be; empty: of whoever asks.
+    /// The user that will own it; empty for the caller.
     pub user: String,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// For people.
+    /// A free-form description.
     pub description: String,
-    /// What limits it; empty: nothing.
+    /// The policy that restricts it; empty for no restriction.
     pub policy: String,
-    /// When it ends.
+    /// When it expires.
     pub expires_at: u64,
 }
 
-/// A secret key on its way: never printed by accident.
+/// A secret key in a request or response. Its `Debug` output hides the secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretText(pub String);

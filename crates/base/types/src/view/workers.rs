@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeWorkerView {
-    /// The same on all nodes and in all releases.
+    /// Its name, which is the same on all nodes and in all releases.
     pub name: String,
     /// False while this node leaves the work to another one.
     pub is_active: bool,
