@@ -30,13 +30,13 @@ use crate::{
     },
 };
 
-/// A setting that is kept here.
+/// A bucket setting that can be exported and imported.
 pub struct KeptSetting {
     /// Its name in the store.
     pub setting: &'static str,
     /// Its file in an archive.
     pub file: &'static str,
-    /// Where MinIO's report names it. It has no place for some.
+    /// Its field in MinIO's import report, which has none for some settings.
     pub field: Option<&'static str>,
 }
 
@@ -130,7 +130,7 @@ impl BucketDocuments<'_> {
         self.make(bucket).await.map_err(AdminError)
     }
 
-    /// A request that asks for one thing of a bucket.
+    /// Builds a request for `operation`, which is authorized for the sender of the admin request.
     fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
         let action = ops::action_of(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let Authority { authorizer, caller, facts, witness, .. } = &self.permissions.0;
@@ -153,7 +153,7 @@ impl BucketDocuments<'_> {
         })
     }
 
-    /// A setting as its file says it.
+    /// Reads a setting in the form that its file in an archive has.
     async fn text_of(&self, name: &str, setting: &str) -> S3Result<String> {
         let s3 = self.operations;
         let bucket = name.to_owned();
@@ -221,7 +221,7 @@ impl BucketDocuments<'_> {
         }
     }
 
-    /// Makes a bucket that is not there.
+    /// Creates a bucket unless it exists.
     async fn make(&self, name: &str) -> S3Result<()> {
         match self.permissions.0.authorizer.store.bucket(name).await {
             Err(StoreError::NoSuchBucket { .. }) => {}

@@ -1,5 +1,6 @@
-//! The hand-over of admin requests. The gateway verifies their signatures and admits them, and
-//! passes everything below `/_admin/`, `/minio/admin/` and `/minio/kms/` to an [`Administration`].
+//! The interface between the gateway and the admin APIs. The gateway authenticates and admits
+//! requests below `/_admin/`, `/minio/admin/` and `/minio/kms/`, and passes them to an
+//! [`Administration`].
 //!
 //! | module | holds |
 //! |---|---|
@@ -44,8 +45,8 @@ pub trait Administration: Send + Sync + 'static {
         body: AdminRequestBody,
     ) -> AdminResult<Response<AdminBody>>;
 
-    /// What [`holdfast_services::events::Notifier::listen`] returns at all nodes together;
-    /// `None` if there is no way to ask other nodes.
+    /// Merges the streams of [`holdfast_services::events::Notifier::listen`] from all nodes; `None`
+    /// if there is no way to reach other nodes.
     async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>>;
 }
 
@@ -115,7 +116,8 @@ impl AdminRequest<'_> {
     }
 }
 
-/// The call of `mc replicate` that a request to a bucket names. The administration serves these.
+/// The `mc replicate` call that the query of a bucket request names. The [`Administration`] serves
+/// these.
 pub(crate) fn replication_call(query: &[query::Pair<'_>]) -> Option<&'static str> {
     let calls = ["replication-metrics", "replication-reset", "replication-reset-status"];
     calls.into_iter().find(|call| query::value(query, call).is_some())

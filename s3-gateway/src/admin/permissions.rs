@@ -1,4 +1,4 @@
-//! What the sender of an admin request may do. These are the decisions that S3 requests get, too.
+//! Authorizes admin requests, with the same policy evaluation that S3 requests get.
 
 use std::{fmt::Display, net::IpAddr, sync::Arc};
 
@@ -111,7 +111,7 @@ impl Permissions {
         }
     }
 
-    /// As [`Self::check_key`] by the cached policies, without recording the decision.
+    /// As [`Self::check_key`], but uses only the cached policies and does not record the decision.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -172,7 +172,7 @@ impl Permissions {
         bucket: &str,
         settings: &BucketSettings,
     ) -> (bool, bool) {
-        // Any object will do, because most policies make no difference between keys.
+        // Any key will do, because most policies treat all keys alike.
         let may = |action, key| {
             self.0.may_by(directory, &AskedAction::new(action, bucket, key), settings)
         };
@@ -213,8 +213,8 @@ impl Permissions {
         Some(caller.limit?.text().to_owned())
     }
 
-    /// The same permissions, with decisions recorded as being about `subject`. Earlier decisions
-    /// of the request are forgotten, because they say less.
+    /// The same permissions, with `subject` as the resource of recorded decisions. The request's
+    /// earlier decisions are discarded, because they are less specific.
     #[must_use]
     pub fn about(&self, subject: &dyn Display) -> Self {
         self.0.witness.forget();
@@ -236,8 +236,8 @@ impl Permissions {
         self.derived(caller, self.0.facts.clone(), Witness::default())
     }
 
-    /// The permissions of a request for `uri` that `caller` never sent. It comes the same way as
-    /// this one unless `client` is given.
+    /// The permissions of a hypothetical request for `uri` by `caller`. It has this request's TLS
+    /// status and, unless `client` is given, its client address.
     #[must_use]
     pub fn simulated(
         &self,

@@ -1,5 +1,5 @@
-//! Where a restricted user can work. The names in their policies are the candidates, and the
-//! authorizer decides about each one.
+//! Finds the buckets and prefixes in which a restricted user can work. The resource patterns in the
+//! policies supply the candidates, and each candidate is then authorized.
 
 use std::cell::Cell;
 
@@ -26,7 +26,7 @@ pub struct UserReach<'a> {
     /// The permissions of a request that lists one directory.
     listing: Permissions,
     directory: &'a Directory,
-    /// From the sender's own policies.
+    /// The resource patterns that the sender's own policies allow.
     patterns: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl<'a> UserReach<'a> {
         })
     }
 
-    /// Whether the sender may perform an action on a bucket of some name.
+    /// Whether there is any bucket name for which the sender may perform `action`.
     #[must_use]
     pub fn may_in_some_bucket(&self, action: &'static str) -> bool {
         let buckets = self.patterns.iter().filter_map(|pattern| pattern.split('/').next());
@@ -83,7 +83,7 @@ impl<'a> UserReach<'a> {
         settings: &BucketSettings,
     ) -> bool {
         self.key_patterns(bucket, prefix, settings).iter().any(|pattern| {
-            // Read as a name, a pattern matches itself.
+            // A pattern matches itself, so it can serve as a sample key.
             let name = pattern.rsplit('/').next().unwrap_or_default();
             let is_below = action != "s3:PutObject" && pattern.starts_with(prefix);
             (!name.is_empty() && self.may(action, bucket, &format!("{prefix}{name}"), settings))

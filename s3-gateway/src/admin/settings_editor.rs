@@ -17,12 +17,13 @@ use crate::ops::Operations;
 /// Converts the documents of bucket settings to their stored form.
 pub struct SettingsEditor {
     pub(crate) operations: Operations,
-    /// Those of root.
+    /// Root's permissions.
     pub(crate) permissions: Permissions,
 }
 
 impl SettingsEditor {
-    /// Sets the setting that archives call `file` in `texts`, or removes it.
+    /// Stores `document` in `texts` as the setting that archives call `file`. Without a document,
+    /// removes that setting.
     ///
     /// # Errors
     /// Those of the setting's PUT operation.

@@ -1,4 +1,5 @@
-//! What each operation asks for, beside the action of its line in [`crate::ops`].
+//! Lists the permissions that a request needs: the action of its operation in [`crate::ops`], and
+//! the further actions that its headers imply.
 
 use holdfast_iam::actions;
 use holdfast_sigv4::text;
@@ -12,16 +13,16 @@ use crate::{
     query::{Pair, value},
 };
 
-/// One action on one bucket or object.
+/// One action on one bucket or object, for which a request needs permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AskedAction {
     pub(crate) action: &'static str,
     pub(crate) bucket: String,
     /// Empty for the bucket itself.
     pub(crate) key: String,
-    /// What a list begins with that the request itself does not ask for.
+    /// The `s3:prefix` of a hypothetical listing (see [`Self::list`]).
     pub(crate) prefix: Option<String>,
-    /// The entity tag on condition of which a bulk delete takes the key.
+    /// The ETag on which a bulk delete makes the deletion of this key conditional.
     pub(crate) if_match: Option<String>,
     /// The version that the request names, in the spelling that responses use.
     pub(crate) version: Option<String>,
@@ -43,16 +44,17 @@ impl AskedAction {
         Self { version, ..Self::new(action, bucket, key) }
     }
 
-    /// A list of what begins so, which would tell what a request is about to learn otherwise.
+    /// A hypothetical listing of `prefix`. A caller who may run it may also learn whether such a
+    /// key exists.
     pub(crate) fn list(bucket: &str, prefix: &str) -> Self {
         let prefix = Some(prefix.to_owned());
         Self { prefix, ..Self::new("s3:ListBucket", bucket, "") }
     }
 
-    /// The name of what it is about, as policies write it.
+    /// The ARN of the resource.
     pub(crate) fn resource(&self) -> String {
         match self.key.as_str() {
-            // The bucket of an action on a KMS key is the key's name.
+            // For an action on a KMS key, `bucket` holds the key's name.
             "" if self.action.starts_with("kms:") && self.bucket != "*" => {
                 format!("{}{}", actions::KEY_ARN_PREFIX, self.bucket)
             }
@@ -61,17 +63,18 @@ impl AskedAction {
         }
     }
 
-    /// Whether it is a replica write.
+    /// Whether the action is a replica write.
     pub(crate) fn replicates(&self) -> bool {
         matches!(self.action, "s3:ReplicateObject" | "s3:ReplicateDelete")
     }
 
-    /// Whether it is a client's write or deletion of an object, or of its tags, ACL or lock.
+    /// Whether the action is a client's write or deletion of an object, or of its tags, ACL or
+    /// lock.
     pub(crate) fn changes_object(&self) -> bool {
         self.action.starts_with("s3:PutObject") || self.action.starts_with("s3:DeleteObject")
     }
 
-    /// Whether it only reads an object, which the object's own access control list may allow.
+    /// Whether the action only reads an object, which the object's own ACL may allow.
     pub(crate) fn reads_object(&self) -> bool {
         matches!(self.action, "s3:GetObject" | "s3:GetObjectVersion")
     }
@@ -89,9 +92,9 @@ const OF_VERSIONS: [(&str, &str); 8] = [
     ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
 ];
 
-/// Headers of new objects that ask for something more than the object.
+/// Headers of a new object that need a further permission, each with its action.
 const MORE: [(&str, &str); 5] = [
-    // The answer tells whether the object is as the client says.
+    // The response reveals whether the object has this ETag.
     ("if-match", "s3:GetObject"),
     ("x-amz-tagging", "s3:PutObjectTagging"),
     ("x-amz-object-lock-mode", "s3:PutObjectRetention"),
@@ -99,7 +102,8 @@ const MORE: [(&str, &str); 5] = [
     ("x-amz-bypass-governance-retention", "s3:BypassGovernanceRetention"),
 ];
 
-/// All that a request asks for: the action of its operation, those of its headers, and the source of a copy.
+/// All actions that a request needs: first that of its operation, then those of its headers, and
+/// the read of a copy's source.
 pub(crate) fn of(
     action: &'static str,
     resource: &Resource,
@@ -109,7 +113,7 @@ pub(crate) fn of(
     let (bucket, key) = (resource.bucket().unwrap_or_default(), resource.key().unwrap_or_default());
     let version = value(query, "versionId").unwrap_or_default();
     if let Some(action) = of_replica(action, headers) {
-        // It covers the version's tags and lock, but not an ACL.
+        // The replication action covers the version's tags and lock, but not an ACL.
         let list = gives_list(headers).then(|| AskedAction::new("s3:PutObjectAcl", bucket, key));
         return [AskedAction::on_version(action, bucket, key, version)]
             .into_iter()
@@ -133,11 +137,11 @@ pub(crate) fn of(
         asked.push(AskedAction::new("s3:PutBucketVersioning", bucket, ""));
     }
     if action == "s3:DeleteObject" && headers.contains_key(header::IF_MATCH) {
-        // The answer tells as much as that to a PUT.
+        // As with a conditional PUT, the response reveals whether the object has this ETag.
         asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
     }
     if action == "s3:GetObjectAttributes" {
-        // They tell of the object as HEAD does (S3 API, GetObjectAttributes, "Permissions").
+        // The attributes reveal as much as HEAD does (S3 API, GetObjectAttributes, "Permissions").
         asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
     }
     let deletes = matches!(action, "s3:DeleteBucket" | "s3:DeleteObject");
@@ -158,7 +162,7 @@ fn of_replica(action: &str, headers: &HeaderMap) -> Option<&'static str> {
     minio_extensions::is_replica_write(headers).then_some(replica)
 }
 
-/// What headers of a new object ask for beside the object.
+/// The actions that the headers of a new object need besides `s3:PutObject`.
 pub(crate) fn of_new_object(
     headers: &HeaderMap,
     bucket: &str,
@@ -170,14 +174,15 @@ pub(crate) fn of_new_object(
     more.chain(list).map(move |action| AskedAction::new(action, bucket, key))
 }
 
-/// Whether headers give an access control list that lets anybody in.
+/// Whether the headers set an ACL that may grant access to others: explicit grants, or a canned ACL
+/// that is public or unknown.
 fn gives_list(headers: &HeaderMap) -> bool {
     let name = headers.get("x-amz-acl").and_then(|value| value.to_str().ok());
     let grants = headers.keys().any(|name| name.as_str().starts_with("x-amz-grant-"));
     grants || name.is_some_and(|name| Acl::named(name).is_none_or(Acl::is_public))
 }
 
-/// What a copy reads.
+/// The action that reads the source of a copy.
 pub(crate) fn copied(headers: &HeaderMap) -> Option<AskedAction> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     let (path, version) = text.split_once("?versionId=").unwrap_or((text, ""));

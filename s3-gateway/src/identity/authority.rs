@@ -1,7 +1,9 @@
-//! [`Authority`]: what one request may do.
+//! [`Authority`], which makes the authorization decisions of one request.
 //!
-//! The store asks it with the settings that the request goes out under, and again when drives know newer ones. So the same
-//! decision is made at the beginning, after a long upload, and under a bucket that changed meanwhile.
+//! It is the store's authorization hook. The store calls it with the bucket settings that the
+//! request will run under, and again whenever drives report newer ones (INV-BUCKET-5). The same
+//! logic therefore applies at the start of a request, after a long upload, and after a change to
+//! the bucket.
 
 mod authorizer;
 pub(crate) mod authorship;
@@ -39,21 +41,23 @@ use crate::{
     },
 };
 
-/// What one request may do.
+/// Authorizes the actions of one request.
 pub(crate) struct Authority {
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) caller: Caller,
+    /// The actions that the request needs. The first is its main action.
     pub(crate) asked: Vec<AskedAction>,
     pub(crate) facts: Arc<RequestFacts>,
-    /// Who is told of each decision that counts.
+    /// Records the decisions that take effect.
     pub(crate) witness: Witness,
-    /// The bucket's default encryption, if the request chose how to encrypt by it.
+    /// The bucket's default encryption setting, if the request's encryption depends on it. The
+    /// inner `None` means that the bucket had no default.
     pub(crate) default_encryption: Mutex<Option<Option<String>>>,
     allowed: LastAllowed,
 }
 
 impl Authority {
-    /// What a request that asks for all of `asked` may do; the first is what it is about.
+    /// Creates the authority for a request that needs all of `asked`, with its main action first.
     pub(crate) fn new(
         authorizer: Arc<Authorizer>,
         caller: Caller,
@@ -66,7 +70,7 @@ impl Authority {
         Self { authorizer, caller, asked, facts, witness, default_encryption, allowed }
     }
 
-    /// Whether the request may do one more thing in a bucket with these settings.
+    /// As [`Self::judge`], but returns `false` instead of `AccessDenied`.
     pub(crate) async fn may(
         &self,
         asked: &AskedAction,
@@ -79,7 +83,8 @@ impl Authority {
         }
     }
 
-    /// The user who sends the request; `None` for root with his further keys, and for strangers.
+    /// The user who sends the request; `None` for root and its access keys, anonymous requests and
+    /// the other site.
     pub(crate) async fn user(&self) -> Result<Option<String>, StoreError> {
         if matches!(self.caller, Caller::Root | Caller::Anonymous | Caller::Site { .. }) {
             return Ok(None);
@@ -93,7 +98,9 @@ impl Authority {
         Ok((!known.is_root_child).then(|| known.user.to_owned()))
     }
 
-    /// Whether it may do something that concerns no bucket. Who may not is not refused: he sees less.
+    /// Whether the caller may perform an action that concerns no bucket. A caller without this
+    /// permission gets a filtered result instead of `AccessDenied`, so the decision is recorded as
+    /// allowed either way.
     pub(crate) async fn may_in_service(&self, action: &'static str) -> Result<bool, StoreError> {
         let asked = AskedAction::new(action, "*", "");
         let (verdict, _) = self.explain(&asked, &BucketSettings::default()).await?;
@@ -108,7 +115,7 @@ impl Authority {
         Ok(verdict.is_allowed())
     }
 
-    /// Tells what was decided, and why.
+    /// Records a decision and its reason for listeners.
     pub(crate) fn tell(&self, asked: &AskedAction, is_allowed: bool, why: &dyn fmt::Display) {
         if !self.witness.listens() {
             return;
@@ -126,13 +133,14 @@ impl Authority {
         });
     }
 
-    /// Makes a decision the request's own: it is told, and fails with what whoever asked is told.
+    /// Enforces a decision: records it, and returns the client's error if it is a refusal.
     fn pronounce(&self, asked: &AskedAction, verdict: &AccessVerdict) -> Result<(), StoreError> {
         self.tell(asked, verdict.is_allowed(), &verdict.why);
         verdict.result(asked, &self.caller)
     }
 
-    /// Fails when the request may not read what was found. It is the word on the very object that is served.
+    /// Fails if the request may not read the object that was found. This decision uses the tags and
+    /// ACL of the exact version that is served.
     pub(crate) async fn check_read(&self, meta: &ObjectMeta) -> Result<(), StoreError> {
         match self.asked.first() {
             Some(asked) => self.check_found(asked, meta).await,
@@ -149,8 +157,8 @@ impl Authority {
         self.pronounce(asked, &verdict)
     }
 
-    /// What is answered for an object that was not found: who may not list the bucket does not learn that (S3 API,
-    /// GetObject, "Permissions").
+    /// Replaces a "not found" error with `AccessDenied` if the caller may not list the bucket (S3
+    /// API, GetObject, "Permissions").
     pub(crate) async fn absent(&self, error: StoreError) -> StoreError {
         let is_absent = matches!(error, StoreError::NoSuchKey { .. } | StoreError::NoSuchVersion);
         let Some(asked) = self.asked.first().filter(|_| is_absent && !self.caller.is_root()) else {
@@ -170,13 +178,14 @@ impl Authority {
         }
     }
 
-    /// A refusal with its reason, which strangers are not told.
+    /// `AccessDenied` with its reason, which is withheld from anonymous clients.
     fn refusal(&self, why: &str) -> StoreError {
         let why = if self.caller.is_anonymous() { "" } else { why };
         StoreError::AccessDenied { message: why.to_owned() }
     }
 
-    /// Fails when the request may not do one thing in a bucket with these settings.
+    /// Authorizes one action under these bucket settings, and records the decision. Fails if it is
+    /// refused, or if it reads an object that was found to be missing.
     pub(crate) async fn judge(
         &self,
         asked: &AskedAction,
@@ -184,14 +193,14 @@ impl Authority {
     ) -> Result<(), StoreError> {
         let (mut verdict, absence) = self.explain(asked, settings).await?;
         if let Some(absence) = absence.filter(|_| asked.reads_object()) {
-            // That there is no such object is told to those who may list.
+            // Only a caller who may list the bucket learns that the object does not exist.
             let list = AskedAction::list(&asked.bucket, &asked.key);
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
                 return Err(absence);
             }
-            // Who is refused anyway hears the same of an object that is there.
+            // A caller who is refused anyway gets the same error as for an existing object.
             if verdict.is_allowed() {
                 verdict = AccessVerdict::new(Effect::Unmentioned, Why::Nothing);
             }
@@ -199,8 +208,8 @@ impl Authority {
         self.pronounce(asked, &verdict)
     }
 
-    /// The decision about one more action under these settings. If it depends on an object that
-    /// does not exist, also the error for reading that object.
+    /// Evaluates one action under these settings without recording the decision. If that needed an
+    /// object that does not exist, also returns the error from reading the object.
     pub(crate) async fn explain(
         &self,
         asked: &AskedAction,
@@ -222,7 +231,7 @@ impl Authority {
         settings: &BucketSettings,
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let verdict = self.decide(asked, settings, None).await?;
-        // An object's own list may let in whom nothing else does.
+        // The object's own ACL may allow a read that nothing else allows.
         let by_list = !verdict.is_allowed() && asked.reads_object() && !self.caller.is_root();
         if asked.key.is_empty() || !(by_list || verdict.wants_tags) {
             return Ok((verdict, None));
@@ -236,7 +245,7 @@ impl Authority {
         })
     }
 
-    /// The version that an action is about. The inner error says why there is none.
+    /// Reads the version that an action refers to. The inner error says why it does not exist.
     async fn look(
         &self,
         asked: &AskedAction,
@@ -290,7 +299,7 @@ impl Authority {
         if verdict.is_allowed() || self.facts.needed_upload().is_some() {
             return Ok(verdict);
         }
-        // What was allowed a moment ago may not be known here yet.
+        // The cached user directory may lack a permission that was granted a moment ago.
         let newest = users.newest().await?;
         if Arc::ptr_eq(&known, &newest) {
             return Ok(verdict);
@@ -298,8 +307,8 @@ impl Authority {
         Ok(self.of_user(asked, &rules, object, &newest))
     }
 
-    /// What comes of one more thing by the users that are known now, without a look at newer ones: for what a request gets beside
-    /// what it asked for.
+    /// Evaluates an action with the cached user directory only, without recording the decision. It
+    /// is meant for optional parts of a request, where a refusal does not justify a refresh.
     pub(crate) async fn glance(
         &self,
         asked: &AskedAction,
@@ -327,7 +336,8 @@ impl Authority {
         Ok(self.of_known(asked, (settings, &rules), object, directory))
     }
 
-    /// The decision about a user by the directory at hand. What the request asks for first is decided once.
+    /// Evaluates an action of a user against `directory`. If the request's main action is allowed,
+    /// that decision is cached.
     fn of_known(
         &self,
         asked: &AskedAction,
@@ -340,7 +350,7 @@ impl Authority {
             return verdict;
         }
         let verdict = self.of_user(asked, rules, object, &directory);
-        // With an object at hand its tags or its list may have had a say.
+        // A decision that saw an object is not cached, because its tags or ACL may have mattered.
         let is_final = !verdict.wants_tags && self.facts.needed_upload().is_none();
         if is_first && object.is_none() && verdict.is_allowed() && is_final {
             self.allowed.note(directory, settings, &verdict);
@@ -348,8 +358,8 @@ impl Authority {
         verdict
     }
 
-    /// Whether the request may do one more thing, by a directory that was looked at before: for lists of many buckets.
-    /// What an object has to say does not count.
+    /// Whether an action is allowed according to a user directory that the caller already has, for
+    /// checks of many buckets. Object tags and object ACLs are not considered.
     pub(crate) fn may_by(
         &self,
         directory: &Directory,
@@ -361,7 +371,8 @@ impl Authority {
         verdict.unwrap_or_else(|| self.of_user(asked, &rules, None, directory)).is_allowed()
     }
 
-    /// The decision about those whom the directory does not know.
+    /// Makes the decisions that need no user directory: for root, the other site, anonymous
+    /// callers, and buckets with unreadable settings. Returns `None` in all other cases.
     fn of_no_user(
         &self,
         asked: &AskedAction,
@@ -396,7 +407,7 @@ impl Authority {
             let why = self.caller.why_unknown(directory).to_owned();
             return AccessVerdict::new(Effect::Denied, Why::Text(why));
         };
-        // A user who is made under the name of one who left does not get his buckets.
+        // A new user with the name of a deleted one does not inherit that user's buckets.
         let made = directory.user(caller.user).map(|user| user.created_micros);
         let is_other =
             rules.owner == caller.user && rules.owner_since.is_some_and(|at| made != Some(at));
@@ -420,7 +431,8 @@ impl Authority {
         }
     }
 
-    /// The decision: policies, then access control lists.
+    /// Evaluates the policies, and then the ACLs. `identity` holds the user's own policies, and
+    /// `limits` those that restrict the access key or session.
     fn of(
         &self,
         asked: &AskedAction,
@@ -433,7 +445,7 @@ impl Authority {
         let block = self.block(rules);
         let principal = sender.principal;
         let is_stranger = principal == Principal::Anonymous;
-        // Whoever had root's name before root did gets nothing by it.
+        // A user whose name later became root's access key does not own root's buckets.
         let root =
             Some(self.authorizer.users.root()).filter(|root| principal != Principal::User(root));
         let owner = if rules.owner.is_empty() { root.unwrap_or_default() } else { owner };
@@ -464,7 +476,7 @@ impl Authority {
         if effect == Effect::Allowed && !is_restricted {
             return AccessVerdict { effect, why, wants_tags };
         }
-        // A limit of a key or a session is none of others' lists.
+        // An ACL cannot allow what the policy of an access key or session leaves out.
         let is_limited = effect == Effect::Unmentioned && matches!(why, Why::Policy(_));
         let lists_count = effect != Effect::Denied
             && !is_limited
@@ -488,7 +500,8 @@ impl Authority {
         }
     }
 
-    /// Whether a list is set with an object that everybody may write: it is its writer's.
+    /// Whether `asked` sets the ACL of an object as part of uploading it to a publicly writable
+    /// bucket. The uploader may choose that ACL.
     fn is_of_upload(&self, asked: &AskedAction, acl: Acl) -> bool {
         let uploads = |one: &AskedAction| one.action == "s3:PutObject" && one.key == asked.key;
         acl == Acl::PublicReadWrite
@@ -496,7 +509,7 @@ impl Authority {
             && self.asked.iter().any(uploads)
     }
 
-    /// What of public access is blocked, by the bucket and by the cluster.
+    /// The effective public access block, from the bucket's setting and the cluster's.
     pub(crate) fn block(&self, rules: &BucketRules) -> PublicAccessBlock {
         match self.authorizer.allows_public {
             true if self.authorizer.ignores_acls => {
@@ -508,7 +521,7 @@ impl Authority {
     }
 }
 
-/// Whether a list lets somebody read. Whoever signs is no stranger.
+/// Whether an ACL grants read access. Every signed request counts as authenticated.
 fn reads(acl: Acl, is_stranger: bool) -> bool {
     match acl {
         Acl::Private => false,
@@ -517,7 +530,8 @@ fn reads(acl: Acl, is_stranger: bool) -> bool {
     }
 }
 
-/// What a bucket's list allows: to list it, and to write to it (S3 user guide, "Mapping of ACL permissions").
+/// Whether a bucket's ACL allows an action. It can allow only listing, writing and deleting objects
+/// (S3 user guide, "Mapping of ACL permissions").
 fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
     match asked.action {
         "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => {
@@ -531,7 +545,8 @@ fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
 #[dyn_async]
 impl Terms for Authority {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
-        // Whoever is refused gets no further, unless there are newer settings. A bulk delete was decided key by key before.
+        // Earlier decisions are obsolete, because even a refused request comes back here if there
+        // are newer settings. A bulk delete has no `asked`, and keeps its per-key decisions.
         if !self.asked.is_empty() {
             self.witness.forget();
         }

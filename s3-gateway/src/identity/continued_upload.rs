@@ -41,7 +41,7 @@ impl ContinuedUpload {
         }
     }
 
-    /// Whether a condition was evaluated without the record. Its decision is void then.
+    /// Whether a condition was evaluated without the record. The decision must then be made again.
     pub(super) fn is_needed(&self) -> bool {
         self.wanted.get().is_some() && self.envelope.get().is_none()
     }

@@ -1,5 +1,5 @@
-//! What everybody may do unless a policy denies it: to have temporary keys of his own, and to see the buckets that he may
-//! list.
+//! Evaluates the actions that every user may perform unless a policy denies them: getting temporary
+//! credentials, and seeing the buckets that they may list.
 
 use std::{cell::Cell, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::identity::{
     facts::{InBucket, RequestFacts, Sender},
 };
 
-/// Why somebody may not do something that concerns no bucket; `None` when nothing denies it.
+/// The reason why a policy denies an action that concerns no bucket; `None` if none does.
 pub(crate) async fn denial(
     users: &Users,
     caller: &Caller,
@@ -20,7 +20,7 @@ pub(crate) async fn denial(
 ) -> Result<Option<Reason>, StoreError> {
     let find = |directory: &Directory| find(directory, (caller, action), facts, users.root());
     match find(&*users.directory().await?) {
-        // What was denied a moment ago may not be any more.
+        // The cached user directory may still have a denial that was removed a moment ago.
         Some(_) => Ok(find(&*users.newest().await?)),
         None => Ok(None),
     }

@@ -1,7 +1,7 @@
-//! The values of condition keys for a request.
+//! The *facts* of a request: the values of the condition keys that policies can test.
 //!
-//! [`RequestFacts::of`] is called once for each request, after its signature was verified, whatever
-//! the entrance: S3, HTML forms, STS, metrics or an admin API.
+//! Every kind of request (S3, HTML forms, STS, metrics and the admin APIs) gets them from
+//! [`RequestFacts::of`], after its signature was verified.
 
 use std::{
     cell::Cell,
@@ -80,10 +80,10 @@ const PARAMETERS: [(&str, &str, bool); 4] = [
     ("s3:versionid", "versionId", false),
 ];
 
-/// Tags of a request that policies see. An object with more than ten is refused anyway.
+/// The most request tags that policies see. An object with more than ten is refused anyway.
 const TAGS_MAX: usize = 64;
 
-/// Keys whose value is a header with another beginning.
+/// Keys whose value is a header, besides those that are named `s3:` plus an `x-amz-*` header.
 const HEADERS: [(&str, &str); 7] = [
     ("aws:useragent", "user-agent"),
     ("aws:referer", "referer"),
@@ -125,7 +125,7 @@ impl RequestFacts {
         self.operation.get_or_init(|| operation);
     }
 
-    /// That operation; empty before the request is routed.
+    /// The recorded operation; empty before the request is routed.
     pub(crate) fn routed_operation(&self) -> &'static str {
         self.operation.get().copied().unwrap_or_default()
     }
@@ -150,8 +150,8 @@ impl RequestFacts {
         Self { operation: name.into(), lifetime, ..self.clone() }
     }
 
-    /// A request that was never sent, for `adminctl policy explain`. It has no headers, and comes
-    /// the same way as this one unless `client` is given.
+    /// A hypothetical request, for `adminctl policy explain`. It has no headers. It keeps this
+    /// request's TLS status and, unless `client` is given, its client address.
     pub(crate) fn simulated(&self, uri: Uri, client: Option<IpAddr>, is_signed: bool) -> Self {
         Self {
             uri,
@@ -203,7 +203,7 @@ impl RequestFacts {
         })
     }
 
-    /// Tags that the request brings, as names and values.
+    /// The names and values in the request's `x-amz-tagging` header.
     fn tags(&self) -> &[(String, String)] {
         self.tags.get_or_init(|| {
             let text = self.header("x-amz-tagging").unwrap_or_default();
@@ -225,7 +225,7 @@ impl RequestFacts {
             return self.header(name);
         }
         match key {
-            // Nothing comes here by way of a service of AWS.
+            // No request comes through an AWS service.
             "aws:viaawsservice" | "aws:principalisawsservice" => Some(false.to_string()),
             "aws:requestedregion" => Some(self.region.to_string()),
             "s3:objectcreationoperation" => self.creates_object().map(|is_it| is_it.to_string()),
@@ -273,13 +273,14 @@ impl ConditionFacts for RequestFacts {
     }
 }
 
-/// Who sends a request, as policies see him.
+/// The sender of a request, as policies see them.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     pub(crate) principal: Principal<'a>,
-    /// Each user is an account of his own, as buckets' owners are (`s3:ResourceAccount`); empty for strangers.
+    /// The account name; empty if anonymous. Each user is a separate account, also as a bucket's
+    /// owner (`s3:ResourceAccount`).
     account: &'a str,
-    /// When the user was made: another one may come to have his name.
+    /// The user's creation time, which distinguishes them from a later user of the same name.
     pub(crate) made_micros: u64,
     /// The user's groups, and the directory that knows which of them are enabled.
     groups: Option<(&'a SortedNames, &'a Directory)>,
@@ -300,12 +301,12 @@ impl<'a> Sender<'a> {
         claims: None,
     };
 
-    /// Root with the keys of the nodes.
+    /// Root, signing with the credentials that the nodes were started with.
     pub(crate) const fn root(name: &'a str) -> Self {
         Self { principal: Principal::Root, account: name, ..Self::STRANGER }
     }
 
-    /// Somebody whom the directory knows.
+    /// A user, access key or session from the user directory.
     pub(crate) fn of(
         caller: &'a Caller,
         known: &directory::DirectoryCaller<'a>,
@@ -339,23 +340,24 @@ impl<'a> Sender<'a> {
                         .collect(),
                 )
             }
-            // AWS says it of temporary keys alone. Nobody has a second factor here.
+            // AWS sets this key only for temporary credentials. Holdfast has no MFA.
             "aws:multifactorauthpresent" => self.session.map(|_| vec![false.to_string()]),
             "aws:tokenissuetime" => {
                 let issued = self.session?.issued_micros / 1_000_000;
                 Some(vec![iso_8601(i64::try_from(issued).ok()?)])
             }
-            // What an identity provider says of the user.
+            // Claims from an identity provider.
             _ if key.starts_with("jwt:") || key.starts_with("ldap:") => self.claims?.values(key),
             _ => None,
         }
     }
 }
 
-/// The facts of a request to one bucket: whose it is, who sends it, and the tags of the object once that was looked at.
+/// A request's facts together with those of one decision: the bucket's owner, the sender, and the
+/// object's tags once they have been read.
 pub(crate) struct InBucket<'a> {
     pub(crate) request: &'a Arc<RequestFacts>,
-    /// What the request asks for; `None` when that concerns no bucket.
+    /// The action being evaluated; `None` if it concerns no bucket.
     pub(crate) asked: Option<&'a AskedAction>,
     pub(crate) owner: &'a str,
     pub(crate) sender: Sender<'a>,
@@ -368,7 +370,7 @@ impl ConditionFacts for InBucket<'_> {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         let own = self.asked.and_then(|asked| match key {
             "s3:prefix" => asked.prefix.clone(),
-            // As a client lists what begins so.
+            // A hypothetical listing uses the delimiter that clients usually send.
             "s3:delimiter" => asked.prefix.as_ref().map(|_| "/".to_owned()),
             "s3:if-match" => asked.if_match.clone(),
             "s3:versionid" => asked.version.clone(),

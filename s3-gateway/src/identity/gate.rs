@@ -1,4 +1,5 @@
-//! Who comes in at all: anonymous clients to what may be public.
+//! The checks that need no S3 operation: recording the sender, refusing anonymous requests early,
+//! and authorizing actions on the cluster.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use crate::{
 };
 
 impl Authorizer {
-    /// Records who sends a request, for listeners and for the admission of its body.
+    /// Records the sender of a request, for listeners and for the per-user sharing of upload
+    /// capacity.
     pub(crate) async fn introduce(
         &self,
         activity: &RequestActivity,
@@ -44,7 +46,8 @@ impl Authorizer {
         }
     }
 
-    /// Lets an anonymous request in to what may be public. It is decided here, before any of its body is read.
+    /// Refuses an anonymous request early, before its object or XML is read, unless its resource
+    /// may be public. A request that passes is still authorized later.
     pub(crate) async fn admit_stranger(
         &self,
         method: &Method,
@@ -67,14 +70,15 @@ impl Authorizer {
         let known = self.store.known_settings(bucket).await.map_err(s3_error)?;
         let reads_object =
             resource.key().is_some() && (method == Method::GET || method == Method::HEAD);
-        // Who is refused here comes to no drive that would know of newer settings.
+        // A request that is refused here never reaches a drive that could report newer settings, so
+        // they are fetched before refusing.
         let may_be_public = reads_object
             || is_open(&known)
             || is_open(&*self.store.newest_settings(bucket).await.map_err(s3_error)?);
         if self.allows_public && may_be_public { Ok(()) } else { Err(unsigned(witness)) }
     }
 
-    /// Whether a caller may do something to the cluster.
+    /// Whether a caller may perform an action on the cluster.
     pub(crate) async fn may(
         self: &Arc<Self>,
         caller: Caller,
@@ -87,7 +91,7 @@ impl Authorizer {
     }
 }
 
-/// The error for who should have signed.
+/// Records the refusal of an anonymous request, and returns its error.
 fn unsigned(witness: &Witness) -> S3Error {
     witness.hear(Weight::Refusal, || JudgementTexts {
         why: Why::Nothing.to_string(),

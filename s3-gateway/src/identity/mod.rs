@@ -1,24 +1,26 @@
-//! Who sends requests, and what they may do.
+//! Authorization: decides what the sender of a request may do.
 //!
 //! ```text
 //! signature --> Caller --.
-//! operation --> asks  ---+--> Authority --terms of the request--> store, which asks again when a bucket changed
-//! bucket's settings -----'        `- decide: policies, the bucket's policy, access control lists
+//! operation --> asks  ---+--> Authority <-- called by the store, again if the bucket changes
+//! bucket settings -------'        `- evaluates user policies, the bucket policy and ACLs
 //! ```
 //!
-//! One decision holds for every way in: an operation has no store but the one that goes by its request's authority.
+//! Every way of reaching an operation gets the same decision, because an operation has only a store
+//! whose authorization hook is its request's [`Authority`]. The *user directory* (`Directory`) is a
+//! snapshot of the cluster's users, groups, keys and policies.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`site`] | what the other site of a pair may do |
+//! | [`site`] | the permissions of the other site of a pair |
 //! | `throttle` | the rate limit for failed sign-ins |
-//! | [`rules`] | [`BucketRules`], what a bucket's settings say, and the names of the settings |
-//! | [`asks`] | what each operation asks for |
-//! | [`authority`] | [`Authority`], the decision |
-//! | `verdict` | what comes of it, and why |
-//! | `denial` | what needs no permission, and can be denied |
-//! | `gate` | which anonymous requests come in at all |
-//! | [`facts`] | what policies may want to know of a request |
+//! | [`rules`] | [`BucketRules`], a bucket's parsed settings, and the names of the settings |
+//! | [`asks`] | the actions that each request needs |
+//! | [`authority`] | [`Authority`], which makes the decisions |
+//! | `verdict` | the outcome of a decision, and its reason |
+//! | `denial` | actions that need no Allow but can be denied |
+//! | `gate` | the early refusal of anonymous requests |
+//! | [`facts`] | the values of condition keys |
 //! | `continued_upload` | the encryption of the upload that a part or a completion belongs to |
 
 pub(crate) mod asks;

@@ -1,4 +1,4 @@
-//! What a bucket's settings say about who may do what.
+//! Parses and caches the bucket settings that control access.
 
 use std::{
     collections::BTreeMap,
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cors::CorsRules;
 
-/// Settings of a bucket, by the names under which the store keeps them.
+/// The names under which the store keeps a bucket's settings.
 pub(crate) mod names {
     /// The policy, as the client wrote it.
     pub(crate) const POLICY: &str = "policy";
-    /// A canned access control list: `public-read`.
+    /// A canned ACL, such as `public-read`.
     pub(crate) const ACL: &str = "acl";
     /// [`PublicAccessBlock`](super::PublicAccessBlock) as JSON.
     pub(crate) const PUBLIC_ACCESS_BLOCK: &str = "public-access-block";
@@ -27,11 +27,12 @@ pub(crate) mod names {
     pub(crate) const CORS: &str = "cors";
     /// [Lifecycle rules](crate::lifecycle) as XML.
     pub(crate) const LIFECYCLE: &str = "lifecycle";
-    /// Names and values as JSON, in the order of names.
+    /// The bucket's tags as JSON, sorted by name.
     pub(crate) const TAGGING: &str = "tagging";
-    /// The user who made the bucket. Root's buckets have none.
+    /// The user who created the bucket. Root's buckets do not have this setting.
     pub(crate) const OWNER: &str = "owner";
-    /// When that user was made, microseconds since 1970: another one may come to have his name.
+    /// That user's creation time in microseconds since 1970, which distinguishes them from a later
+    /// user of the same name.
     pub(crate) const OWNER_SINCE: &str = "owner-since";
 }
 
@@ -39,9 +40,9 @@ pub(crate) mod names {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PublicAccessBlock {
-    /// New public access control lists are refused.
+    /// New public ACLs are refused.
     pub(crate) block_acls: bool,
-    /// Public access control lists do not count.
+    /// Public ACLs grant nothing.
     pub(crate) ignore_acls: bool,
     /// New public policies are refused.
     pub(crate) block_policy: bool,
@@ -54,20 +55,20 @@ impl PublicAccessBlock {
         Self { block_acls: true, ignore_acls: true, block_policy: true, restrict_buckets: true };
 }
 
-/// A bucket's settings, read once for all requests.
+/// A bucket's access settings, parsed once and shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct BucketRules {
     pub(crate) policy: Option<Policy>,
     pub(crate) is_policy_public: bool,
     pub(crate) acl: Acl,
-    /// Whether access control lists are off, of the bucket and of its objects.
+    /// Whether ACLs are disabled, both for the bucket and for its objects.
     pub(crate) is_owner_enforced: bool,
     pub(crate) block: PublicAccessBlock,
     pub(crate) cors: CorsRules,
     /// Empty for root.
     pub(crate) owner: String,
     pub(crate) owner_since: Option<u64>,
-    /// A setting that cannot be read: nobody but root is let in.
+    /// Why a setting cannot be parsed. If this is set, only root and the other site have access.
     pub(crate) flaw: Option<String>,
 }
 
@@ -109,7 +110,7 @@ impl BucketRules {
     }
 }
 
-/// The rules of buckets that were asked about.
+/// Caches the parsed rules of the buckets that requests have used.
 #[derive(Debug, Default)]
 pub(crate) struct RuleCache(SettingsCache<BucketRules>);
 

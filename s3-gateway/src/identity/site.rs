@@ -1,4 +1,4 @@
-//! Requests of the other site of a pair.
+//! Authorizes the requests that come from the other site of a primary and standby pair.
 
 pub(crate) mod access;
 

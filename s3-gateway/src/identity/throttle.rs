@@ -61,7 +61,7 @@ impl SignInThrottle {
         Ok(())
     }
 
-    /// Takes back one attempt that turned out not to be a wrong guess.
+    /// Stops counting one attempt, because it turned out not to be a wrong guess.
     pub fn refund(&self, client: IpAddr, access_key: &str) {
         let key = self.hasher.hash_one(access_key);
         if let Some(window) = self.clients.lock().get_mut(&client_prefix(client))

@@ -1,4 +1,4 @@
-//! What comes of a decision, and what it rests on.
+//! The outcome of an authorization decision, and its reason.
 
 use std::fmt;
 
@@ -7,35 +7,35 @@ use holdfast_iam::{Effect, ExplainedPolicy, Reason};
 
 use crate::identity::{Caller, asks::AskedAction, rules::Acl};
 
-/// What came of a decision.
+/// The outcome of one authorization decision.
 pub(crate) struct AccessVerdict {
     pub(crate) effect: Effect,
     pub(crate) why: Why,
-    /// Whether the object's tags have a say, and were not known.
+    /// Whether a policy tested the object's tags, which had not been read yet.
     pub(super) wants_tags: bool,
 }
 
-/// What a decision rests on. Reads as a sentence.
+/// The reason for a decision. It is displayed as a sentence.
 #[derive(Clone)]
 pub(crate) enum Why {
-    /// A statement of a policy, or a limit that has none.
+    /// A policy statement, or a policy of the access key or session that has no matching Allow.
     Policy(Reason),
-    /// The bucket's policy, and none of the user's own.
+    /// The bucket's policy allows the action, and none of the user's own policies does.
     BucketPolicy(Reason),
-    /// An access control list: of the bucket, or of the object.
+    /// An ACL. The string is `bucket` or `object`.
     List(&'static str, Acl),
-    /// The object is his who asks for it.
+    /// The sender owns the object.
     Writer,
     /// Root needs no policy.
     Root,
-    /// No policy and no list has anything for it.
+    /// No policy or ACL mentions the action.
     Nothing,
-    /// Something else.
+    /// Any other reason.
     Text(String),
 }
 
 impl Why {
-    /// What a decision of policies rests on. `identity` are the user's own.
+    /// The reason for a policy decision. `identity` holds the user's own policies.
     pub(super) fn of(effect: Effect, by: Option<Reason>, identity: &[ExplainedPolicy<'_>]) -> Self {
         let is_own = |reason: &Reason| identity.iter().any(|named| named.name == reason.policy);
         match by {
@@ -79,24 +79,25 @@ impl AccessVerdict {
         Self { wants_tags, ..stricter }
     }
 
-    /// Whether nothing but the bucket allows it, by its policy or its list.
+    /// Whether the action is allowed only by the bucket's policy or ACL.
     pub(super) fn is_by_bucket(&self) -> bool {
         let is_buckets = matches!(self.why, Why::BucketPolicy(_) | Why::List("bucket", _));
         self.is_allowed() && is_buckets
     }
 
-    /// Whether something else than policies may still allow it. A limit of a key or a session leaves nothing open.
+    /// Whether something other than a policy may still allow the action. That is not so if the
+    /// policy of the access key or session leaves it out.
     pub(super) fn is_open(&self) -> bool {
         self.effect == Effect::Unmentioned && !matches!(self.why, Why::Policy(_))
     }
 
-    /// Fails with what whoever asked is told.
+    /// Converts a refusal into the error that the client gets.
     pub(super) fn result(&self, asked: &AskedAction, caller: &Caller) -> Result<(), StoreError> {
         if self.is_allowed() {
             return Ok(());
         }
         let message = match caller {
-            // Strangers learn nothing of policies.
+            // Anonymous clients must learn nothing about policies.
             Caller::Anonymous => String::new(),
             _ => format!("{} on {}: {}", asked.action, asked.resource(), self.why),
         };

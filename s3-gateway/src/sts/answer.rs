@@ -1,4 +1,4 @@
-//! The XML of STS's answers (STS API, version 2011-06-15).
+//! The XML of STS responses (STS API, version 2011-06-15).
 
 use holdfast_iam::directory::sessions::SessionKeys;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -10,7 +10,8 @@ use crate::error::{detail_of, messages};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
-/// Codes of signatures and tokens that are not right: S3's, and what STS says (STS API, "Common errors").
+/// S3's codes for invalid signatures and tokens, each with its STS equivalent (STS API, "Common
+/// errors").
 const CODES: [(&str, &str); 6] = [
     ("AuthorizationHeaderMalformed", "IncompleteSignature"),
     ("ExpiredToken", "ExpiredToken"),
@@ -20,9 +21,9 @@ const CODES: [(&str, &str); 6] = [
     ("SignatureDoesNotMatch", "SignatureDoesNotMatch"),
 ];
 
-/// What was done.
+/// The result of an STS action.
 pub(super) enum StsResult {
-    /// `user`: `None` for root. Each is an account of his own, as policies see them (`aws:PrincipalAccount`).
+    /// `user` is `None` for root. Each user is a separate account, as in `aws:PrincipalAccount`.
     Identity {
         user: Option<String>,
         account: String,
@@ -95,7 +96,7 @@ fn credentials(keys: &SessionKeys, expires_micros: u64) -> String {
     )
 }
 
-/// An error as clients of STS read it.
+/// Writes an error in the format of STS.
 pub(crate) fn refused(error: &S3Error, request_id: &str) -> Response<Body> {
     let code = error.code().as_str();
     let (message, detail) = messages::message_and_detail(code, error.message().unwrap_or_default());
@@ -123,9 +124,10 @@ fn xml(text: String) -> Response<Body> {
     let mut answer = Response::new(Body::from(whole));
     let kind = HeaderValue::from_static("text/xml");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
-    // Secrets are in it.
+    // The response may contain secrets.
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Scripts of all sites may ask, as at AWS: they bring what they ask with, and browsers add nothing.
+    // Any origin may call STS, as at AWS. That is safe because a script must supply the credentials
+    // itself, and browsers add none.
     let anybody = HeaderValue::from_static("*");
     answer.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, anybody);
     answer

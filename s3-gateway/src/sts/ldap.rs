@@ -36,8 +36,8 @@ const QUEUE_WAIT: Duration = Duration::from_secs(20);
 pub(crate) struct LdapSignIn {
     pub(crate) server: Arc<dyn LdapDirectory>,
     throttle: SignInThrottle,
-    /// One name's attempts run in turn. The throttle counts those in flight as failures, and would
-    /// otherwise refuse the workers of a job that all start at once.
+    /// Attempts for the same name run one at a time. The throttle counts attempts in flight as
+    /// failures, and would otherwise refuse the workers of a job that all start at once.
     queues: [Mutex<()>; QUEUES],
     hasher: RandomState,
 }
@@ -75,7 +75,8 @@ impl LdapSignIn {
     }
 }
 
-/// The cause names servers and accounts, which an anonymous client must not learn.
+/// Logs `cause` instead of returning it, because it names servers and accounts that an anonymous
+/// client must not learn.
 fn unavailable(cause: &str) -> S3Error {
     tracing::warn!("an LDAP sign-in failed: {cause}");
     let message = "cannot query the LDAP server; retry, or see the node's log for the cause";

@@ -1,15 +1,15 @@
-//! Temporary keys: the Security Token Service (STS) at `POST /`, where SDKs look for it when they are given the endpoint of a
-//! store.
+//! The Security Token Service (STS), which issues temporary credentials. It is served at `POST /`,
+//! where SDKs look for it when they are given the store's endpoint.
 //!
-//! | action | who may |
+//! | action | allowed for |
 //! |---|---|
-//! | `AssumeRole` | users, unless a policy denies it, and root; no keys that are limited, and no temporary ones |
+//! | `AssumeRole` | root and users, with their own credentials, unless a policy denies it |
 //! | `AssumeRoleWithWebIdentity` | holders of the provider's tokens, unless a policy denies it |
 //! | `AssumeRoleWithLDAPIdentity` | LDAP users who have a policy, unless one denies it |
-//! | `GetCallerIdentity` | whoever signs |
+//! | `GetCallerIdentity` | any signed request, except from the other site |
 //!
-//! There are no roles: a session may do what its user may, and less if the request brings a policy. The answers are
-//! STS's XML.
+//! There are no roles. A session has the permissions of its user, restricted by the request's
+//! session policy if there is one. Responses use the XML format of STS.
 
 mod answer;
 mod ldap;
@@ -56,10 +56,11 @@ use crate::{
 /// The parameter that says how long the credentials are to be valid.
 const SESSION_SECONDS: &str = "DurationSeconds";
 
-/// Holdfast's own parameter for the longest lifetime up to this that the user's policies allow.
+/// Holdfast's own parameter, which requests the longest lifetime that the user's policies allow, up
+/// to the given value.
 const SESSION_SECONDS_MAX: &str = "MaxDurationSeconds";
 
-/// What can be asked for, and why it is granted.
+/// The supported actions, each with the reason that is recorded when it is allowed.
 const ACTIONS: [(&str, &str); 4] = [
     ("AssumeRoleWithLDAPIdentity", "the LDAP server authenticates the caller"),
     ("GetCallerIdentity", "any authenticated caller can query their own identity"),
@@ -67,8 +68,8 @@ const ACTIONS: [(&str, &str); 4] = [
     ("AssumeRoleWithWebIdentity", "the identity provider authenticates the caller"),
 ];
 
-/// Parameters that are taken, and those without an effect here: there are no roles, and tokens are verified by the provider's keys
-/// alone.
+/// The accepted parameters. Some of them grant or restrict nothing, because there are no roles and
+/// only the provider's keys verify a token.
 const PARAMETERS: [&str; 13] = [
     "Action",
     SESSION_SECONDS,
@@ -85,16 +86,17 @@ const PARAMETERS: [&str; 13] = [
     "WebIdentityToken",
 ];
 
-/// The longest form: a token of an identity provider, and a policy.
+/// The maximum size of a form, enough for an identity provider's token and a policy.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// How long a session lasts when the request does not say.
+/// The lifetime of a session if the request specifies none.
 const SECONDS_DEFAULT: u64 = 3_600;
 
-/// Reads a form that is small, and notes its hash where signatures look for it.
+/// Buffers the form of an STS request. If the request is signed, also sets `x-amz-content-sha256`,
+/// which the verification of the signature needs.
 ///
 /// # Errors
-/// When it is too long, or does not come.
+/// When the form is too long or does not arrive in time.
 pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     let whole = tokio::time::timeout(IDLE_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await;
     let whole = whole.ok().and_then(Result::ok);
@@ -112,7 +114,7 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     Ok(bytes.into())
 }
 
-/// Gives out temporary keys.
+/// Issues temporary credentials.
 pub(crate) struct TokenService {
     pub(crate) users: Arc<Users>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -122,7 +124,8 @@ pub(crate) struct TokenService {
 }
 
 impl TokenService {
-    /// Answers a request. Failures are answers, too: clients of STS read another XML than those of S3.
+    /// Serves an STS request. A refusal is returned as a response, because STS has its own XML
+    /// format for errors.
     ///
     /// # Errors
     /// When the body cannot be read.
@@ -136,7 +139,7 @@ impl TokenService {
     ) -> S3Result<Response<Body>> {
         let RequestInfo { request_id, activity, .. } = request_info;
         let text = read(body).await?;
-        // MinIO's clients write them into the URL.
+        // MinIO's clients put the parameters in the URL.
         let in_url = facts.uri.query();
         let mut form = query::pairs(&text);
         form.extend(query::pairs(in_url.unwrap_or_default()));
@@ -165,7 +168,7 @@ impl TokenService {
         let witness = activity.witness();
         match &done {
             Ok(_) => witness.hear(Weight::Whole, || judged(granted)),
-            // Of a policy that denies it was told before.
+            // A denial by a policy is already recorded, and takes precedence over this one.
             Err(error) if error.status_code() == Some(StatusCode::FORBIDDEN) => {
                 witness.hear(Weight::Refusal, || judged(detail_of(error).unwrap_or_default()));
             }
@@ -188,7 +191,7 @@ impl TokenService {
         Ok(StsResult::Identity { user, account, id: access_key.to_owned() })
     }
 
-    /// Whose the key or session is; `None` for root's.
+    /// The user that an access key or session belongs to; `None` for root.
     async fn user_of(&self, caller: &Caller) -> S3Result<Option<String>> {
         let directory = self.users.directory().await.map_err(s3_error)?;
         let found = caller.known_in(&directory, self.clock.wall_micros());
@@ -208,7 +211,7 @@ impl TokenService {
             Caller::Root => Parent::Root,
             Caller::Key(key) => {
                 let known = directory.caller(key, self.clock.wall_micros());
-                // A key that is limited would get one that is not.
+                // A restricted access key would otherwise obtain unrestricted credentials.
                 let may = known.is_some_and(|caller| caller.may_open_sessions());
                 may.then(|| directory.parent(access_key)).ok_or_else(no_sessions)?
             }
@@ -262,8 +265,8 @@ impl TokenService {
         Ok(Caller::Session(Arc::new(session)))
     }
 
-    /// With [`SESSION_SECONDS_MAX`], shortens a session by whole minutes until no policy denies
-    /// `action`. The shortest session remains if they deny all.
+    /// If the request has [`SESSION_SECONDS_MAX`], finds the longest lifetime in whole minutes for
+    /// which no policy denies `action`. If all are denied, uses the minimum lifetime.
     async fn fit_lifetime<'f>(
         &self,
         request: &mut SessionRequest,
@@ -315,13 +318,14 @@ impl TokenService {
     }
 }
 
-/// The action that a request names, if all that it asks for is done, and why it is granted.
+/// Returns the request's entry in [`ACTIONS`]. Fails if the action or one of its parameters is not
+/// supported.
 fn action_of(form: &[Pair<'_>]) -> S3Result<(&'static str, &'static str)> {
     let named = query::value(form, "Action").unwrap_or_default();
     let known = ACTIONS.into_iter().find(|(known, _)| *known == named);
     let (action, granted) =
         known.ok_or_else(|| not_implemented(&format!("the STS action {named:?}")))?;
-    // A signature in the URL has its own.
+    // A presigned URL has `x-amz-*` parameters of its own.
     let is_signatures =
         |name: &str| name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
     let is_taken = |name: &str| PARAMETERS.contains(&name) || is_signatures(name);
@@ -329,14 +333,15 @@ fn action_of(form: &[Pair<'_>]) -> S3Result<(&'static str, &'static str)> {
     match others.next() {
         None => Ok((action, granted)),
         Some((name, _)) => {
-            // `Tags.member.1.Key` is one of the Tags.
+            // The error names `Tags` for `Tags.member.1.Key`.
             let name = name.split('.').next().unwrap_or_default();
             Err(not_implemented(&format!("{action} with {name}")))
         }
     }
 }
 
-/// Refuses an LDAP or OpenID user whom only an administrator can admit.
+/// Refuses an LDAP or OpenID user who is disabled, or whose name belonged to another LDAP entry.
+/// Only an administrator can admit them.
 fn check_admitted(directory: &Directory, name: &str) -> S3Result<()> {
     let why = if directory.external().has_namesake(name) {
         "was another LDAP entry before; ask an administrator to run `adminctl user remove` if \

@@ -3,7 +3,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-/// The role of a request that names none, as MinIO's clients do.
+/// The role name for requests without one, such as those of MinIO's clients.
 const ROLE_DEFAULT: &str = "holdfast";
 
 /// The longest name of a role or a session (STS API, AssumeRole).
@@ -12,7 +12,7 @@ const NAME_CHARS_MAX: usize = 64;
 /// Characters of a role's ID after `AROA`.
 const ID_CHARS: usize = 17;
 
-/// Both fields contain only characters that XML takes as they are.
+/// Both fields contain only characters that need no escaping in XML.
 pub(super) struct AssumedRole {
     /// `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION`
     pub(super) arn: String,

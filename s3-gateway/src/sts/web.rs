@@ -21,22 +21,22 @@ const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 /// The most unknown policies that an error names. The claim may list hundreds of groups.
 const NAMES_SHOWN_MAX: usize = 10;
 
-/// What an identity provider says of somebody.
+/// The verified claims of an identity provider's token.
 #[derive(Debug, Clone, Default)]
 pub struct WebClaims {
-    /// The provider, as it stands before the names of its users: `idp.example`.
+    /// The provider's name, which prefixes the names of its users, such as `idp.example`.
     pub provider: String,
-    /// Who it is, at the provider.
+    /// The user's ID at the provider.
     pub subject: String,
-    /// For whom the token was made.
+    /// The client ID that the token was issued for.
     pub audience: String,
     /// Names of the policies that the user has here.
     pub policies: Vec<String>,
-    /// What policies may ask for, by condition key: `jwt:email`. A list has a line for each value.
+    /// The values of condition keys such as `jwt:email`. A list has one line for each value.
     pub claims: BTreeMap<String, String>,
-    /// When the token ends, seconds since 1970.
+    /// When the token expires, in seconds since 1970.
     pub expires: u64,
-    /// When it was issued, seconds since 1970; 0 if it does not say.
+    /// When the token was issued, in seconds since 1970; 0 if it does not say.
     pub issued: u64,
 }
 
@@ -46,13 +46,14 @@ impl WebClaims {
     pub const WORKLOAD_CLAIM: &str = "holdfast:workload";
 }
 
-/// Why a token is not believed, in words for whoever sent it. Clients act by the kind.
+/// Why a token is rejected, with a message for its sender. The variant determines the error code,
+/// which tells clients whether to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebIdentityError {
-    /// It will never do.
+    /// The token will never be accepted.
     #[error("{0}")]
     Invalid(String),
-    /// It is genuine, but gives its user no policies.
+    /// The token is genuine, but gives its user no policies.
     #[error("{message}")]
     NoPolicies {
         /// `PROVIDER/SUBJECT`.
@@ -64,16 +65,16 @@ pub enum WebIdentityError {
         /// The cause and the fix.
         message: String,
     },
-    /// Its time is over: a new one may do.
+    /// The token has expired. A new one may be accepted.
     #[error("{0}")]
     Expired(String),
-    /// The provider cannot be asked now: the same may do later.
+    /// The provider is unreachable. The same token may be accepted later.
     #[error("{0}")]
     Unreachable(String),
 }
 
 impl WebIdentityError {
-    /// Its code (STS API, AssumeRoleWithWebIdentity, "Errors").
+    /// The error code (STS API, AssumeRoleWithWebIdentity, "Errors").
     const fn code(&self) -> &'static str {
         match self {
             Self::Invalid(_) | Self::NoPolicies { .. } => "InvalidIdentityToken",
@@ -89,7 +90,7 @@ pub trait WebIdentity: Send + Sync + 'static {
     /// The claims of a token. `access_token` is for the provider's UserInfo endpoint.
     ///
     /// # Errors
-    /// Why it is not believed.
+    /// When the token is rejected or cannot be verified.
     async fn verify(
         &self,
         token: &str,
@@ -116,7 +117,7 @@ impl TokenService {
             issued_micros: now,
             expires_micros: match field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) {
                 Some(_) => asked,
-                // As long as the token is valid, if that is long enough for a session.
+                // By default the session also ends with the token, but lasts at least 15 minutes.
                 None => asked.min(said.expires * 1_000_000).max(now + 900 * 1_000_000),
             },
         };

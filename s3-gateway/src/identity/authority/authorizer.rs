@@ -1,4 +1,4 @@
-//! [`Authorizer`]: what all decisions of a gateway rest on.
+//! [`Authorizer`], the state that all authorization decisions of a gateway share.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -9,29 +9,29 @@ use crate::identity::{
     rules::{BucketRules, RuleCache},
 };
 
-/// What all decisions of a gateway rest on.
+/// The users, store and configuration on which authorization decisions are based.
 pub(crate) struct Authorizer {
     pub(crate) users: Arc<Users>,
-    /// The store as nobody's request sees it.
+    /// The store without an authorization hook.
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) rules: RuleCache,
     /// Whether buckets and objects can be public at all.
     pub(crate) allows_public: bool,
     /// Whether ACLs grant nothing in any bucket, as in MinIO.
     pub(crate) ignores_acls: bool,
-    /// The id of root as an owner.
+    /// Root's owner ID.
     pub(crate) owner: String,
     /// The cluster's region.
     pub(crate) region: Arc<str>,
 }
 
 impl Authorizer {
-    /// The id of a bucket's owner.
+    /// The owner ID of a bucket.
     pub(crate) fn owner_of<'a>(&'a self, rules: &'a BucketRules) -> Cow<'a, str> {
         self.owner_id(&rules.owner)
     }
 
-    /// The id of a user as an owner; root's when there is no name.
+    /// The owner ID of a user; root's if `name` is empty.
     pub(crate) fn owner_id<'a>(&'a self, name: &'a str) -> Cow<'a, str> {
         owner_id(&self.owner, name)
     }
@@ -40,7 +40,7 @@ impl Authorizer {
 fn owner_id<'a>(root: &'a str, name: &'a str) -> Cow<'a, str> {
     match name {
         "" => Cow::Borrowed(root),
-        // An earlier release let users have the name that is root's id.
+        // Users created by older releases can have root's owner ID as their name.
         name if name == root => Cow::Owned(format!("user/{name}")),
         name => Cow::Borrowed(name),
     }

@@ -1,32 +1,33 @@
-//! Whose uploads and objects are, beside the bucket's owner.
+//! The permissions that come from having started an upload or written an object.
 //!
-//! Whoever began an upload may list its parts and abort it, unless something denies that (S3 user guide, "Multipart upload API
-//! and permissions").
+//! The *initiator* of a multipart upload may list its parts and abort it, unless a policy denies
+//! that (S3 user guide, "Multipart upload API and permissions").
 //!
-//! Whom nothing but the bucket lets write, by its policy or its list, is a guest: he owns what he writes, and may read it (S3
-//! user guide, "Controlling ownership of objects"). Whoever writes by a policy of his own reads by one.
+//! A *guest* is a user who can write only through the bucket's policy or ACL. Guests own the
+//! objects that they write and may read them (S3 user guide, "Controlling ownership of objects"). A
+//! user who writes through their own policy also needs a policy to read.
 
 use holdfast_engine_api::{StoreError, meta::INITIATOR, settings::BucketSettings};
 
 use super::Authority;
 use crate::{identity::asks::AskedAction, query};
 
-/// What whoever began an upload may do.
+/// The actions that the initiator of an upload may perform.
 const ACTIONS: [&str; 2] = ["s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
 
-/// A user as objects and uploads keep him. Somebody else may come to have his name, so that the time when he was made stands
-/// before it.
+/// The *lasting name* under which objects and uploads record a user. It begins with the user's
+/// creation time, because a later user may get the same name.
 pub(super) fn lasting_name(name: &str, made_micros: u64) -> String {
     format!("{made_micros} {name}")
 }
 
-/// The name of somebody by his lasting one.
+/// Extracts the user name from a lasting name.
 pub(crate) fn name_of(lasting: &str) -> &str {
     lasting.split_once(' ').map_or(lasting, |(_, name)| name)
 }
 
 impl Authority {
-    /// The user who sends the request, by his lasting name; `None` for root and for strangers.
+    /// The lasting name of the sender; `None` if [`Self::user`] is.
     pub(crate) async fn initiator(&self) -> Result<Option<String>, StoreError> {
         let Some(name) = self.user().await? else { return Ok(None) };
         let directory = self.authorizer.users.directory().await?;
@@ -34,7 +35,8 @@ impl Authority {
         Ok(Some(lasting_name(&name, made)))
     }
 
-    /// The guest who sends this request for a new object, by his lasting name.
+    /// The lasting name of the sender of a new object, if the sender is a guest and the bucket does
+    /// not enforce its own ownership.
     pub(crate) async fn writer(&self) -> Result<Option<String>, StoreError> {
         let (Some(sender), Some(asked)) = (self.initiator().await?, self.asked.first()) else {
             return Ok(None);
@@ -43,7 +45,7 @@ impl Authority {
         let mut settings = store.known_settings(&asked.bucket).await?;
         let mut verdict = self.glance(asked, &settings).await?;
         if !verdict.is_allowed() {
-            // The bucket may have let him in a moment ago.
+            // The bucket may have granted access a moment ago.
             settings = store.newest_settings(&asked.bucket).await?;
             verdict = self.glance(asked, &settings).await?;
         }
@@ -51,7 +53,7 @@ impl Authority {
         Ok(Some(sender).filter(|_| verdict.is_by_bucket() && !is_owners))
     }
 
-    /// Whether the request is about an upload that its sender began, and asks for what he may do for that.
+    /// Whether `asked` is one of [`ACTIONS`], on an upload that the sender started.
     pub(super) async fn is_initiator(
         &self,
         asked: &AskedAction,
@@ -69,7 +71,8 @@ impl Authority {
         match found {
             Ok(found) => Ok(found.attributes.headers.get(INITIATOR) == Some(&sender)),
             Err(StoreError::NoSuchUpload) => {
-                // Clients abort again when they did not hear that it was done.
+                // Clients retry an abort whose response was lost, so a caller who may start uploads
+                // gets `NoSuchUpload` instead of `AccessDenied`.
                 let begin = AskedAction::new("s3:PutObject", &asked.bucket, &asked.key);
                 match self.decide(&begin, settings, None).await?.is_allowed() {
                     true => Err(StoreError::NoSuchUpload),

@@ -1,12 +1,13 @@
-//! Clients say whose a bucket should be, so that they do nothing in one that another has made under its name (S3 user guide,
-//! "Verifying bucket ownership").
+//! Checks the expected-bucket-owner headers, with which clients avoid using a bucket of the same
+//! name that somebody else created (S3 user guide, "Verifying bucket ownership").
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 
 use super::{Authority, Authorizer};
 use crate::identity::asks::{self, AskedAction};
 
-/// Fails when the client expects another owner of a bucket, as that which the request is about or as the source of its copy.
+/// Fails if `bucket` is the request's target or copy source, and its owner is not the one that the
+/// client expects.
 pub(super) fn check(
     authority: &Authority,
     bucket: &str,
@@ -25,14 +26,15 @@ pub(super) fn check(
     }
     let why = "the bucket owner does not match the expected owner";
     let refused = asked.iter().find(|asked| asked.bucket == bucket).cloned();
-    // A bulk delete asks for each key by itself.
+    // A bulk delete has no `asked`, because its keys are authorized one by one.
     let bulk = || AskedAction::new("s3:DeleteObject", bucket, "");
     authority.tell(&refused.unwrap_or_else(bulk), false, &why);
-    // Who it is stays unsaid.
+    // The error does not reveal the actual owner.
     Err(authority.refusal(why))
 }
 
-/// Root is known by two names: that of lists, and his access key, which is his account for policies and STS.
+/// Whether `name` identifies the bucket's owner. Root has two names: its owner ID, and its access
+/// key, which is its account in policies and STS.
 fn is_owner(authorizer: &Authorizer, name: &[u8], settings: &BucketSettings) -> bool {
     let rules = authorizer.rules.of(settings);
     let is_account = rules.owner.is_empty() && name == authorizer.users.root().as_bytes();

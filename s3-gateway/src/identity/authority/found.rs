@@ -1,4 +1,4 @@
-//! [`FoundObject`]: what an object has to say about who may do what.
+//! [`FoundObject`], the attributes of an object that affect authorization.
 
 use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_iam::Principal;
@@ -6,12 +6,12 @@ use holdfast_iam::Principal;
 use super::authorship::lasting_name;
 use crate::identity::{facts::Sender, rules::Acl};
 
-/// What is known of an object that is asked for.
+/// The ACL, tags and owner of the version that a request refers to.
 #[derive(Default)]
 pub(super) struct FoundObject {
     pub(super) acl: Acl,
     pub(super) tags: Vec<(String, String)>,
-    /// Whom the bucket alone let write it, by his lasting name.
+    /// The lasting name of the guest who wrote the object (see [`super::authorship`]).
     writer: Option<String>,
 }
 
@@ -24,7 +24,7 @@ impl FoundObject {
         }
     }
 
-    /// Whether the object is his who asks for it, though the bucket is another's.
+    /// Whether the sender owns the object, having written it as a guest.
     pub(super) fn is_of(&self, sender: &Sender<'_>) -> bool {
         match (sender.principal, &self.writer) {
             (Principal::User(name), Some(writer)) => {

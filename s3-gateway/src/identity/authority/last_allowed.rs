@@ -1,4 +1,4 @@
-//! [`LastAllowed`]: spares a request the second of two equal decisions.
+//! [`LastAllowed`], which saves a request from evaluating the same decision twice.
 
 use std::sync::Arc;
 
@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 
 use crate::identity::verdict::{AccessVerdict, Why};
 
-/// What the request asks for first is allowed by these users and these settings, whatever the object's tags are. Most requests
-/// look twice, before and after the body or the object, and decide once.
+/// The user directory and bucket settings under which the request's main action was allowed,
+/// whatever the object's tags are. Most requests are checked twice, before and after they read the
+/// body or the object, and the second check uses this result.
 #[derive(Default)]
 pub(super) struct LastAllowed(Mutex<Option<(Arc<Directory>, OperationId, Why)>>);
 

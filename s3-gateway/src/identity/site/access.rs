@@ -1,5 +1,8 @@
-//! What the other site may do with the link key: read and replicate, in standby buckets of its
-//! term. No policy applies to it, because policies are among the things that it copies.
+//! The permissions of the other site of a primary and standby pair.
+//!
+//! That site signs with the pair's *link key*. It may only read and replicate, and only in standby
+//! buckets of its *term*, the number that increases when the primary changes. No policy applies to
+//! it, because policies are among the things that it copies.
 
 use std::time::Duration;
 
@@ -20,11 +23,12 @@ use crate::identity::{
 
 const REVISION_HEADER: &str = "x-holdfast-bucket-revision";
 
-/// The primary sends settings every second, so a request waits for a few of its rounds.
+/// The primary sends settings every second, so a request waits long enough for a few of those
+/// rounds.
 const REVISION_POLLS: u32 = 15;
 const REVISION_POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// The beginnings of the allowed actions. A replica write with an ACL needs `PutObjectAcl`.
+/// The prefixes of the allowed actions. A replica write with an ACL needs `PutObjectAcl`.
 const LINK_ACTIONS: [&str; 5] =
     ["s3:Get", "s3:List", "s3:Replicate", "s3:AbortMultipartUpload", "s3:PutObjectAcl"];
 
@@ -60,7 +64,8 @@ pub(crate) async fn admit(
     }
 }
 
-/// Fails if a bucket's role forbids a request. Writes of objects have their own gate.
+/// Fails if a bucket's role forbids a request. Writes of objects are also checked in
+/// `ops::write_gate`.
 pub(crate) fn check_role(
     authority: &Authority,
     bucket: &str,
@@ -80,7 +85,8 @@ pub(crate) fn check_role(
     if has_revision(&authority.facts.headers, settings) { Ok(()) } else { Err(other_revision()) }
 }
 
-/// Waits until a bucket exists and has the revision that a request names (INV-SITE-2).
+/// Waits until a bucket exists and has the revision of the primary's settings that a request names
+/// (INV-SITE-2).
 pub(crate) async fn wait_for_revision(
     store: &dyn ObjectStore,
     bucket: &str,
