@@ -1,9 +1,9 @@
-//! The headers by which browsers learn what a bucket's rules allow.
+//! Evaluates a bucket's CORS rules and builds the response headers.
 //!
-//! | request | answer |
-//! |---|---|
-//! | `OPTIONS`, by which browsers ask beforehand | the headers, or an error that says what is missing |
-//! | any other | the same headers when a rule fits; else none of them, and the browser keeps the answer from the script |
+//! | request | a rule matches | no rule matches |
+//! |---|---|---|
+//! | preflight (`OPTIONS`) | CORS headers | an error that says what is missing |
+//! | any other | CORS headers | only `Vary`, so the browser hides the response from the script |
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method,
@@ -21,18 +21,19 @@ use crate::{
     error::{denied, invalid},
 };
 
-/// Headers that one request may ask for. Scripts send a few; a stranger's thousands would take long to compare.
+/// The most headers that a request may list. Scripts send a few, and thousands from an attacker
+/// would take long to compare.
 const REQUESTED_MAX: usize = 100;
 
-/// What an answer depends on: a cache must not give one site the answer of another.
+/// The value of `Vary`, which stops a cache from serving one site's response to another.
 const VARIES: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
-/// S3's words, with its spelling.
+/// S3's message, including its misspelling.
 const NOT_ALLOWED: &str = "CORSResponse: This CORS request is not allowed. This is usually because the evalution of Origin, \
                            request method / Access-Control-Request-Method or Access-Control-Request-Headers are not \
                            whitelisted by the resource's CORS spec.";
 
-/// What a browser wants to know.
+/// The origin, method and headers that a browser wants to use.
 struct CorsQuestion<'r> {
     origin: &'r str,
     method: &'r str,
@@ -40,25 +41,27 @@ struct CorsQuestion<'r> {
 }
 
 impl CorsRules {
-    /// The headers that go with the response to a request of this method with these headers, whatever its status; `None`
-    /// when the bucket has no rules. `Vary` is among them when no rule fits, too: a browser that keeps the answer to an
-    /// image's request must not show it to a script.
+    /// The CORS headers for the response to a request, whatever its status; `None` if there are no
+    /// rules.
+    ///
+    /// `Vary` is included even if no rule matches. Otherwise a browser could cache the response to
+    /// an image request and reuse it for a script.
     #[must_use]
     pub fn answer(&self, method: &Method, headers: &HeaderMap) -> Option<HeaderMap> {
         if self.0.is_empty() {
             return None;
         }
-        // S3 judges by the method that a preflight request names when another request names one.
+        // S3 uses `Access-Control-Request-Method` even if the request is not a preflight.
         let method = text(headers, &ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str());
         let allowed = text(headers, &ORIGIN)
             .and_then(|origin| self.allowed(&CorsQuestion::new(origin, method, headers)));
         Some(allowed.unwrap_or_else(varying))
     }
 
-    /// The headers of the answer to an `OPTIONS` request with these headers, whose status is 200.
+    /// The headers of the 200 response to a preflight request.
     ///
     /// # Errors
-    /// S3's error when something is missing, or no rule allows what the browser asks for.
+    /// S3's error if a required header is missing, or if no rule allows the request.
     pub fn preflight(&self, headers: &HeaderMap) -> S3Result<HeaderMap> {
         let Some(origin) = text(headers, &ORIGIN) else {
             let message = "Insufficient information. Origin request header needed.";
@@ -81,7 +84,7 @@ impl CorsRules {
         })
     }
 
-    /// What the first rule that fits allows.
+    /// The response headers from the first rule that matches.
     fn allowed(&self, question: &CorsQuestion<'_>) -> Option<HeaderMap> {
         self.0.iter().find_map(|rule| {
             let origin = rule.origin(question.origin)?;
@@ -90,7 +93,7 @@ impl CorsRules {
         })
     }
 
-    /// What to change for a question that no rule fits. People look for this for hours.
+    /// Explains why no rule matches, which users otherwise find hard to debug.
     fn obstacle(&self, question: &CorsQuestion<'_>) -> &'static str {
         let of_origin = || self.0.iter().filter(|rule| rule.origin(question.origin).is_some());
         if of_origin().next().is_none() {
@@ -104,7 +107,8 @@ impl CorsRules {
 }
 
 impl CorsRule {
-    /// The origin to allow: anybody, or the one that asks if a pattern names it.
+    /// The value of `Access-Control-Allow-Origin`: `*` if that is the first matching pattern,
+    /// otherwise `asking`. `None` if no pattern matches.
     fn origin<'q>(&self, asking: &'q str) -> Option<&'q str> {
         let fitting = |pattern: &&String| fits(pattern, asking, |one, other| one == other);
         let pattern = self.allowed_origins.iter().find(fitting)?;
@@ -126,7 +130,8 @@ impl CorsRule {
 
     fn answer(&self, origin: &str, requested: &[&str]) -> HeaderMap {
         let max_age = self.max_age_seconds.map(|seconds| seconds.to_string());
-        // Browsers refuse credentials for everybody (Fetch standard, "CORS protocol and credentials").
+        // Browsers refuse credentials with the origin `*` (Fetch standard, "CORS protocol and
+        // credentials").
         let credentials = if origin == "*" || self.forbids_credentials { "" } else { "true" };
         let said = [
             (ACCESS_CONTROL_ALLOW_ORIGIN, origin),
@@ -164,7 +169,7 @@ fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty())
 }
 
-/// Whether `text` matches `pattern`, in which each `*` stands for any text, also for none.
+/// Whether `text` matches `pattern`, in which each `*` matches zero or more characters.
 fn fits(pattern: &str, text: &str, is_same: fn(&[u8], &[u8]) -> bool) -> bool {
     let text = text.as_bytes();
     let Some((begin, rest)) = pattern.split_once('*') else {

@@ -1,13 +1,12 @@
-//! Cross-origin resource sharing (CORS): what browsers are told when a script of one site asks for a bucket of another.
+//! Cross-origin resource sharing (CORS): the rules that tell a browser whether a script from
+//! another site may use a bucket.
 //!
-//! A bucket's rules name sites, methods and headers (S3 user guide, "Using cross-origin resource sharing"). They are plain
-//! data, kept in the bucket's record as JSON, and the answers follow from them alone. Rules give nobody a right: who may do
-//! what is decided elsewhere, and browsers only learn whether a script may see the answer.
+//! A bucket's rules list origins, methods and headers (S3 user guide, "Using cross-origin resource
+//! sharing"). They are stored as JSON in the bucket's record, and they alone determine the CORS
+//! headers. They grant no permissions: requests are authorized separately, and the browser only
+//! learns whether the script may see the response.
 //!
-//! | module | holds |
-//! |---|---|
-//! | here | the rules, and S3's checks of new ones |
-//! | `answer` | the headers that follow from them |
+//! This file defines the rules and validates new ones as S3 does. `answer` evaluates them.
 
 mod answer;
 
@@ -20,23 +19,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::invalid;
 
-/// Rules of one bucket. S3: "up to 100 rules".
+/// The most rules in one bucket. S3: "up to 100 rules".
 const RULES_MAX: usize = 100;
 
-/// All rules of a bucket as they are stored. S3 takes 64 KB of XML.
+/// The maximum stored size of a bucket's rules. S3 accepts 64 KB of XML.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Characters of a rule's id. S3: 255.
+/// The maximum length of a rule's ID, as in S3.
 const ID_CHARACTERS_MAX: usize = 255;
 
 /// The methods that rules may name.
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
-/// What scripts of some origins may do. In origins and headers one `*` stands for any text.
+/// One CORS rule. An origin or an allowed header may contain one `*`, which matches any text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CorsRule {
-    /// A name for people.
+    /// A human-readable name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Origins such as `https://www.example.com`.
@@ -46,10 +45,10 @@ pub(crate) struct CorsRule {
     /// Headers that scripts may send.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allowed_headers: Vec<String>,
-    /// Headers of the answer that scripts may read.
+    /// Response headers that scripts may read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expose_headers: Vec<String>,
-    /// How long browsers may remember the answer to a preflight request.
+    /// How long browsers may cache the response to a preflight request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age_seconds: Option<u32>,
     /// Whether browsers must leave out cookies and client certificates, also for a named origin.
@@ -57,7 +56,8 @@ pub(crate) struct CorsRule {
     pub forbids_credentials: bool,
 }
 
-/// The rules of a bucket, in order: the first that fits a request counts. A bucket without a configuration has none.
+/// The rules of a bucket, of which the first match applies. Empty if the bucket has no CORS
+/// configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct CorsRules(Vec<CorsRule>);
@@ -66,7 +66,7 @@ impl CorsRules {
     /// Checks new rules as S3 does.
     ///
     /// # Errors
-    /// S3's error for the first that it would refuse.
+    /// S3's error for the first invalid rule.
     pub fn new(rules: Vec<CorsRule>) -> S3Result<Self> {
         if rules.is_empty() || rules.len() > RULES_MAX {
             let detail = format!("a CORS configuration must have 1 to {RULES_MAX} rules");
@@ -82,7 +82,7 @@ impl CorsRules {
         Ok(Self(rules))
     }
 
-    /// Those of the service of temporary keys, which scripts of all sites may ask, as at AWS.
+    /// The rules for STS, which scripts from any origin may call, as at AWS.
     pub(crate) fn of_token_service() -> Self {
         let all = || vec!["*".to_owned()];
         Self(vec![CorsRule {
@@ -159,7 +159,7 @@ impl From<CorsRules> for CORSConfiguration {
     }
 }
 
-/// Messages are S3's where it has one.
+/// Validates one rule, with S3's error messages where S3 has them.
 fn check(rule: &CorsRule) -> S3Result<()> {
     let refused = |message: String| Err(invalid("InvalidRequest", message));
     if rule.allowed_origins.is_empty() || rule.allowed_methods.is_empty() {
@@ -193,7 +193,7 @@ fn check(rule: &CorsRule) -> S3Result<()> {
                 "ExposeHeader \"{header}\" contains wildcard. We currently do not support wildcard for ExposeHeader."
             ));
         }
-        // It will stand in a header of answers.
+        // The name will be sent in a response header.
         if HeaderName::from_bytes(header.as_bytes()).is_err() {
             return refused(format!("ExposeHeader \"{header}\" contains invalid character."));
         }

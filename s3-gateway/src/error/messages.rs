@@ -1,8 +1,11 @@
-//! AWS's messages for errors. Clients compare messages and not only codes, so `<Message>` holds AWS's where there is
-//! one, and `<Detail>` what this server knows more. Where AWS has no message, ours says cause and cure. Sources: the S3
-//! API's "Error responses", and the service's own responses where the two differ.
+//! AWS's error messages.
+//!
+//! Clients compare messages as well as codes, so `<Message>` holds AWS's message if there is one,
+//! and `<Detail>` holds this server's explanation. If AWS has none, our message states the cause
+//! and the fix. The sources are "Error responses" in the S3 API reference and, where the two
+//! differ, the responses of AWS itself.
 
-/// Codes that have one meaning.
+/// Codes that always have the same message.
 #[rustfmt::skip]
 const OF_CODES: &[(&str, &str)] = &[
     ("BucketAlreadyExists", "The requested bucket name is not available. The bucket namespace is shared by all users of the system. Please select a different name and try again."),
@@ -63,7 +66,7 @@ const OF_CODES: &[(&str, &str)] = &[
     ("XAmzContentSHA256Mismatch", "The provided 'x-amz-content-sha256' header does not match what was computed."),
 ];
 
-/// Codes with several meanings, for errors that come without a text.
+/// Default messages for codes with several meanings, used if an error has no text of its own.
 const OTHERWISE: &[(&str, &str)] = &[
     ("AccessControlListNotSupported", "The bucket does not allow ACLs"),
     ("AccessDenied", "Access Denied"),
@@ -73,26 +76,27 @@ const OTHERWISE: &[(&str, &str)] = &[
     ("ServiceUnavailable", "Service is unable to handle request."),
 ];
 
-/// AWS's messages for parameters that are no numbers, by the beginning of s3s's text.
+/// AWS's messages for parameters that are not numbers, keyed by the prefix of s3s's text.
 const NUMBERS: &[(&str, &str)] = &[
     ("invalid query: max-keys:", "Provided max-keys not an integer or within integer range"),
     ("invalid query: max-parts:", "Provided max-parts not an integer or within integer range"),
     ("invalid query: max-uploads:", "Provided max-uploads not an integer or within integer range"),
 ];
 
-/// What the reasons of refusals begin with. AWS tells none.
+/// The prefix of the text of `StoreError::AccessDenied`. The reason after it becomes the detail,
+/// because AWS's message has none.
 const DENIED: &str = "access denied:";
 
-/// AWS's message for headers that ask for something that is not implemented.
+/// AWS's message for a header whose feature is not implemented.
 const HEADER: &str = "A header you provided implies functionality that is not implemented";
 
-/// The text for a header that asks for something that is not implemented. Most clients show the message alone, so that
-/// what it is stands there.
+/// The message for a header whose feature is not implemented. It names the feature, because most
+/// clients show only the message.
 pub(crate) fn of_header(what: &str) -> String {
     format!("{HEADER}: {what}")
 }
 
-/// What `<Message>` and `<Detail>` say of an error of `code` with this text.
+/// Returns the `<Message>` and `<Detail>` for an error with this code and text.
 pub(crate) fn message_and_detail<'t>(code: &str, text: &'t str) -> (&'t str, Option<&'t str>) {
     let of = |table: &'static [(&str, &str)]| {
         table.iter().find(|(known, _)| *known == code).map(|(_, sentence)| *sentence)

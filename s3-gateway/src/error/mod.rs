@@ -1,4 +1,5 @@
-//! The table from the store's errors to S3's codes. Their messages are in [`messages`].
+//! Maps the store's errors to S3's error codes, and builds S3 errors. AWS's messages are in
+//! [`messages`].
 
 use holdfast_engine_api::{StoreError, error::DeleteMarker};
 use holdfast_types::{ErrorCause, replica};
@@ -10,7 +11,8 @@ pub(crate) mod refusal_log;
 
 use crate::{dates, idle_timeout::IdleTimeout};
 
-/// Elements of an error's XML beside its code and message. Clients see those of errors that are raised before s3s.
+/// Extra XML elements of an error, besides its code and message. They reach the client only if the
+/// error does not pass through s3s.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?}")]
 pub(crate) struct ErrorElements(pub(crate) Vec<(&'static str, String)>);
@@ -51,7 +53,8 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::BelowQuorum { .. } | StoreError::Unknown { .. } | StoreError::Full { .. } => {
             ("ServiceUnavailable", S::SERVICE_UNAVAILABLE)
         }
-        // The engine starts again by itself and never returns these errors. Repeating the request would be safe.
+        // The engine retries on these errors itself and never returns them. A retry by the client
+        // would be safe.
         StoreError::BucketChanged { .. }
         | StoreError::SetChanged { .. }
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),
@@ -80,7 +83,7 @@ fn message_of(error: &StoreError) -> String {
         StoreError::Unknown { .. } => {
             format!("{error}; the request may have taken effect, so check before you retry")
         }
-        // What to do comes first: every drive of the set has a line in what follows.
+        // The advice comes first, because `message` has a line for every drive of the set.
         StoreError::Full { message } => {
             format!("no space: add a pool to the cluster, or delete objects ({message})")
         }
@@ -95,7 +98,7 @@ fn message_of(error: &StoreError) -> String {
     }
 }
 
-/// The response for `error`.
+/// Converts `error` to an S3 error with its headers, and logs it if its status is 503.
 pub(crate) fn s3_error(error: StoreError) -> S3Error {
     refusal_log::note(&error);
     let (code, status) = code_of(&error);
@@ -129,7 +132,7 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         _ => {}
     }
     if !headers.is_empty() {
-        // s3s replaces its own headers by these.
+        // These headers replace the ones that s3s would set.
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
         answer.set_headers(headers);
     }
@@ -157,7 +160,7 @@ pub(crate) fn invalid(code: &str, message: impl Into<String>) -> S3Error {
     coded(code, StatusCode::BAD_REQUEST, message)
 }
 
-/// An error with status 403. Without a message it has AWS's.
+/// An error with status 403. Without `message`, the response gets AWS's message for the code.
 pub(crate) fn denied(
     code: &str,
     message: Option<&str>,
@@ -176,14 +179,14 @@ pub(crate) fn with_elements(mut error: S3Error, elements: &[(&'static str, &str)
     error
 }
 
-/// What an error says in an element of its own.
+/// The `Detail` element of an error.
 pub(crate) fn detail_of(error: &S3Error) -> Option<&str> {
     let elements = error.source().and_then(|source| source.downcast_ref::<ErrorElements>());
     let ErrorElements(elements) = elements?;
     elements.iter().find(|(name, _)| *name == "Detail").map(|(_, detail)| detail.as_str())
 }
 
-/// The error for a text that cannot be a bucket's name.
+/// The error for an invalid bucket name.
 pub(crate) fn bucket_name(name: &str) -> S3Error {
     let detail = "a bucket name must have 3 to 63 lower-case letters, digits, dots and hyphens";
     with_elements(invalid("InvalidBucketName", detail), &[("BucketName", name)])
@@ -221,7 +224,7 @@ pub(crate) fn rejected(code: &'static str, message: &str) -> StoreError {
     StoreError::BodyRejected { code, message: message.to_owned() }
 }
 
-/// The refusal that follows from the end of a connection, or from silence on it.
+/// The error for a body whose connection ended or timed out.
 pub(crate) fn cut_off(error: &StdError) -> StoreError {
     if error.is::<IdleTimeout>() {
         return rejected("RequestTimeout", "");

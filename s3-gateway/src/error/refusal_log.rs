@@ -1,5 +1,8 @@
-//! Logs refusals that an operator has to know of, within a bound: requests that got a 503, with what the store said,
-//! for such a client is only told to repeat; and signatures that do not match, for a proxy may be the reason.
+//! A rate-limited log of the failed requests that an operator needs to know about:
+//!
+//! - status 503 with its cause, because the client is only told to retry;
+//! - signature mismatches, because a proxy may cause them;
+//! - ambiguous host names, and status 500.
 
 use std::sync::Arc;
 
@@ -10,24 +13,25 @@ use parking_lot::Mutex;
 
 use crate::{activity::shown, context::RequestInfo, error::code_of};
 
-/// Lines are counted over this time.
+/// The window of the rate limit.
 const WINDOW_MICROS: u64 = 10_000_000;
 
 /// The most bytes of a host or path in a line.
 const TEXT_BYTES_MAX: usize = 200;
 
-/// The most lines in that time: enough to see a pattern. When a set is down, every request would be a line.
+/// The most lines in one window, enough to see a pattern. Without a limit, every request would log
+/// a line while a set is down.
 const LINES_MAX: u32 = 20;
 
 tokio::task_local! {
     static ASKED: (Arc<RequestInfo>, Arc<RefusalLog>);
 }
 
-/// The lines of one gateway, with their bound.
+/// The rate limits of one gateway's log.
 pub(crate) struct RefusalLog {
     clock: Arc<dyn Clock>,
     window: Mutex<LogWindow>,
-    /// Separate, so that a flood of refusals cannot hide a defect.
+    /// The limit for status 500. It is separate so that a flood of refusals cannot hide a bug.
     failures: Mutex<LogWindow>,
 }
 
@@ -39,7 +43,7 @@ struct LogWindow {
 }
 
 impl LogWindow {
-    /// Whether one more line may be written at `now`, and then how many were left out since the last.
+    /// If another line may be logged at `now`, returns how many were suppressed since the last one.
     fn admit(&mut self, now: u64) -> Option<u64> {
         if now.saturating_sub(self.begun_micros) >= WINDOW_MICROS {
             (self.begun_micros, self.lines) = (now, 0);
@@ -71,7 +75,7 @@ impl RefusalLog {
         }
     }
 
-    /// Runs `answering`. Refusals meanwhile are logged as refusals of `request_info`.
+    /// Runs `answering`, and attributes the refusals that are logged meanwhile to `request_info`.
     pub(crate) async fn watch<T>(
         self: &Arc<Self>,
         request_info: &Arc<RequestInfo>,
@@ -81,8 +85,8 @@ impl RefusalLog {
     }
 }
 
-/// The beginning of what a client sent: a line has room for it, whatever its length. A signed URL whose question mark was escaped
-/// stands in the path with its proof.
+/// Truncates a client's host or path for the log, and removes the credentials of a presigned URL
+/// whose question mark was escaped.
 fn cut(text: &str) -> String {
     let shown = shown::path(text);
     shown[..shown.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
@@ -125,7 +129,7 @@ pub(crate) fn note_host(host: &str) {
     });
 }
 
-/// Writes a line if there is room. Outside of a request nothing is logged.
+/// Logs a line if the rate limit allows it. Does nothing outside [`RefusalLog::watch`].
 fn log(line: impl FnOnce(&RequestInfo, u64)) {
     let _ = ASKED.try_with(|(request_info, refusals)| {
         let admitted = refusals.window.lock().admit(refusals.clock.monotonic_micros());
@@ -151,7 +155,8 @@ mod tests {
         assert_eq!(window.admit(begun + WINDOW_MICROS), Some(11));
         assert_eq!(window.admit(begun + WINDOW_MICROS), Some(0));
     }
-    /// Goal: a stranger does not fill the log with one request. Method: a long path whose characters do not end at the bound.
+    /// Goal: one request cannot fill the log. Method: a long path with a character that straddles
+    /// the limit.
     #[test]
     fn long_texts_are_cut() {
         assert_eq!(cut("/a"), "/a");

@@ -1,7 +1,8 @@
-//! Conditions of requests, from the headers as they were sent.
+//! Parses the conditional headers of a request, as the client sent them.
 //!
-//! Entity tags come alone or in lists (RFC 9110, 13.1.1 and 13.1.2), in quotes or, as S3 accepts them, without. Dates
-//! have three forms (5.6.7). A text that is no date is no condition (13.1.3, 13.1.4).
+//! ETags come alone or in lists (RFC 9110, 13.1.1 and 13.1.2). As in S3, their quotes are optional.
+//! Dates have three formats (5.6.7), and a condition with an invalid date is ignored (13.1.3,
+//! 13.1.4).
 
 use std::time::UNIX_EPOCH;
 
@@ -53,16 +54,17 @@ pub(crate) fn of_write(original: &OriginalHeaders<'_>) -> S3Result<Conditions> {
     })
 }
 
-/// What `If-Range` names.
+/// The value of `If-Range`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Validator {
     Tag(String),
-    /// Seconds since the epoch, which is all that HTTP's dates have.
+    /// Seconds since the epoch, the precision of HTTP dates.
     Date(u64),
 }
 
 impl Validator {
-    /// Whether it names this object. A weak tag names none, and a date counts to the second.
+    /// Whether the validator matches this object. A weak ETag never matches, and a date must match
+    /// to the second.
     pub(crate) fn holds(&self, meta: &ObjectMeta) -> bool {
         match self {
             Self::Tag(tag) => *tag == meta.etag,
@@ -71,7 +73,7 @@ impl Validator {
     }
 }
 
-/// The validator of a range; `None` when the range applies in any case.
+/// Parses `If-Range`; `None` if the range is unconditional.
 pub(crate) fn if_range(original: &OriginalHeaders<'_>) -> Option<Validator> {
     let value = original.get("if-range").filter(|value| !value.is_empty())?;
     Some(match parsed_date(value) {
@@ -101,7 +103,7 @@ fn parsed_tags(text: &str) -> Option<EtagCondition> {
         if rest.is_empty() {
             return (!tags.is_empty()).then_some(EtagCondition::Tags(tags));
         }
-        // S3's tags are strong; proxies that compress on the way mark them as weak.
+        // S3's ETags are strong, but proxies that compress responses mark them as weak.
         let tag = rest.strip_prefix("W/").unwrap_or(rest);
         let (tag, behind) = match tag.strip_prefix('"') {
             Some(quoted) => quoted.split_once('"')?,

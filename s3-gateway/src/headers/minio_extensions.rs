@@ -1,5 +1,7 @@
-//! What MinIO's clients ask of S3 beyond S3. Reads may have any parameter with a value, so that those which ask for
-//! something else than what the rest of the request says are named here, and refused.
+//! The headers and parameters with which MinIO's clients extend S3.
+//!
+//! Reads normally ignore unknown parameters that have a value. MinIO's parameters that select a
+//! different operation must therefore be listed here in order to be refused.
 
 use holdfast_types::replica;
 use http::{HeaderMap, HeaderValue, Uri};
@@ -10,10 +12,10 @@ use crate::{
     query::{self, Pair, value},
 };
 
-/// Removes a bucket with its objects, or an object with all below it.
+/// Deletes a bucket with all its objects, or an object with all keys below it.
 pub(crate) const FORCE_DELETE: &str = "x-minio-force-delete";
 
-/// Parameters of reads that ask for something else than objects, with what that is.
+/// Parameters that turn a read into a different operation, each with a description for the error.
 const OTHER_READS: [(&str, &str); 6] = [
     ("events", "listening for events"),
     ("replication-check", "checking a stored replication configuration"),
@@ -23,13 +25,14 @@ const OTHER_READS: [(&str, &str); 6] = [
     ("lambdaArn", "transforming objects"),
 ];
 
-/// Headers that ask for a change of the bytes, where the client says `true`.
+/// Headers that, when `true`, ask the server to transform the object's data.
 const TRANSFORMED: [(&str, &str); 2] = [
     ("x-minio-extract", "reading inside zip files"),
     ("x-amz-meta-snowball-auto-extract", "unpacking archives"),
 ];
 
-/// Refuses requests that would get an answer to another question.
+/// Refuses requests for unsupported extensions, which would otherwise be served as a different
+/// operation.
 pub(crate) fn check(reads: bool, query: &[Pair<'_>], headers: &HeaderMap) -> S3Result<()> {
     let other = OTHER_READS.iter().find(|(name, _)| reads && value(query, name).is_some());
     let is_true = |name: &str| {
@@ -44,7 +47,7 @@ pub(crate) fn names_operation(query: &[Pair<'_>]) -> bool {
     OTHER_READS.iter().any(|(name, _)| value(query, name).is_some())
 }
 
-/// Whether a list is to show the headers and metadata of its objects.
+/// Whether a listing should include the headers and metadata of its objects.
 pub(crate) fn wants_attributes(uri: &Uri) -> bool {
     let query = query::pairs(uri.query().unwrap_or_default());
     value(&query, "metadata") == Some("true")
@@ -55,12 +58,13 @@ pub(crate) fn wants_tags(headers: &HeaderMap) -> bool {
     headers.get("x-amz-tagging-directive").is_some_and(|sent| sent.as_bytes() == b"ACCESS")
 }
 
-/// Whether a request stores a version as another store had it.
+/// Whether a request is a replica write, which stores a version exactly as another store has it.
 pub(crate) fn is_replica_write(headers: &HeaderMap) -> bool {
     headers.get(replica::REQUEST).is_some_and(|sent| sent.as_bytes() == b"true")
 }
 
-/// MinIO replicates a delete marker only after a failed HEAD has said that the target is ready.
+/// Adds MinIO's readiness header to an error if the request asks for it. MinIO replicates a delete
+/// marker only after a failed HEAD has reported that the target is ready.
 pub(crate) fn with_readiness(mut error: S3Error, request: &HeaderMap) -> S3Error {
     if request.contains_key("x-minio-check-replication-ready") {
         let mut headers = error.headers().cloned().unwrap_or_default();
@@ -70,7 +74,7 @@ pub(crate) fn with_readiness(mut error: S3Error, request: &HeaderMap) -> S3Error
     error
 }
 
-/// Whether everything is to go with what is deleted.
+/// Whether the request has [`FORCE_DELETE`] set to `true`.
 pub(crate) fn is_forced(headers: &HeaderMap) -> bool {
     headers.get(FORCE_DELETE).is_some_and(|sent| sent.as_bytes() == b"true")
 }

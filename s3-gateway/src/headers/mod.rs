@@ -2,9 +2,9 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `conditions` | entity tags and dates that a request depends on |
-//! | `minio_extensions` | what MinIO's clients ask of S3 beyond S3 |
-//! | `original_headers` | headers that s3s reads otherwise than S3 |
+//! | `conditions` | conditional headers with ETags and dates |
+//! | `minio_extensions` | MinIO's extensions of S3 |
+//! | `original_headers` | headers that s3s parses differently from S3 |
 //! | `replica` | the ID, times and ETag that a replica write keeps |
 
 pub(crate) mod conditions;

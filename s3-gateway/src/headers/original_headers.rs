@@ -1,10 +1,13 @@
-//! Headers that s3s reads otherwise than HTTP and S3 do: ranges that are ignored (several ranges, units other than
-//! bytes, malformed ones), lists of entity tags, dates in the older forms and texts that are no dates, `Expires` with
-//! any text, sources of copies, and header values that are not ASCII, are not UTF-8, or come twice.
+//! Works around the headers that s3s refuses or misreads when it builds an operation's input:
 //!
-//! s3s refuses these headers, or reads them wrongly, while it makes an operation's input. The gateway has verified the
-//! signature that covers them, so that it can give s3s a request with stand-ins of the same meaning. Operations read
-//! the headers as the client sent them by [`OriginalHeaders`], never from their input.
+//! - ranges that must be ignored (several ranges, units other than bytes, malformed ones);
+//! - lists of ETags, dates in the older formats, invalid dates, and `Expires` with arbitrary text;
+//! - copy sources;
+//! - values that are not ASCII, are not UTF-8, or occur twice.
+//!
+//! The signature has already been verified, so the gateway can normalize such a header or replace
+//! it with a *stand-in*, a placeholder that s3s accepts. Operations must read these headers through
+//! [`OriginalHeaders`], never from their s3s input.
 
 use std::borrow::Cow;
 
@@ -20,8 +23,8 @@ use crate::{error::invalid, query::Pair};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 
-/// Headers that an object keeps as they were sent. `content-encoding` loses `aws-chunked`, which describes only how the
-/// request travelled.
+/// Headers that are stored with an object as they were sent. The exception is `aws-chunked` in
+/// `content-encoding`, which is removed because it describes only the transfer.
 pub(crate) const KEPT: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -36,15 +39,15 @@ pub(crate) const KEPT: [&str; 7] = [
 #[derive(Clone)]
 struct Originals(HeaderMap);
 
-/// The `Expires` that a request's query asks its response to have.
+/// The value of `response-expires`, which overrides the response's `Expires` header.
 #[derive(Clone)]
 pub(crate) struct AskedExpires(pub(crate) HeaderValue);
 
-/// Takes the headers that a read asks its response to have (`response-*`). They may hold any text. s3s takes dates
-/// alone for `Expires`, and fails when it writes another text.
+/// Validates the `response-*` parameters of a read, and moves `response-expires` to the request's
+/// extensions. That value may be any text, but s3s can only handle a date.
 ///
 /// # Errors
-/// When one cannot be a header.
+/// When a parameter is not a valid header value.
 pub(crate) fn take_response_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
     if parts.method != Method::GET && parts.method != Method::HEAD {
         return Ok(());
@@ -93,9 +96,10 @@ pub(crate) fn as_sent(parts: &Parts) -> HeaderMap {
 /// Replaces what s3s would misread in a verified request.
 ///
 /// # Errors
-/// When the source of a copy is none.
+/// When the copy source is invalid.
 pub(crate) fn replace_misread(parts: &mut Parts) -> S3Result<()> {
-    // The signature is verified. s3s would verify it again, and look for a bucket in the host.
+    // The signature is already verified. s3s would verify it again, and would look for a bucket in
+    // the host.
     parts.headers.remove(header::AUTHORIZATION);
     parts.headers.remove(header::HOST);
     if let Some(source) = parts.headers.get(COPY_SOURCE) {
@@ -125,12 +129,12 @@ pub(crate) fn replace_misread(parts: &mut Parts) -> S3Result<()> {
     Ok(())
 }
 
-/// The source of a copy with everything escaped. AWS reads a plus in it as a space, as in a query, for s5cmd and the
-/// Java SDK write names with spaces so.
+/// Normalizes a copy source to its percent-encoded form. A plus sign is read as a space, as AWS
+/// does, because s5cmd and the Java SDK encode spaces that way.
 fn copy_source(sent: &str) -> S3Result<HeaderValue> {
     let (path, version) = sent.split_once("?versionId=").unwrap_or((sent, ""));
     let decoded = text::decode_query(path);
-    // Only access points have such names, and there are none.
+    // Only access points are named by ARN, and Holdfast has none.
     if decoded.starts_with(b"arn:") {
         return Err(no_source());
     }
@@ -151,8 +155,9 @@ fn no_source() -> s3s::S3Error {
     invalid("InvalidArgument", message)
 }
 
-/// Headers whose text has to be changed: bytes that are not UTF-8 are read as Latin-1, and metadata that comes several
-/// times is joined with commas (S3 user guide, "Working with object metadata").
+/// Returns new values for the headers that need normalizing. Bytes that are not UTF-8 are read as
+/// Latin-1, and repeated metadata headers are joined with commas (S3 user guide, "Working with
+/// object metadata").
 fn in_one_text(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
     if headers.len() == headers.keys_len() && headers.values().all(|it| it.as_bytes().is_ascii()) {
         return Vec::new();
@@ -177,10 +182,10 @@ enum StandIn {
     Value(&'static str),
 }
 
-/// Any date in the form that s3s reads.
+/// An arbitrary date in the format that s3s accepts.
 const SOME_DATE: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 
-/// The headers that s3s would misread. It refuses headers that come twice by itself.
+/// The headers that need a stand-in. Repeated headers are skipped, because s3s refuses them itself.
 fn misread<'h>(
     method: &Method,
     headers: &'h HeaderMap,
@@ -196,13 +201,13 @@ fn stand_in(reads: bool, name: &HeaderName, value: &HeaderValue) -> Option<Stand
     let text = std::str::from_utf8(value.as_bytes()).ok()?;
     let is_date = || Timestamp::parse(TimestampFormat::HttpDate, text).is_ok();
     match name.as_str() {
-        // RFC 9110, 14.2: a malformed range is ignored. A range outside of the object is not: 416.
+        // RFC 9110, 14.2: a malformed range is ignored. A range beyond the object gets 416.
         "range" if reads && Range::parse(text).is_err() => Some(StandIn::Nothing),
-        // RFC 9110, 13.1.3: a text that is no date is ignored; 5.6.7: dates have three forms.
+        // RFC 9110, 13.1.3: an invalid date is ignored; 5.6.7: dates have three formats.
         "if-modified-since" | "if-unmodified-since" if reads && !is_date() => {
             Some(StandIn::Value(SOME_DATE))
         }
-        // A condition of a write is never ignored, so that s3s may refuse a text that is no date.
+        // A write's condition must never be ignored, so an invalid date is left for s3s to refuse.
         "x-amz-copy-source-if-modified-since" | "x-amz-copy-source-if-unmodified-since"
             if !is_date() && httpdate::parse_http_date(text).is_ok() =>
         {

@@ -20,27 +20,28 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{error::invalid, query};
 
-/// Several times what any store uses.
+/// Several times the length of any known store's ETags.
 const ETAG_BYTES_MAX: usize = 128;
 
 /// The length of an ETag that MinIO has encrypted, in hex.
 const ENCRYPTED_ETAG_BYTES: usize = 96;
 
-/// The start of the year 2100. A [`HybridTime`] ends soon after.
+/// The start of the year 2100. The range of [`HybridTime`] ends soon after.
 const NANOS_MAX: u64 = 4_102_444_800_000_000_000;
 
-/// MinIO's replication sends it with everything but parts and completions.
+/// MinIO's replication sends this header with every request except parts and completions.
 pub(crate) const STATUS: &str = "x-amz-replication-status";
 
-/// The replica's [`Replica::source`] in decimal. Older releases refuse unknown `x-amz-` headers.
+/// The replica's [`Replica::source`] in decimal. The name avoids `x-amz-` because older releases
+/// refuse unknown headers with that prefix.
 pub(crate) const SOURCE: &str = "x-holdfast-source";
 
-/// Whether a replica write only checks that it is allowed.
+/// Whether a replica write is a trial, which only checks that the write would be allowed.
 pub(crate) fn is_trial(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECK)
 }
 
-/// The kind of sender that a replica write is from. All trials have MinIO's form.
+/// The kind of sender of a replica write. Trials always use MinIO's format.
 pub(crate) fn sender(uri: &Uri, headers: &HeaderMap, now_micros: u64) -> S3Result<ReplicaSender> {
     if let Some(read) = nanos(headers, READ_TIME)? {
         return Ok(ReplicaSender::Holdfast { read_micros: read / 1000 });

@@ -1,5 +1,5 @@
-//! Answers to s3s's questions: whether an operation is allowed, and which names are buckets'. Signatures were checked
-//! before ([`crate::request::authentication`]).
+//! The gateway's implementations of s3s's hooks for access checks, secrets and bucket names.
+//! Signatures have already been verified by then ([`crate::request::authentication`]).
 
 use std::sync::Arc;
 
@@ -29,8 +29,9 @@ use crate::{
     xml::bucket_tags::NewBucketTags,
 };
 
-/// Finds out what a request asks for, and leaves its [`Authority`] for the operation. The store goes by it in every bucket;
-/// what concerns no bucket that is there is decided here.
+/// Determines the actions that a routed request needs, and stores its [`Authority`] in the
+/// request's extensions. The store consults that for every bucket that the request uses.
+/// CreateBucket is authorized here, because its bucket does not exist yet.
 pub(crate) struct AccessCheck {
     pub(crate) authorizer: Arc<Authorizer>,
 }
@@ -46,7 +47,7 @@ impl S3Access for AccessCheck {
         request.activity.name_within(operation, resource.bucket());
         allow_list::check(context)?;
         let action = ops::action_of(context.s3_op().name());
-        // Whatever has no action is nobody's.
+        // An operation without a policy action is refused for everybody.
         let action = action.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let caller = context.extensions_mut().get::<Caller>().cloned().unwrap_or_default();
         let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
@@ -59,7 +60,7 @@ impl S3Access for AccessCheck {
         }
         let query = pairs(context.uri().query().unwrap_or_default());
         let mut asked = match operation {
-            // Each key is asked for by itself.
+            // The operation authorizes each key separately.
             "DeleteObjects" => Vec::new(),
             _ => asks::of(action, resource, &query, context.headers()),
         };
@@ -77,7 +78,8 @@ impl S3Access for AccessCheck {
     }
 }
 
-/// A bucket that is not there yet has no settings, but it is going to be its maker's.
+/// Authorizes CreateBucket. The new bucket has no settings yet, so it is evaluated as a bucket that
+/// its creator owns.
 pub(crate) async fn check_new_bucket(authority: &Authority) -> S3Result<()> {
     let maker = authority.user().await.map_err(error::s3_error)?;
     let texts = maker.map(|user| (names::OWNER.to_owned(), user)).into_iter().collect();
@@ -88,7 +90,8 @@ pub(crate) async fn check_new_bucket(authority: &Authority) -> S3Result<()> {
     Ok(())
 }
 
-/// s3s asks for access only when it has a source of secrets. It sees no signatures.
+/// A source of secrets that has none. s3s calls [`AccessCheck`] only if it has such a source,
+/// although it never sees a signature.
 pub(crate) struct NoSecrets;
 
 #[async_trait::async_trait]

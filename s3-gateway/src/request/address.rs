@@ -1,20 +1,20 @@
-//! Finds out what a request is about: the service, a bucket or an object. The whole gateway decides it here alone, by
-//! the decoded path, never by its text.
+//! Determines whether a request addresses the service, a bucket or an object. This is the only
+//! place that decides it, and it always uses the decoded path.
 //!
-//! A bucket stands in the path (`store.example/data/k`) or in the host (`data.store.example/k`). Only the host tells
-//! which, so that the gateway must know its own names:
+//! The bucket is either in the path (`store.example/data/k`) or in the host
+//! (`data.store.example/k`). Only the host shows which, so the gateway must know its own names:
 //!
-//! | host | read |
+//! | host | location of the bucket |
 //! |---|---|
-//! | an address, a name of one piece, a node's name, a domain itself | bucket in the path |
-//! | below a domain (`--domain`), or below `localhost` | bucket in the host |
-//! | a node's name that is below a domain, too | bucket in the path, unless there is a bucket of the node's name: refused |
-//! | any other | bucket in the path, unless the host begins with the name of a bucket that is there: refused |
+//! | an IP address, a name without dots, a node's name, or a domain itself | path |
+//! | below a domain (`--domain`), or below `localhost` | host |
+//! | a node's name below a domain | path; refused if a bucket has the node's name |
+//! | any other | path; refused if the host begins with the name of an existing bucket |
 //!
-//! A path of MinIO's own APIs is that, unless the bucket stands in the host.
+//! The last row stops `PUT /logs/app.log` at `data.store.example` from writing to the bucket `logs`
+//! when the domain is not configured. Hosts such as `s3.example.com` and service names still work.
 //!
-//! The last row keeps `PUT /logs/app.log` at `data.store.example` from writing into the bucket `logs` where nobody has
-//! told the gateway its domain. `s3.example.com` and names of services work as before.
+//! The paths of MinIO's own APIs are recognized only if the bucket is not in the host.
 
 use std::net::IpAddr;
 
@@ -26,15 +26,15 @@ use crate::{
     error::{self, invalid},
 };
 
-/// A loopback name by definition (RFC 6761, 6.3), so that names below it can only be meant for buckets.
+/// A loopback name by definition (RFC 6761, 6.3), so a name below it can only mean a bucket.
 const LOCALHOST: &str = "localhost";
 
-/// The names that the gateway is called by, in lower case.
+/// The gateway's own host names, in lower case.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HostNames {
-    /// Domains that buckets are below.
+    /// The domains for virtual-hosted-style requests.
     domains: Vec<String>,
-    /// Names of nodes, which stand for no bucket.
+    /// The names of the nodes, which never mean a bucket.
     hosts: Vec<String>,
 }
 
@@ -43,12 +43,12 @@ impl HostNames {
         let plain = |names: &[String]| names.iter().map(|name| without_port(name)).collect();
         let mut domains: Vec<String> = plain(domains);
         domains.push(LOCALHOST.to_owned());
-        // Where one domain is below another, the longest that fits is meant.
+        // If one domain is below another, the longest match wins.
         domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
         Self { domains, hosts: plain(hosts) }
     }
 
-    /// Whether the name is the gateway's own, though it may be below a domain.
+    /// Whether `host` is one of the gateway's own names, even if it is below a domain.
     fn has(&self, host: &str) -> bool {
         self.domains.iter().chain(&self.hosts).any(|name| name == host)
     }
@@ -59,7 +59,8 @@ impl HostNames {
 pub(crate) enum AddressingStyle {
     Path,
     Host,
-    /// In the path, unless one of these buckets exists: the host begins with their names.
+    /// From the path, but the host begins with these names, so the request must be refused if a
+    /// bucket has one of them.
     Ambiguous(Vec<String>),
 }
 
@@ -71,10 +72,10 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Reads it from `Host` and the path as they were sent.
+    /// Parses the address from `Host` and the path as they were sent.
     ///
     /// # Errors
-    /// When the path is not one, or the host's bucket has no bucket's name.
+    /// When the path is invalid, or the bucket in the host has an invalid name.
     pub(crate) fn read(names: &HostNames, host: &str, path: &str) -> S3Result<Self> {
         let decoded = String::from_utf8(text::decode_path(path).into_owned()).ok();
         let decoded = decoded.filter(|path| path.starts_with('/'));
@@ -106,7 +107,7 @@ impl Address {
     }
 }
 
-/// What a decoded path is about where it names the bucket, without the slash that it begins with.
+/// The resource of a decoded path-style path, given without its leading slash.
 pub(crate) fn in_path(path: &str) -> Resource {
     match path.split_once('/') {
         None if path.is_empty() => Resource::Service,
@@ -115,23 +116,24 @@ pub(crate) fn in_path(path: &str) -> Resource {
     }
 }
 
-/// A host's name in lower case, without its port and the dot that may end it.
+/// The host name in lower case, without its port or a trailing dot.
 pub(crate) fn without_port(host: &str) -> String {
     let end = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    // The last piece of `::1` without brackets is no port.
+    // In an IPv6 address without brackets, such as `::1`, the last group is not a port.
     let name = if end.contains(':') && host.parse::<IpAddr>().is_ok() { host } else { end };
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// What stands before `domain` in `host`.
+/// The part of `host` before `.domain`.
 fn below<'h>(host: &'h str, domain: &str) -> Option<&'h str> {
     host.strip_suffix(domain)?.strip_suffix('.').filter(|front| !front.is_empty())
 }
 
-/// Names of buckets that the host may begin with, unless it is one of the gateway's own names.
+/// The prefixes of `host` that could be bucket names. There are none for IP addresses and the
+/// gateway's own names, except for a node's name below a domain.
 fn buckets_at_the_front(names: &HostNames, host: &str) -> Vec<String> {
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();
     // A node below a domain may have the name of a bucket.

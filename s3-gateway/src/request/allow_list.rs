@@ -1,21 +1,23 @@
-//! The query parameters and `x-amz-*` headers that each operation takes. A request that asks for anything else is
-//! refused: carrying out the rest of it would be something that nobody asked for.
+//! The query parameters and `x-amz-*` headers that each operation accepts. A request with any
+//! others is refused, because executing only a part of it would do something that the client did
+//! not intend.
 //!
-//! s3s routes a request by the names that it knows, and ignores the others. S3 got annotations after s3s was written:
-//! s3s took `PUT /bucket/key?annotation` for a PutObject, and the note replaced the object. The gateway therefore
-//! checks every routed request against the lists of its operation (INV-GATE-3), and refuses operations without a list.
-//! The check runs after the signature was verified and before a byte of the body is read.
+//! s3s routes a request by the names that it knows and ignores the rest. For example, it does not
+//! know annotations, so it routes `PUT /bucket/key?annotation` to PutObject, and the annotation
+//! would replace the object. The gateway therefore checks every routed request against its
+//! operation's lists (INV-GATE-3), and refuses operations that have none. The check runs after the
+//! signature was verified and before the operation begins.
 //!
-//! | request | parameter | answer |
+//! | request | parameter | response |
 //! |---|---|---|
-//! | PUT, POST, DELETE | not of the operation, but of S3 | 400 InvalidArgument |
+//! | PUT, POST, DELETE | belongs to another S3 operation | 400 InvalidArgument |
 //! | PUT, POST, DELETE | unknown | 501 NotImplemented |
 //! | GET, HEAD | another subresource, written as `name` or `name=` | as above |
 //! | GET, HEAD | any other, such as a cache buster | ignored, as S3 does |
 //!
-//! On PUT, POST and DELETE the `x-amz-*` headers and HTTP's conditions are checked in the same way, for a condition
-//! that is ignored must not seem fulfilled. GET and HEAD change nothing; [`crate::request::validation`] refuses those
-//! of their headers that would change the response.
+//! On PUT, POST and DELETE, `x-amz-*` headers and HTTP's conditional headers are checked in the
+//! same way, because an ignored condition would look fulfilled. GET and HEAD change nothing, and
+//! [`crate::request::validation`] refuses those of their headers that would change the response.
 
 use holdfast_sigv4::version_2::SUB_RESOURCES;
 use holdfast_types::replica;
@@ -29,21 +31,21 @@ use crate::{
     request::unserved,
 };
 
-/// The names that an operation takes.
+/// The parameters and headers that an operation accepts.
 struct AllowedNames {
     operation: &'static str,
     query: &'static [&'static str],
-    /// Headers besides [`HARMLESS`], of operations that write.
+    /// The headers that a writing operation accepts besides [`HARMLESS`].
     headers: &'static [&'static [&'static str]],
 }
 
-/// Headers that every operation ignores. A header is in this list when the request has the same effect without it,
+/// Headers that every operation accepts. Most of them have no effect on the operation,
 ///
-/// - because it describes how the request travels;
-/// - because it asks for the default: [`crate::request::validation`] refuses values that ask for more
-///   (`x-amz-storage-class: GLACIER`);
-/// - or because it is about something that does not exist here: a copy's source where there is
-///   none, annotations and devices.
+/// - because they describe only the transfer;
+/// - because they ask for the default: [`crate::request::validation`] refuses other values, such as
+///   `x-amz-storage-class: GLACIER`;
+/// - or because they refer to something that does not exist here: annotations, MFA devices, or the
+///   source of a request that is not a copy.
 const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
@@ -60,7 +62,7 @@ const HARMLESS: [&str; 22] = [
     "x-amz-mfa",
     "x-amz-object-annotation-directive",
     "x-amz-object-lock-event-hold",
-    // Nobody but the owner pays.
+    // Holdfast has no Requester Pays buckets.
     "x-amz-request-payer",
     "x-amz-sdk-checksum-algorithm",
     // Verified with the signature.
@@ -73,12 +75,12 @@ const HARMLESS: [&str; 22] = [
     "x-amz-user-agent",
 ];
 
-/// Checksums of a body. [`crate::body::integrity_headers`] knows which kinds there are.
+/// Checksums of a body. [`crate::body::integrity_headers`] checks the algorithm.
 const CHECKSUM: &[&str] = &["x-amz-checksum-*"];
 /// Checksums that the server is to compute.
 const ALGORITHM: &[&str] = &["x-amz-checksum-algorithm", "x-amz-checksum-type"];
-/// Attributes of a new object. S3 ignores them on parts and on the completion of an upload, for the object gets what
-/// its upload was created with.
+/// Attributes of a new object. S3 ignores them on parts and completions, because the object gets
+/// the attributes that its upload was created with.
 const OBJECT: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-*",
@@ -96,10 +98,10 @@ const OBJECT: &[&str] = &[
     "x-amz-tagging",
     "x-amz-website-redirect-location",
 ];
-/// An access control list.
+/// The headers that set an ACL.
 const ACL: &[&str] = &["x-amz-acl", "x-amz-grant-*"];
 const NEW_BUCKET: &[&str] = &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
-/// What it confirms cannot happen: root can always change a policy.
+/// This confirmation has no effect, because root can always change a bucket's policy.
 const CONFIRMED: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];
 /// The source of a copy.
 const SOURCE: &[&str] = &[
@@ -116,14 +118,15 @@ const SOURCE: &[&str] = &[
 const CONDITIONS: &[&str] = &["if-match", "if-none-match"];
 const RANGE: &[&str] = &["x-amz-copy-source-range"];
 const WHOLE: &[&str] = &["x-amz-mp-object-size"];
-/// Headers that operations read and refuse by themselves.
+/// The conditions of DeleteObject. The operation itself refuses those that it does not support.
 const DELETED: &[&str] = &["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"];
-/// Extensions of MinIO. A bucket that is there is created again without an error as it is.
+/// An extension of MinIO. It has no effect, because creating a bucket that the caller already owns
+/// succeeds anyway.
 const FORCE_CREATE: &[&str] = &["x-minio-force-create"];
 const FORCE_DELETE: &[&str] = &[minio_extensions::FORCE_DELETE];
 const TRANSITION: &[&str] = &["x-amz-transition-default-minimum-object-size"];
 const INITIATED: &[&str] = &["x-amz-if-match-initiated-time"];
-/// Headers of operations that change nothing are not checked.
+/// A placeholder for reads, whose headers are not checked.
 const READS: &[&[&str]] = &[];
 
 const READ: &[&str] = &[
@@ -139,7 +142,7 @@ const READ: &[&str] = &[
 const RETENTION: &[&str] = &["retention", "versionId"];
 const LEGAL_HOLD: &[&str] = &["legal-hold", "versionId"];
 const PART: &[&str] = &["partNumber", "uploadId"];
-/// `allow-unordered` is Ceph's. Listing in order fulfils it.
+/// `allow-unordered` is an extension of Ceph. An ordered listing satisfies it.
 const LIST_1: &[&str] =
     &["allow-unordered", "delimiter", "encoding-type", "marker", "max-keys", "prefix"];
 const LIST_2: &[&str] = &[
@@ -173,7 +176,7 @@ const LIST_UPLOADS: &[&str] = &[
 const LIST_BUCKETS: &[&str] = &["bucket-region", "continuation-token", "max-buckets", "prefix"];
 const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker", "uploadId"];
 
-/// The headers that name and date a replica.
+/// The headers that carry a replica's identity and times.
 const REPLICA: &[&str] = &[
     replica::REQUEST,
     replica::ORDER,
@@ -191,7 +194,7 @@ const REPLICA: &[&str] = &[
     "x-minio-replication-actual-object-size",
 ];
 
-/// What operations take as replica writes, instead of their usual names. None takes conditions.
+/// The lists that replace those of [`OPERATIONS`] for replica writes. None accepts conditions.
 const REPLICA_OPERATIONS: &[AllowedNames] = &[
     AllowedNames {
         operation: "PutObject",
@@ -306,7 +309,7 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames {
         operation: "PutObjectLockConfiguration",
         query: &["object-lock"],
-        // S3 no longer needs this token to enable object lock on an existing bucket.
+        // S3 does not need this token to enable object lock on an existing bucket.
         headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
     },
     AllowedNames { operation: "GetObjectRetention", query: RETENTION, headers: READS },
@@ -353,7 +356,7 @@ const HTTP: [&str; 6] = [
     "if-unmodified-since",
 ];
 
-/// Parameters of S3 that none of [`OPERATIONS`] takes. S3 would answer them with a client error.
+/// S3 parameters that none of [`OPERATIONS`] accepts. S3 would refuse them with a client error.
 const OTHERS_OF_S3: [&str; 4] = ["restore", "select", "select-type", "torrent"];
 
 /// Subresources of objects that are newer than [`SUB_RESOURCES`]. `test_unknown.py` fails when
@@ -366,7 +369,7 @@ pub(crate) fn check(context: &S3AccessContext<'_>) -> S3Result<()> {
     judge(context.s3_op().name(), context.method(), &query, context.headers())
 }
 
-/// The name of an operation that is served.
+/// The operation's name as a static string, if the gateway serves it.
 pub(crate) fn served(operation: &str) -> Option<&'static str> {
     OPERATIONS.iter().map(|takes| takes.operation).find(|name| *name == operation)
 }
@@ -408,8 +411,8 @@ fn judge(
     refuse_headers(takes, headers)
 }
 
-/// Whether a parameter cannot change what a request does: those of signatures, hoisted headers,
-/// the SDKs' `x-id`, and `response-*` (Bun adds them to presigned uploads).
+/// Whether every operation accepts a parameter: those of signatures, headers that were moved into
+/// the query, the SDKs' `x-id`, and `response-*` (Bun adds them to presigned uploads).
 fn may_stay(name: &str) -> bool {
     let is_header = name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
     let overrides_response = name.starts_with("response-") && READ.contains(&name);
@@ -429,8 +432,9 @@ fn is_subresource(operation: &str, name: &str, value: &str) -> bool {
     name.len() >= "acl".len() && name.bytes().all(|it| it.is_ascii_alphabetic() || it == b'-')
 }
 
-/// SDKs write the operation that they mean into `x-id`. A newer operation may differ from an older one only in
-/// something that s3s does not read; `x-id` tells them apart.
+/// Refuses a request whose `x-id`, in which SDKs name the intended operation, differs from the
+/// routed operation. A newer operation may differ from an older one only in something that s3s does
+/// not read.
 fn refuse_another_meaning(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     match query.iter().find(|(name, value)| name == "x-id" && value != operation) {
         Some((_, meant)) => Err(not_implemented(&format!("{meant}, requested as {operation},"))),
@@ -438,7 +442,7 @@ fn refuse_another_meaning(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     }
 }
 
-/// s3s would answer `list-type=3` as version 1.
+/// Refuses an invalid `list-type`, such as 3, which s3s would serve as version 1.
 fn refuse_list_type(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     if operation == "ListObjects" && query.iter().any(|(name, _)| name == "list-type") {
         return Err(invalid("InvalidArgument", "list-type must be 2 and appear only once"));
@@ -459,12 +463,12 @@ fn refuse_headers(takes: &AllowedNames, headers: &HeaderMap) -> S3Result<()> {
     Err(unwanted(takes.operation, name, of_s3, "header"))
 }
 
-/// Whether a header speaks of buckets and objects, not of HTTP.
+/// Whether a header belongs to S3 or MinIO rather than to HTTP.
 pub(crate) fn is_of_a_store(name: &str) -> bool {
     name.starts_with("x-amz-") || name.starts_with("x-minio-")
 }
 
-/// Whether `name` is in the group, where `x-amz-meta-*` stands for all that begin so.
+/// Whether `name` is in `group`, where a trailing `*` matches any suffix.
 fn holds(group: &[&str], name: &str) -> bool {
     group.iter().any(|held| match held.strip_suffix('*') {
         Some(start) => name.starts_with(start),
@@ -473,7 +477,7 @@ fn holds(group: &[&str], name: &str) -> bool {
 }
 
 fn is_of_s3(name: &str) -> bool {
-    // On an object `encryption` is an operation of its own, UpdateObjectEncryption, which s3s does not know.
+    // On an object, `encryption` selects UpdateObjectEncryption, which s3s does not know.
     name != "encryption"
         && (OPERATIONS.iter().any(|takes| takes.query.contains(&name))
             || OTHERS_OF_S3.contains(&name))

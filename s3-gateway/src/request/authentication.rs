@@ -1,5 +1,7 @@
-//! Finds out who signed a request, and for what body. INV-GATE-4: nothing of a request is obeyed before its signature
-//! is known to be that of a known key, over the method, host, path, query and headers as they came.
+//! Verifies request signatures, and determines the sender and how the body is signed.
+//!
+//! INV-GATE-4: no part of a request is acted on before its signature is verified, with a known key,
+//! over the method, host, path, query and headers as they were received.
 //!
 //! Codes, statuses and messages are AWS's, because SDKs and tools compare them. Older clients
 //! use [`version_2`].
@@ -24,12 +26,12 @@ use crate::{
 /// The most that a client's clock may be off. S3: 15 minutes.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 900;
 
-/// The longest life of a presigned URL. S3: 7 days.
+/// The longest validity of a presigned URL. S3: 7 days.
 const PRESIGNED_SECONDS_MAX: i64 = 604_800;
 
 const CONTENT_HASH: &str = "x-amz-content-sha256";
 
-/// What comes with a temporary key, as a header or in the query.
+/// The header or query parameter with the session token of temporary credentials.
 const TOKEN: &str = "X-Amz-Security-Token";
 
 /// What a signature covers.
@@ -37,7 +39,8 @@ const TOKEN: &str = "X-Amz-Security-Token";
 pub(crate) struct Covered {
     /// Headers, in lower case.
     headers: Vec<String>,
-    /// What it names instead of host and path (version 2). Whoever knows what the request is about compares it.
+    /// The resource that a Version 2 signature names instead of a host and path.
+    /// [`crate::request::validation`] compares it with the request's resource.
     pub(crate) resource: Option<Resource>,
 }
 
@@ -47,7 +50,7 @@ impl FromIterator<String> for Covered {
     }
 }
 
-/// What is known of a request whose signature is right.
+/// The result of authenticating a request, which may be anonymous.
 #[derive(Debug)]
 pub(crate) struct VerifiedRequest {
     pub(crate) access_key: String,
@@ -60,7 +63,8 @@ pub(crate) struct VerifiedRequest {
 }
 
 impl VerifiedRequest {
-    /// Nobody's: the body is as the request says, and nothing is signed.
+    /// An anonymous request. `payload` is its `x-amz-content-sha256`, which must not announce
+    /// signed chunks.
     fn of_nobody(payload: Option<&str>) -> S3Result<Self> {
         check_payload_name(payload)?;
         let payload = match payload {
@@ -85,14 +89,14 @@ impl VerifiedRequest {
     }
 }
 
-/// The two places where a signature may stand.
+/// Where a request carries its signature.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SignatureLocation {
     Header,
     Query,
 }
 
-/// A claim and what the request says about it.
+/// A parsed signature that is not verified yet, with the date and payload hash that it covers.
 struct SignedRequest<'r> {
     location: SignatureLocation,
     claim: Claim<'r>,
@@ -101,10 +105,10 @@ struct SignedRequest<'r> {
     payload: Option<&'r str>,
 }
 
-/// Verifies the signature of a request.
+/// Verifies the signature of a request. A request without one is accepted as anonymous.
 ///
 /// # Errors
-/// Why nobody is known to have.
+/// When the signature is malformed, expired or wrong, or its access key is unknown.
 pub(crate) async fn verify(
     parts: &Parts,
     host: &str,
@@ -172,7 +176,7 @@ impl SignedRequest<'_> {
     }
 }
 
-/// Whose an access key is, and the secret key that belongs to it.
+/// Looks up the caller and the secret key of an access key.
 async fn signer(
     users: &Users,
     access_key: &str,
@@ -193,7 +197,8 @@ fn check_host(headers: &HeaderMap, host: &str) -> S3Result<()> {
     if headers.get_all(header::HOST).iter().nth(1).is_some() {
         return Err(invalid("InvalidRequest", "the request specifies two hosts"));
     }
-    // White space is not signed: whoever captured the request could add some, and it would be another host.
+    // White space is not signed, so an attacker could add some to a captured request and change its
+    // host.
     if host.contains(char::is_whitespace) {
         return Err(invalid("InvalidRequest", "the host contains white space"));
     }
@@ -335,7 +340,7 @@ fn by_query<'r>(
     Ok(SignedRequest { location: SignatureLocation::Query, claim, date: day.to_owned(), payload })
 }
 
-/// Whether a URL that was signed at `day` is valid now.
+/// Checks that a presigned URL with the date `day` is valid now.
 fn check_life(day: &str, expires: &str, now: i64) -> S3Result<()> {
     let bad = |message: String| Err(invalid("AuthorizationQueryParametersError", message));
     let Ok(seconds) = expires.parse::<i64>() else {
@@ -379,7 +384,7 @@ fn check_payload_name(payload: Option<&str>) -> S3Result<()> {
     Err(with_elements(invalid("InvalidArgument", message), &named))
 }
 
-/// Whether chunks are signed, and trailers follow.
+/// For an `aws-chunked` payload type: whether its chunks are signed, and whether trailers follow.
 fn framing(name: &str) -> Option<(bool, bool)> {
     match name {
         "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Some((false, true)),
@@ -401,8 +406,8 @@ fn payload(name: Option<&str>, chain: impl Fn() -> Chain) -> Payload {
     }
 }
 
-/// Whether the signature covers this request. When a URL is signed, its body is unknown, or the URL itself names its
-/// hash.
+/// Whether the signature matches the request. A presigned URL may be signed with the payload's hash
+/// or with `UNSIGNED-PAYLOAD`, because the body is usually unknown when a URL is signed.
 fn is_true(
     parts: &Parts,
     host: &str,
@@ -429,8 +434,9 @@ fn is_true(
 
 type HeaderValues<'r> = Vec<(&'r str, Vec<&'r [u8]>)>;
 
-/// Every header that the claim covers; `None` when one did not come. In HTTP/2 the host is no header. Proxies that
-/// answer `Expect` remove it. Signers of URLs move headers that they signed into the query (JavaScript's SDK 2).
+/// The values of all signed headers; `None` if one is missing. Three kinds need not be among the
+/// request's headers: the host in HTTP/2, an `Expect` that a proxy has handled, and headers that
+/// the signer moved into the query (AWS SDK for JavaScript 2).
 fn covered<'r>(
     headers: &'r HeaderMap,
     host: &'r str,
@@ -467,8 +473,8 @@ fn sent<'r>(
     Sent { method: parts.method.as_str(), path: parts.uri.path(), query, headers, payload, date }
 }
 
-/// The refusal shows the text that this server signed, as S3's does, and names host and path separately. Operators of a
-/// proxy that changes them find both in the response and in the log.
+/// Builds the `SignatureDoesNotMatch` error. As in S3, it shows the text that the server signed. It
+/// also names the host and path, as does the log, to help operators whose proxy changes them.
 fn mismatch(
     parts: &Parts,
     host: &str,

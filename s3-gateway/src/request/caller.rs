@@ -1,4 +1,5 @@
-//! Who sends a request that is none of S3's: its signature says so, or a token ([`holdfast_sigv4::token`]).
+//! Authenticates requests outside the S3 API, by signature or by bearer token
+//! ([`holdfast_sigv4::token`]).
 
 use holdfast_sigv4::token::{Token, TokenFlaw};
 use http::{header, request::Parts};
@@ -10,11 +11,10 @@ use crate::{
     request::authentication,
 };
 
-/// The caller of a request, with the access key and the facts of the signature, at
-/// `now` in seconds since 1970.
+/// Returns the caller, access key and signature facts of a request. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// Why nobody is known to, in words.
+/// A message that says why authentication failed.
 pub(crate) async fn of(
     parts: &Parts,
     users: &Users,

@@ -1,5 +1,5 @@
-//! Resolves hosts that may begin with a bucket's name. Only the existing buckets tell whether they do
-//! ([`crate::request::address`]).
+//! Refuses ambiguous hosts, which begin with the name of an existing bucket although their domain
+//! is not configured (see [`crate::request::address`]).
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -16,10 +16,11 @@ use crate::{
     },
 };
 
-/// A host that begins with no bucket's name is remembered for this long, or until a bucket is created here.
+/// How long a host is cached as not beginning with a bucket's name. Creating a bucket through this
+/// gateway clears the cache.
 const BELIEVED_MICROS: u64 = 10_000_000;
 
-/// The most hosts that are remembered. A store has a few names; somebody invents the others.
+/// The most hosts that are cached. A store has only a few names, but clients can invent any number.
 const HOSTS_MAX: usize = 1024;
 
 fn unclear(host: &str) -> S3Error {
@@ -27,12 +28,12 @@ fn unclear(host: &str) -> S3Error {
     validation::ambiguous_host()
 }
 
-/// The gateway's names, and the hosts that were resolved.
+/// The gateway's own names, and a cache of the hosts that were checked.
 pub(crate) struct HostResolver {
     names: HostNames,
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
-    /// Hosts that begin with no bucket's name, and when that was found.
+    /// Hosts that do not begin with a bucket's name, and when each was checked.
     clear: Mutex<HashMap<String, u64>>,
 }
 
@@ -49,14 +50,14 @@ impl HostResolver {
         Address::read(&self.names, host, path)
     }
 
-    /// Whether the host stands for a bucket.
+    /// Whether the host names a bucket.
     pub(crate) fn is_bucket(&self, host: &str) -> bool {
         Address::read(&self.names, host, "/")
             .is_ok_and(|address| address.style == AddressingStyle::Host)
     }
 
-    /// Refuses a request whose bucket may stand in the host or in the path. Also refuses to create a bucket of such a
-    /// name, for nobody could use the host afterwards.
+    /// Refuses a request whose bucket could be in either the host or the path. Also refuses to
+    /// create a bucket whose name the host begins with, because that would make the host unusable.
     pub(crate) async fn check(
         &self,
         host: &str,
@@ -77,7 +78,7 @@ impl HostResolver {
             match self.store.bucket(bucket).await {
                 Ok(_) => return Err(unclear(host)),
                 Err(StoreError::NoSuchBucket { .. }) => {}
-                // The last result stays valid while the store cannot answer.
+                // The last result stays valid while the store is unavailable.
                 Err(_) if known.is_some() => return Ok(()),
                 Err(error) => return Err(s3_error(error)),
             }
@@ -90,7 +91,7 @@ impl HostResolver {
         Ok(())
     }
 
-    /// Forgets all hosts, because there is another bucket.
+    /// Clears the cache, because a bucket may have been created.
     pub(crate) fn forget(&self) {
         self.clear.lock().clear();
     }

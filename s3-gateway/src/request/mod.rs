@@ -1,14 +1,14 @@
-//! Reads, verifies and checks a request before s3s sees it.
+//! Parses, authenticates and validates a request before its operation runs.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `authentication` | whose signature a request has, in headers or in the URL |
-//! | `caller` | who sends a request that is none of S3's |
-//! | `address`, `host_resolver` | what is a bucket and what an object, in the path and in the host |
-//! | `validation` | refusals before s3s: unsigned headers, values that are not implemented |
-//! | `allow_list` | the parameters and headers that each operation takes; refusals of all others, once s3s has routed a request |
-//! | `unserved` | operations of S3 that are not served, and what there is instead |
-//! | `access` | what s3s asks: permission, bucket names |
+//! | `authentication` | the verification of signatures in headers and in URLs |
+//! | `caller` | the authentication of requests outside the S3 API |
+//! | `address`, `host_resolver` | finding the bucket and key in the path and the host |
+//! | `validation` | checks before s3s routes a request: unsigned headers, unsupported values |
+//! | `allow_list` | the check after routing: the parameters and headers of each operation |
+//! | `unserved` | the errors for unsupported S3 operations |
+//! | `access` | the hooks that s3s calls for access checks and bucket names |
 
 pub(crate) mod access;
 pub(crate) mod address;

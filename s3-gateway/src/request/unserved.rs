@@ -1,10 +1,11 @@
-//! Operations of S3 that are not served, with what there is instead. Most clients show the message alone.
+//! The errors for unsupported S3 operations. Any alternative is named in the message, because most
+//! clients show nothing else.
 
 use s3s::S3Error;
 
 use crate::error::{coded, not_implemented};
 
-/// Parts of operations' names, each with a clause about it.
+/// Substrings of operation names, each with the advice to append to the error.
 const INSTEAD: &[(&str, &str)] = &[
     ("SelectObjectContent", "download the object and query it on the client"),
     ("RestoreObject", "objects are never archived and can always be read"),
@@ -13,7 +14,7 @@ const INSTEAD: &[(&str, &str)] = &[
 /// The error for an operation that is not served.
 pub(super) fn refused(operation: &str) -> S3Error {
     if operation == "GetObjectTorrent" {
-        // S3 has given it up, too. Clients take this for an object without one.
+        // S3 has dropped this operation too. Clients read the error as "the object has no torrent".
         return coded("NoSuchKey", http::StatusCode::NOT_FOUND, "torrents are not supported");
     }
     let mut error = not_implemented(operation);

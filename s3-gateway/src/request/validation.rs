@@ -22,12 +22,12 @@ use crate::{
     },
 };
 
-/// Headers that proxies and browsers add after signing, and that have no effect here. The payload is compared with its
-/// hash whether the hash is signed or not.
+/// Headers that proxies and browsers may add after signing, and that cannot change the operation.
+/// The payload is compared with its hash whether or not the hash is signed.
 const MAY_BE_UNSIGNED: [&str; 3] = ["x-amz-content-sha256", "x-amz-user-agent", "x-amz-cf-id"];
 
-/// Headers without `x-amz-` that signers move into the query of a URL (JavaScript's SDK 2). Their content length means
-/// nothing, for there is no body yet when a URL is signed.
+/// Headers other than `x-amz-*` that signers move into the query of a URL (AWS SDK for JavaScript
+/// 2). A moved content length is ignored, because there is no body yet when a URL is signed.
 const MOVED: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -38,11 +38,11 @@ const MOVED: [&str; 7] = [
     "content-type",
 ];
 
-/// Checks the head of a request whose signature is right, and moves what a presigned URL carries in its query to the
-/// headers.
+/// Validates the headers and query of an authenticated request, and turns the headers that a
+/// presigned URL carries in its query into real ones.
 ///
 /// # Errors
-/// Why it is not carried out.
+/// When the request must be refused.
 pub(crate) fn check(
     parts: &mut Parts,
     address: &Address,
@@ -72,7 +72,8 @@ pub(crate) fn check(
     refuse_unsupported(&parts.headers)
 }
 
-/// Whether the body is an object's or a part's. Others are XML, and read before the operation begins.
+/// Whether the body is the data of an object or part. Other bodies are XML, which is read before
+/// the operation begins.
 pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
     let subresources = ["acl", "legal-hold", "retention", "tagging"];
     let is_of_object = |(name, _): &Pair<'_>| subresources.contains(&name.as_ref());
@@ -89,7 +90,7 @@ pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
         && pairs(parts.uri.query().unwrap_or_default()).iter().all(names_nothing)
 }
 
-/// INV-GATE-2.
+/// Refuses `x-amz-*` and `x-minio-*` headers that the signature does not cover (INV-GATE-2).
 fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<()> {
     let mut names = headers.keys().map(HeaderName::as_str);
     let unsigned = names.find(|name| {
@@ -98,7 +99,8 @@ fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<
     unsigned.map_or(Ok(()), |name| Err(not_signed(name)))
 }
 
-/// Compares what a signature of version 2 names with what the request is about. It covers too little for administration.
+/// Checks that a Version 2 signature names the request's resource. Admin requests are refused,
+/// because that version signs too little of them.
 fn check_signed_resource(
     signed: &Resource,
     resource: &Resource,
@@ -117,7 +119,7 @@ fn check_signed_resource(
 }
 
 fn refuse_unrouted(query: &[Pair<'_>]) -> S3Result<()> {
-    // A parameter of Ceph's. A listing in order fulfils it, but common prefixes need the order.
+    // A parameter of Ceph. An ordered listing satisfies it, but common prefixes need the order.
     if value(query, "allow-unordered") == Some("true") && value(query, "delimiter").is_some() {
         let message = "allow-unordered and delimiter cannot be used together";
         return Err(invalid("InvalidArgument", message));
@@ -125,8 +127,8 @@ fn refuse_unrouted(query: &[Pair<'_>]) -> S3Result<()> {
     Ok(())
 }
 
-/// The service itself has one operation, the list of its buckets. Every other request is meant for a bucket, which
-/// stood in a host whose domain the gateway was not told.
+/// Refuses every request without a bucket except ListBuckets, the only operation on the service.
+/// Such a request probably had its bucket in a host whose domain is not configured.
 fn refuse_no_service(method: &Method, address: &Address, query: &[Pair<'_>]) -> S3Result<()> {
     const OF_LISTS: [&str; 7] = [
         "delimiter",
@@ -164,9 +166,10 @@ pub(crate) fn ambiguous_host() -> S3Error {
     invalid("InvalidHostHeader", detail)
 }
 
-/// SDKs hoist headers into the query of a presigned URL, where the signature covers them. They count as headers there,
-/// unless the request has its own. Checksums of an empty body do not count: SDKs hoist them when there is no body yet,
-/// and mean nothing by them.
+/// Removes the signature's parameters from the query, and converts the headers that SDKs moved
+/// there back into headers. The signature of a presigned URL covers them. A real header takes
+/// precedence. Checksums of an empty body are dropped, because SDKs add them when they sign a URL
+/// without having the body.
 fn take_signature_off(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
     let is_version_2 = version_2::is_claimed(query);
     let is_presigned = is_version_2 || value(query, "X-Amz-Signature").is_some();
@@ -198,8 +201,8 @@ fn take_signature_off(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<
     Ok(())
 }
 
-/// Whether an `x-amz-...` parameter stands for a header. Those of the signature and the SDKs' notes on themselves do
-/// not.
+/// Whether an `x-amz-*` parameter represents a header. The parameters of the signature and those
+/// that describe the SDK do not.
 fn is_meant(name: &str) -> bool {
     let of_signature = [
         "x-amz-algorithm",
@@ -224,7 +227,8 @@ fn refuse_unsupported(headers: &HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// Why `x-amz-{name}: {value}` cannot be obeyed. Values that ask for the default are accepted.
+/// The error for `x-amz-{name}: {value}` if it is not supported. Values that ask for the default
+/// are accepted.
 pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
     let is_off = value.eq_ignore_ascii_case("false") || value == "OFF";
     match name {
@@ -239,7 +243,7 @@ pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
             Some(header_not_implemented("this annotation directive"))
         }
         "write-offset-bytes" => Some(header_not_implemented("appending to objects")),
-        // Reduced redundancy is a permission to store less, so such objects are stored like others.
+        // Reduced redundancy only permits less redundancy, so such objects are stored like others.
         "storage-class" if !matches!(value, "STANDARD" | "REDUCED_REDUNDANCY") => {
             let detail = format!("storage class {value} is not available; use STANDARD");
             Some(invalid("InvalidStorageClass", detail))

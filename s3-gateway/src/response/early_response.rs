@@ -1,13 +1,13 @@
-//! Early responses of operations that may take minutes: copies and completions. SDKs give up when nothing comes for a
-//! minute, and send the same request again.
+//! Early responses for copies and multipart completions, which may take minutes. SDKs time out and
+//! retry if they receive nothing for a minute.
 //!
-//! S3 sends `200` and its headers when it begins to process such a request, then white space now and then, and the
-//! result or the error in the body (the API's pages on CopyObject, UploadPartCopy and CompleteMultipartUpload). SDKs
-//! look for an error there. This gateway does so only when an operation takes longer than [`QUIET`]. All other
-//! responses have the status of their outcome.
+//! S3 sends `200` and its headers when it starts on such a request, then white space at intervals,
+//! and finally the result or error in the body, where SDKs look for it (S3 API: CopyObject,
+//! UploadPartCopy and CompleteMultipartUpload). This gateway does so only if an operation takes
+//! longer than [`QUIET`]. All other responses have the status of their outcome.
 //!
-//! A version's ID is known only when it is written, and is sent in a header. In a bucket with
-//! versions, the response is therefore held back for as long as clients allow.
+//! A version's ID is sent in a header, but is known only once the version is written. In a
+//! versioned bucket, the headers are therefore held back for as long as clients allow.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ use s3s::StdError;
 
 use crate::response::GatewayBody;
 
-/// The longest silence, well below the 30 s after which impatient clients and proxies leave.
+/// The longest time without output, well below the 30 s after which some clients and proxies
+/// disconnect.
 const QUIET: Duration = Duration::from_secs(10);
 
 /// The longest wait for a version ID. It covers the 20 s within which a completion writes its
@@ -34,17 +35,18 @@ const QUIET_FOR_VERSION: Duration = Duration::from_secs(25);
 /// The declaration comes first in XML. It is sent before the white space, and removed from the XML that follows.
 const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
-/// Whether a request may take this long.
+/// Whether a request is a copy or a multipart completion.
 pub(crate) fn may_take_long(parts: &Parts) -> bool {
     let query = parts.uri.query().unwrap_or_default();
     (parts.method == Method::PUT && parts.headers.contains_key("x-amz-copy-source"))
         || (parts.method == Method::POST && query.split('&').any(|p| p.starts_with("uploadId=")))
 }
 
-/// The response, or the beginning of an early one. `has_versions` is polled only after [`QUIET`].
+/// Returns the operation's response if it is ready in time. `has_versions` is polled only after
+/// [`QUIET`].
 ///
 /// # Errors
-/// The early response. Its body continues when the operation ends.
+/// The early response, whose body is completed when the operation ends.
 pub(crate) async fn respond_in_time(
     mut answering: BoxFuture<'static, Response<GatewayBody>>,
     has_versions: BoxFuture<'_, bool>,
@@ -72,7 +74,7 @@ pub(crate) async fn respond_in_time(
     Err(answer.body(s3s::Body::http_body_unsync(body)).expect("one constant header"))
 }
 
-/// The XML behind the declaration.
+/// The body of `answer` without its XML declaration.
 async fn rest_of(answer: Response<GatewayBody>) -> Result<Bytes, StdError> {
     let body = answer.into_body().collect().await?.to_bytes();
     Ok(if body.starts_with(DECLARATION) { body.slice(DECLARATION.len()..) } else { body })

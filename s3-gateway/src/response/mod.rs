@@ -1,4 +1,5 @@
-//! Completes every response: a request id in the headers and in the XML of errors, and no body where HTTP has none.
+//! Completes every response: adds the request ID, writes errors in S3's or MinIO's format, corrects
+//! the XML of s3s, and removes the body where HTTP allows none.
 
 pub(crate) mod early_response;
 
@@ -27,15 +28,15 @@ use crate::{
 /// The beginning of every XML document.
 const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
-/// The most bytes that the values of an error take together. Whoever has no key may send long ones, and read the answer
-/// slowly. All values of a request with a valid key fit.
+/// The maximum total size of the values in an error. An anonymous client could otherwise send long
+/// values and read the response slowly. All values of a request with a valid key fit.
 const ERROR_BYTES_MAX: usize = 14 << 10;
 
-/// The body of a response. It holds the request's place until its last byte is gone.
+/// The body of a response. It holds the request's admission permit until its last byte is sent.
 pub struct GatewayBody {
     inner: s3s::Body,
     place: Option<AdmissionPermit>,
-    /// The request's span, which covers the reading of its bytes.
+    /// The request's span, which also covers reading the response's data.
     span: Span,
     completion: Option<RequestEnd>,
 }
@@ -49,7 +50,7 @@ impl GatewayBody {
         Self { span, ..self }
     }
 
-    /// The same, which notes how much of it went.
+    /// Makes the body count its bytes and report the end of the request.
     pub(crate) fn counted(mut self, mut completion: RequestEnd) -> Self {
         completion.send(0, self.inner.is_end_stream());
         self.completion = Some(completion);
@@ -94,7 +95,7 @@ impl Body for GatewayBody {
     }
 }
 
-/// Marks the response of GetObjectAttributes, the only one whose XML has its entity tag without quotes.
+/// Marks the response of GetObjectAttributes, the only one whose XML has an ETag without quotes.
 #[derive(Clone, Copy)]
 pub(crate) struct UnquotedEtag;
 
@@ -166,17 +167,18 @@ pub(crate) fn finish(
     answer
 }
 
-/// Whether XML has no place for the byte, or reads it as another one: `\r` becomes `\n`.
+/// Whether a byte is invalid in XML, or would be read as another byte (`\r` becomes `\n`).
 const fn is_control(byte: u8) -> bool {
     byte < 0x20 && byte != b'\n' && byte != b'\t'
 }
 
-/// Escapes control characters in keys. S3 writes them as references (`&#x1;`). XML 1.0 forbids these, too, but most
-/// readers accept them; the others can use `encoding-type=url`. What is in memory in one piece is XML, or a policy: objects
-/// are streamed.
+/// Escapes the control characters of keys as character references (`&#x1;`), as S3 does. XML 1.0
+/// forbids those too, but most parsers accept them, and other clients can use `encoding-type=url`.
+/// Object data is not affected, because it is streamed, and only XML and policies are held in one
+/// buffer.
 fn escape_controls(answer: &mut Response<s3s::Body>) {
     let Some(body) = answer.body().bytes().filter(|body| body.starts_with(b"<")) else { return };
-    // Whole pieces are searched without an early end, which compiles to vector instructions and costs next to nothing.
+    // Each chunk is scanned without an early exit, so that the loop is vectorized.
     let has_controls = |piece: &[u8]| piece.iter().fold(false, |has, byte| has | is_control(*byte));
     if !body.chunks(1024).any(has_controls) {
         return;
@@ -193,7 +195,8 @@ fn escape_controls(answer: &mut Response<s3s::Body>) {
     *answer.body_mut() = escaped.into();
 }
 
-/// HEAD has no body, not even in errors. s3s answers ranges with 200.
+/// Removes the body of a HEAD response, also of an error, and sets status 206 for a range, for
+/// which s3s returns 200.
 fn finish_head(mut answer: Response<s3s::Body>) -> Response<s3s::Body> {
     if answer.status().is_success() {
         if answer.headers().contains_key(header::CONTENT_RANGE) {
@@ -212,8 +215,8 @@ fn drop_body(answer: &mut Response<s3s::Body>) {
     answer.headers_mut().remove(header::CONTENT_LENGTH);
 }
 
-/// Corrects XML that s3s writes otherwise than S3: s3s puts entity tags in quotes everywhere, and knows five checksum
-/// algorithms.
+/// Corrects XML in which s3s differs from S3: s3s knows only five checksum algorithms, and always
+/// quotes ETags. With `is_plain`, those quotes are removed.
 fn rewrite(answer: &mut Response<s3s::Body>, is_plain: bool) {
     let Some(body) = answer.body().bytes().filter(|body| body.starts_with(b"<")) else { return };
     let Ok(text) = str::from_utf8(&body) else { return };
@@ -251,7 +254,7 @@ fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     Some(behind.split_once(&format!("</{name}>"))?.0)
 }
 
-/// As much of `text` as has `bytes_max` bytes when it is escaped. What is cut ends with an ellipsis.
+/// Escapes `text` for XML and truncates the result to `bytes_max`, marking a cut with an ellipsis.
 fn escape_beginning(text: &str, bytes_max: usize) -> String {
     const CUT: char = '\u{2026}';
     let mut escaped = String::new();
@@ -280,7 +283,8 @@ fn escape_beginning(text: &str, bytes_max: usize) -> String {
     escaped
 }
 
-/// Writes an error as S3 does: AWS's message, our detail, and the request. Some errors of s3s have only a code.
+/// Rewrites an error as S3 writes it, with AWS's message, our detail and the request's ID. Some
+/// errors from s3s have only a code.
 fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     let Some(body) = answer.body_mut().take_bytes() else { return };
     let xml = String::from_utf8_lossy(&body);
@@ -289,7 +293,7 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
         return;
     };
     request_info.activity.fail(code);
-    // Answers of STS have their own form.
+    // STS errors have their own format.
     if xml.contains("<ErrorResponse") {
         *answer.body_mut() = body.into();
         return;
@@ -312,7 +316,7 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     let mut written = format!("{DECLARATION}\n<Error><Code>{code}</Code>");
     let mut left = ERROR_BYTES_MAX;
     let mut write = |name: &str, value: &str| {
-        // Half of what is left, so that something is left for every value.
+        // Each value gets at most half of the remaining space, so that later values have some.
         let value = escape_beginning(value, left / 2);
         left -= value.len();
         let _ = write!(written, "<{name}>{value}</{name}>");
@@ -334,7 +338,8 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     *answer.body_mut() = written.into();
 }
 
-/// Writes an error as MinIO does. Clients show the message alone.
+/// Writes an error as JSON, as MinIO does. The detail joins the message, because clients show
+/// nothing else.
 fn write_minio_error(
     request_info: &RequestInfo,
     answer: &mut Response<s3s::Body>,

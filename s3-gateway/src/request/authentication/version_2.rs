@@ -1,8 +1,8 @@
 //! Signature Version 2, in a presigned URL or in the `Authorization` header.
 //!
-//! The signature names the bucket and the key, and no host. What the host means is not known here, so that
-//! [`Covered::resource`] keeps what was signed for [`crate::request::validation`], which compares it with what the request
-//! is about.
+//! Such a signature covers the bucket and key, but not the host. This module does not know whether
+//! the host names a bucket, so it returns the signed resource in [`Covered::resource`].
+//! [`crate::request::validation`] compares that with the resource that the request addresses.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,10 @@ use crate::{
 
 const ACCESS_KEY: &str = "AWSAccessKeyId";
 
-/// The parameters of such a signature.
+/// The query parameters of a presigned URL.
 pub(crate) const PARAMETERS: [&str; 3] = [ACCESS_KEY, "Expires", "Signature"];
 
-/// Signed headers that are none of S3's own.
+/// The signed headers besides `x-amz-*`.
 const HEADERS: [&str; 2] = ["content-md5", "content-type"];
 
 /// Subresources that are newer than this version, and that boto3, mc or s3cmd do not sign. A GET
@@ -50,13 +50,13 @@ const OFTEN_UNSIGNED: [&str; 9] = [
     "retention",
 ];
 
-/// The longest name of a bucket.
+/// The maximum length of a bucket name.
 const BUCKET_BYTES_MAX: usize = 63;
 
 /// Headers by their names in lower case.
 type Headers = BTreeMap<String, String>;
 
-/// Whether a query says that somebody signed it so.
+/// Whether a query belongs to a presigned URL of this version.
 pub(crate) fn is_claimed(query: &[Pair<'_>]) -> bool {
     value(query, ACCESS_KEY).is_some()
 }
@@ -103,8 +103,8 @@ impl<'r> UnverifiedSignature<'r> {
         }
         let signed_at = dated(headers)?;
         check_clock(&signed_at, now)?;
-        // Beside `x-amz-date`, AWS signs an empty line and MinIO signs `Date`. That must be a
-        // date, or the `Expires` of a presigned URL could take its place.
+        // With `x-amz-date`, AWS signs an empty line for the time and MinIO signs `Date`. That
+        // header must be a date, or the `Expires` of a presigned URL could take its place.
         let empty = headers.contains_key("x-amz-date").then_some("");
         let sent = headers.get(header::DATE).and_then(|sent| sent.to_str().ok()).map(str::trim);
         let times = empty.into_iter().chain(sent.filter(|it| normalize_date(it).is_some()));
@@ -122,7 +122,7 @@ impl<'r> UnverifiedSignature<'r> {
 /// Verifies the signature of a request.
 ///
 /// # Errors
-/// Why nobody is known to have signed it.
+/// When the signature is malformed, expired or wrong, or its access key is unknown.
 pub(super) async fn verify(
     parts: &Parts,
     host: &str,
@@ -183,7 +183,7 @@ pub(super) async fn verify(
     })
 }
 
-/// Access key, end and signature.
+/// The access key, expiry time and signature of a presigned URL.
 fn claim<'q>(query: &'q [Pair<'_>]) -> S3Result<[&'q str; 3]> {
     for name in PARAMETERS {
         let mut values = query.iter().filter(|(known, _)| known == name);
@@ -202,7 +202,8 @@ fn twice(name: &str) -> S3Error {
     invalid("InvalidArgument", format!("{name} appears twice in the URL"))
 }
 
-/// Whether a URL that ends at `expires` is valid now. Unlike those of version 4 it may live as long as it likes.
+/// Checks that a presigned URL has not expired. Unlike in Version 4, its validity has no upper
+/// limit.
 fn check_life(expires: &str, now: i64) -> S3Result<()> {
     let ends = expires.parse::<u64>().ok().and_then(|ends| i64::try_from(ends).ok());
     let Some(ends) = ends else {
@@ -216,8 +217,8 @@ fn check_life(expires: &str, now: i64) -> S3Result<()> {
     Err(denied("AccessDenied", Some("Request has expired"), &elements))
 }
 
-/// The headers that are signed. Those that clients move into the URL count, unless the request has its own: so they are
-/// obeyed, too.
+/// Collects the signed headers, including those that the client moved into the URL. A real header
+/// overrides a moved one, as it does when the request is executed.
 fn signed_headers(headers: &HeaderMap, query: &[Pair<'_>]) -> S3Result<Headers> {
     let is_signed = |name: &str| name.starts_with("x-amz-") || HEADERS.contains(&name);
     let mut signed = Headers::new();
@@ -226,7 +227,7 @@ fn signed_headers(headers: &HeaderMap, query: &[Pair<'_>]) -> S3Result<Headers> 
         if !is_signed(&name) {
             continue;
         }
-        // A line more would be another header.
+        // A line break would inject another header into the signed text.
         if value.contains(char::is_control) {
             return Err(invalid("InvalidArgument", format!("{name} is not a valid header value")));
         }
@@ -243,8 +244,9 @@ fn signed_headers(headers: &HeaderMap, query: &[Pair<'_>]) -> S3Result<Headers> 
     Ok(signed)
 }
 
-/// The paths that the signature may be for: the one that was sent, and those in buckets that the host may begin with. That of
-/// a bucket may end with a slash, as boto3 signs it.
+/// The paths that the client may have signed: the path as sent, and that path below each bucket
+/// name that the host may begin with. A bucket's path is also tried with a trailing slash, which
+/// boto3 signs.
 fn signed_paths(host: &str, path: &str) -> impl Iterator<Item = String> {
     let host = without_port(host);
     let ends = host.match_indices('.').map(|(at, _)| at).take_while(|at| *at <= BUCKET_BYTES_MAX);
@@ -260,7 +262,7 @@ fn resource_of(path: &str) -> Option<Resource> {
     decoded.strip_prefix('/').map(in_path)
 }
 
-/// Shows what this server took for signed, as the error for version 4 does.
+/// Builds the `SignatureDoesNotMatch` error with the text that the server signed, as for Version 4.
 fn mismatch(host: &str, url: &SignedParts<'_>, access_key: &str, signature: &str) -> S3Error {
     refusal_log::note_signature(host, url.path);
     let detail = "check the secret key, and that Content-Type, Content-MD5 and x-amz-* \
@@ -283,8 +285,8 @@ mod tests {
     use super::*;
     use crate::{activity::shown::OF_LISTS, request::allow_list};
 
-    /// Goal: whoever has a URL makes no other operation of it. Method: every parameter that an operation takes. Those of lists
-    /// need the same right whatever they say.
+    /// Goal: the holder of a URL cannot turn it into another operation. Method: every parameter
+    /// that an operation takes. Those of listings need the same permission whatever their values.
     #[test]
     fn what_chooses_an_operation_is_signed() {
         for name in allow_list::all_parameters() {
