@@ -1,11 +1,17 @@
-//! Who is let in, and when: a line for all, a smaller room for those who sign nothing.
+//! Admission control: limits how many requests the gateway processes at once.
+//!
+//! A request waits in a queue for its *turn*, the permit to be processed. An S3 request with a body
+//! first needs an upload slot. An anonymous request also needs a [`Stranger`] permit, which has a
+//! lower limit.
 //!
 //! ```text
-//! comes --> waits for its turn --> is worked on --> its answer is on its way --> gone
-//!           '--------- a stranger has a place among strangers all the time --------'
+//! arrives --> waits for its turn --> is processed --> its response is sent --> done
+//!             '---- an anonymous request holds its `Stranger` permit throughout ----'
 //! ```
-//! Some bodies are read before that, in rooms of their own ([`crate::body::waiting_room`]): forms, for nobody knows yet whose
-//! they are, and what has no length.
+//!
+//! Some bodies are read before admission, under the separate limits of
+//! [`crate::body::waiting_room`]: forms, because their sender is not known yet, and bodies without
+//! a declared length.
 
 use std::{
     net::{IpAddr, Ipv6Addr},
@@ -35,69 +41,76 @@ use crate::{
     post_form::HELD_BYTES,
 };
 
-/// The longest body that is read without an announced length.
+/// The longest body that is accepted without a declared length.
 const UNMEASURED_BYTES_MAX: usize = 1 << 20;
 
-/// The most bodies that are read in each of the rooms. They do not count among the requests in flight meanwhile.
+/// The most bodies that are read at once in each [`WaitingRoom`]. They do not count as requests in
+/// flight meanwhile.
 const ROOM_MAX: usize = 64;
 
-/// One byte in this many of those held of requests may be of forms that nobody has signed yet.
+/// `1 / UNREAD_BYTES_SHARE` of the memory for buffered request data is set aside for bodies whose
+/// sender is not authenticated.
 const UNREAD_BYTES_SHARE: usize = 8;
 
-/// This many times as many requests as are worked on may wait for their turn. Each costs its connection, its head and a
-/// task.
+/// The length of the queue, as a multiple of the limit on requests in flight. Each waiting request
+/// costs a connection, its headers and a task.
 const WAITING_SHARE: usize = 16;
 
-/// One byte in this many of those held of requests may be of uploads that wait. Clients seldom speak HTTP/2 to a store.
+/// Waiting HTTP/2 uploads have a budget of their own, `1 / WAITING_BYTES_SHARE` of the memory for
+/// buffered request data. Few S3 clients use HTTP/2.
 const WAITING_BYTES_SHARE: usize = 8;
 
-/// This many times as many responses may be on their way. A body that is read slowly costs a task, for the engine
-/// bounds its memory. Responses beyond that keep their place among the requests that are worked on.
+/// The limit on responses being sent, as a multiple of the limit on requests in flight. A slowly
+/// read response costs only a task, because the engine limits its memory. A response beyond this
+/// limit keeps its request's turn.
 const LEAVING_SHARE: usize = 16;
 
-/// One in this many requests may be anonymous, and one in this many connections busy with them: whoever has no key must not
-/// keep out those who have one.
+/// Anonymous requests get at most `1 / STRANGERS_SHARE` of the turns and of the connections, so
+/// that they cannot lock out authenticated clients.
 const STRANGERS_SHARE: usize = 4;
 
-/// One in this many requests in flight is never one with a body, so reads pass slow uploads.
+/// `1 / READS_SHARE` of the turns is reserved for requests without a body, so that slow uploads
+/// cannot block reads.
 const READS_SHARE: usize = 8;
 
-/// Bounds for requests on their way in.
+/// The queues, permits and memory budgets that limit incoming requests.
 pub(crate) struct RequestAdmission {
+    /// The queue for turns.
     line: WaitQueue,
     /// Requests with a body take one of these before they enter `line`.
     uploads: UserSlots,
-    /// For what came of requests before anything can be done with it.
+    /// Memory for request data that must be buffered before it can be processed.
     pub(crate) held: MemoryBudget,
-    /// For what came of HTTP/2 uploads that wait for their turn.
+    /// Memory for the data that HTTP/2 uploads send while they wait in a queue.
     waiting: MemoryBudget,
-    /// Bodies that are read before anybody knows whose they are, or that nobody signed.
+    /// Bodies that are being read for an anonymous sender, or for one who is not yet known.
     unread: WaitingRoom,
-    /// Bodies without a length, of those who signed them.
+    /// Bodies of signed requests that are being read to find their length.
     unmeasured: WaitingRoom,
-    /// Responses whose bodies are on their way.
+    /// Responses whose bodies are being sent.
     leaving: WaitQueue,
-    /// Anonymous requests, from their head to the last byte of their answer.
+    /// Anonymous requests, from their headers to the last byte of their response.
     strangers: Arc<Semaphore>,
-    /// Those of them that are worked on.
+    /// The anonymous requests that are being processed.
     strangers_line: WaitQueue,
 }
 
-/// The place of a request that nobody signed. It lasts until the answer is gone: strangers may read slowly.
+/// The permit of an anonymous request. It is held until the response has been sent, because the
+/// client may read slowly.
 pub(crate) struct Stranger {
     _present: OwnedSemaphorePermit,
-    /// Among those that are worked on.
+    /// The permit from [`RequestAdmission::strangers_line`].
     _worked_on: Option<OwnedSemaphorePermit>,
 }
 
-/// What a request holds until its answer is gone.
+/// The permits that a request holds until its response has been sent.
 pub(crate) struct AdmissionPermit {
     _turn: OwnedSemaphorePermit,
     _stranger: Option<Stranger>,
 }
 
 impl AdmissionPermit {
-    /// The place of a request with a short answer.
+    /// Keeps the given permits until the response has been sent, which suits a short response.
     pub(crate) const fn new(turn: OwnedSemaphorePermit, stranger: Option<Stranger>) -> Self {
         Self { _turn: turn, _stranger: stranger }
     }
@@ -123,14 +136,15 @@ impl RequestAdmission {
         }
     }
 
-    /// A place among bodies that are read before anybody knows whose they are.
+    /// Returns a permit to read a body whose sender is anonymous or not yet known.
     pub(crate) fn unread(&self, client: Option<IpAddr>) -> RoomPermit<'_> {
         let network = client.map(|client| network(client).to_string());
         self.unread.enter(network.unwrap_or_default().into())
     }
 
-    /// A place among anonymous requests, when its turn comes. Over HTTP/2 the beginning of a body would come meanwhile, and
-    /// strangers get no memory for that: it is now or never.
+    /// Waits for the permit of an anonymous request. An HTTP/2 request with a body gets it at once
+    /// or fails, because its data would arrive while it waits, and anonymous requests get no memory
+    /// for that.
     pub(crate) async fn stranger(
         &self,
         parts: &Parts,
@@ -144,15 +158,17 @@ impl RequestAdmission {
         Ok(Stranger { _present: present, _worked_on: Some(turn) })
     }
 
-    /// As [`Self::stranger`], for a request that cannot wait, or holds memory already.
+    /// As [`Self::stranger`], but fails instead of waiting. For a request that cannot wait, or that
+    /// already holds memory.
     pub(crate) fn stranger_at_once(&self) -> S3Result<Stranger> {
         let present = self.strangers.clone().try_acquire_owned().map_err(|_| crowded())?;
         let turn = self.strangers_line.try_enter(1).ok_or_else(crowded)?;
         Ok(Stranger { _present: present, _worked_on: Some(turn) })
     }
 
-    /// An answer and its place on its way. That is none of those that are worked on, as long as there is room. An answer without a body
-    /// is gone at once, and keeps the place that it has.
+    /// Exchanges a request's turn for a permit to send its response, so that a slow reader does not
+    /// hold a turn. The request keeps its turn if no such permit is free, or if the response has no
+    /// body and is therefore sent at once.
     pub(crate) fn leave(
         &self,
         answer: Response<s3s::Body>,
@@ -167,8 +183,8 @@ impl RequestAdmission {
         (answer, AdmissionPermit::new(leaving, stranger))
     }
 
-    /// The request's place among those that are worked on. Over HTTP/2 the beginning of a body comes while the request
-    /// waits; there has to be memory for it, on the account of `holder`, who is asked for only then.
+    /// Waits for the request's turn. An HTTP/2 client starts sending its body meanwhile, so memory
+    /// for that is charged to `holder`, which is awaited only in this case.
     pub(crate) async fn turn(
         &self,
         parts: &Parts,
@@ -183,7 +199,8 @@ impl RequestAdmission {
         turn.map_err(|_| overloaded("too many requests in flight on this node"))
     }
 
-    /// The slot that a request with a body needs before its [`Self::turn`]. Users wait in turns.
+    /// Waits for the slot that a request with a body needs before its [`Self::turn`]. The slots are
+    /// shared fairly among users.
     pub(crate) async fn upload_slot(
         &self,
         parts: &Parts,
@@ -212,7 +229,8 @@ impl RequestAdmission {
         Ok(Some(held))
     }
 
-    /// S3 requires a length. A body that is small enough to be held gets the length that it turns out to have.
+    /// Buffers a body that has no declared length, and sets `Content-Length`, which S3 requires.
+    /// Fails if the body is longer than [`UNMEASURED_BYTES_MAX`].
     pub(crate) async fn measure(
         &self,
         parts: &mut Parts,
@@ -240,10 +258,10 @@ impl RequestAdmission {
     }
 }
 
-/// Reads a body in its room.
+/// Runs `reading` for as long as `place` is not taken away for another request.
 ///
 /// # Errors
-/// What is wrong with it, or that others needed its place.
+/// The error of `reading`, or `SlowDown` if another request needed the permit.
 pub(crate) async fn read_in<T>(
     place: &RoomPermit<'_>,
     reading: impl Future<Output = S3Result<T>>,
@@ -254,7 +272,7 @@ pub(crate) async fn read_in<T>(
     })
 }
 
-/// What one client has to himself: an address, and with IPv6 a network of them.
+/// The key for per-client limits: the IPv4 address, or the IPv6 /64 prefix.
 fn network(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from(u128::from(address) >> 64 << 64).into(),
@@ -270,26 +288,26 @@ pub(crate) fn overloaded(message: &str) -> s3s::S3Error {
     error::s3_error(StoreError::Overloaded { message: message.to_owned() })
 }
 
-/// Whether nothing announces a length: the body comes in HTTP chunks, or there is none.
+/// Whether a PUT or POST declares no length. Its body then comes in HTTP chunks, or it has none.
 pub(crate) fn has_no_length(parts: &Parts) -> bool {
     !parts.headers.contains_key(header::CONTENT_LENGTH)
         && !parts.headers.contains_key("x-amz-decoded-content-length")
         && has_body(&parts.method)
 }
 
-/// Whether some of a body comes before anybody reads it.
+/// Whether the client can send part of a body before the gateway reads it.
 fn brings_unread(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2 && has_body(&parts.method)
 }
 
-/// The bytes of a body that an HTTP/2 client may send before anybody reads it.
+/// How many bytes of a body an HTTP/2 client may send before the gateway reads it.
 fn unread_bytes(headers: &http::HeaderMap) -> usize {
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
     length.unwrap_or(usize::MAX).min(limits::UPLOAD_WINDOW_BYTES as usize)
 }
 
-/// Whether requests of this kind bring a body.
+/// Whether requests with this method can have a body.
 pub(crate) const fn has_body(method: &Method) -> bool {
     matches!(*method, Method::PUT | Method::POST)
 }

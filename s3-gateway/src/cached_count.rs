@@ -3,8 +3,8 @@
 //!
 //! | caller | result |
 //! |---|---|
-//! | [`CachedCount::look`]: an operator | no older than [`AGE_SHARE`] times its duration |
-//! | [`CachedCount::follow`]: Prometheus | the last one at once, renewed after [`FOLLOWED_AGE`] |
+//! | [`CachedCount::look`]: an operator | cached for [`AGE_SHARE`] times as long as it took |
+//! | [`CachedCount::follow`]: Prometheus | the last one at once; renewed after [`FOLLOWED_AGE`] |
 
 use std::{sync::Arc, time::Duration};
 
@@ -75,8 +75,8 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
         self.state.lock().last.clone()
     }
 
-    /// The count in progress, or a new one; `None` while the last one is valid, which it is for at
-    /// least `micros`.
+    /// Returns the count in progress, starting one if necessary. Returns `None` while the last
+    /// count is still valid, which is for at least `micros`.
     fn begin_unless_within(&self, micros: u64) -> Option<CountInProgress> {
         let mut state = self.state.lock();
         let valid_micros = micros.max(AGE_SHARE * state.took);

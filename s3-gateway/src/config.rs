@@ -1,4 +1,4 @@
-//! What the daemon gives the gateway: names, clock, randomness and bounds.
+//! The gateway's configuration, which the daemon supplies: names, limits, clock and randomness.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,29 +9,29 @@ use crate::{
     activity::Activity, identity::LdapDirectory, proxies::TrustedProxies, sts::WebIdentity,
 };
 
-/// The region when the daemon does not say otherwise: the one that clients take when nobody tells them.
+/// The default region, which is also the one that clients assume unless they are configured.
 pub(crate) const REGION_DEFAULT: &str = "us-east-1";
 
-/// Requests in flight at once when the daemon does not say otherwise: enough to keep a node's drives
-/// busy, few enough that every one of them gets its share of memory.
+/// The default limit on requests in flight: enough to keep a node's drives busy, and few enough
+/// that each request gets its share of memory.
 pub(crate) const REQUESTS_MAX_DEFAULT: usize = 1024;
 
-/// Bytes held of requests when the daemon does not say otherwise: ten of the longest XML bodies at a time, or hundreds
-/// of usual ones.
+/// The default memory for buffered request data: ten of the longest XML bodies at a time, or
+/// hundreds of typical ones.
 pub(crate) const HELD_BYTES_MAX_DEFAULT: usize = 256 << 20;
 
-/// Connections of clients when the daemon does not say otherwise.
+/// The default limit on client connections.
 pub(crate) const CONNECTIONS_MAX_DEFAULT: usize = 16_384;
 
-/// The day of lifecycle rules when the daemon does not say otherwise.
+/// The default length of a day in lifecycle rules.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How listings name the owner of buckets and objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnerName {
-    /// Canonical id.
+    /// The canonical ID.
     pub id: String,
-    /// Name for people.
+    /// The human-readable name.
     pub display_name: String,
 }
 
@@ -41,7 +41,7 @@ impl Default for OwnerName {
     }
 }
 
-/// How objects are encrypted when neither their request nor their bucket says.
+/// How objects are encrypted when neither their request nor their bucket specifies it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DefaultEncryption {
     /// Not at all.
@@ -65,11 +65,12 @@ pub struct EncryptionConfig {
     pub waits_for_level: bool,
 }
 
-/// Everything a gateway needs beside the services.
+/// Everything that a gateway needs besides the shared services.
 #[derive(Clone)]
 pub struct GatewayConfig {
-    /// The region of buckets that were made for none, as clients are told it. Signatures of any region are accepted: the region is part of
-    /// what is signed, and a store on one's own machines has only one.
+    /// The region that is reported for buckets created without one. Signatures for any region are
+    /// accepted, because the region is part of the signed text and a self-hosted store has only
+    /// one.
     pub region: String,
     /// Encryption at rest.
     pub encryption: EncryptionConfig,
@@ -79,42 +80,43 @@ pub struct GatewayConfig {
     pub ignores_acls: bool,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
     pub cors_origins: Vec<String>,
-    /// Proxies that say who their clients are.
+    /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted.
     pub trusted_proxies: TrustedProxies,
-    /// The identity provider whose users may have temporary keys.
+    /// Verifies the OpenID Connect tokens that can be exchanged for temporary credentials.
     pub web_identity: Option<Arc<dyn WebIdentity>>,
     /// The LDAP server whose users may sign in.
     pub ldap: Option<Arc<dyn LdapDirectory>>,
-    /// Who owns everything.
+    /// The ID and name under which root appears as an owner.
     pub owner: OwnerName,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Draws request ids.
+    /// The source of request IDs and temporary credentials.
     pub random: Arc<dyn Random>,
-    /// The most requests worked on at once. Others wait in line, then get `503 SlowDown`.
+    /// The most requests that are processed at once. Others wait in a queue, and get `503 SlowDown`
+    /// if they wait too long.
     pub requests_max: usize,
-    /// The most connections that clients may be busy on. Strangers get a share of them.
+    /// The limit on client connections. Anonymous requests may occupy only a fraction of them.
     pub connections_max: usize,
-    /// The most bytes held of requests before anything can be done with them: XML, waiting uploads. Requests beyond
-    /// it get `503 SlowDown`.
+    /// The memory for request data that must be buffered before it can be processed, such as XML
+    /// bodies and waiting uploads. Requests beyond it get `503 SlowDown`.
     pub held_bytes_max: usize,
     /// Whether clients reach the gateway over TLS. URLs in responses depend on it.
     pub tls: bool,
-    /// Domains below which a bucket stands in the host (`data.store.example` below `store.example`). `localhost` is
-    /// always one.
+    /// Domains for virtual-hosted-style requests: with `store.example`, the host
+    /// `data.store.example` names the bucket `data`. `localhost` is always included.
     pub domains: Vec<String>,
     /// The cluster's ID as a UUID.
     pub deployment_id: String,
-    /// Names of the cluster's nodes: hosts that hold no bucket.
+    /// The host names of the cluster's nodes, which are never read as virtual-hosted-style names.
     pub hosts: Vec<String>,
-    /// What clients do is counted and told here.
+    /// Counts requests and reports them to listeners.
     pub activity: Arc<Activity>,
-    /// The day of lifecycle rules. Tests have shorter ones.
+    /// The length of a day in lifecycle rules. Tests shorten it.
     pub lifecycle_day: Duration,
 }
 
 impl GatewayConfig {
-    /// A gateway with defaults.
+    /// A configuration with the default values.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {

@@ -1,4 +1,5 @@
-//! What is known of a request while it is answered: what it is about, and what its client waits for.
+//! Per-request state that all layers of the gateway share: the request's ID, the resource that it
+//! addresses, and whether its client waits for `100 Continue`.
 
 use std::sync::{
     Arc, OnceLock,
@@ -10,19 +11,19 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts}
 
 use crate::{activity::RequestActivity, query};
 
-/// The first piece of administrative paths, where a bucket would stand.
+/// The first segment of admin paths, in the position of a bucket name.
 pub(crate) const ADMIN_BUCKET: &str = "_admin";
 
-/// What the paths of MinIO's own APIs begin with: the cluster's administration, and its keys.
+/// The path prefixes of MinIO's admin API and KMS API.
 const MINIO_APIS: [&str; 2] = ["/minio/admin/", "/minio/kms/"];
 
-/// Whether a path is of MinIO's own APIs. No bucket is called `minio`.
+/// Whether a path belongs to MinIO's own APIs. No bucket can be called `minio`.
 pub(crate) fn is_minio_api(path: &str) -> bool {
     MINIO_APIS.iter().any(|begins| path.starts_with(begins))
 }
 
-/// Whether a request is for the service of temporary keys ([`crate::sts`]): S3 has no `POST /`. MinIO's clients name the action in the
-/// URL, and send no form.
+/// Whether a request is for STS ([`crate::sts`]). STS can use `POST /` because S3 has no such
+/// operation. MinIO's clients name the action in the URL instead of sending a form.
 pub(crate) fn asks_for_keys(parts: &Parts) -> bool {
     let kind = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_form = kind.is_some_and(|kind| kind.starts_with(b"application/x-www-form-urlencoded"));
@@ -33,11 +34,11 @@ pub(crate) fn asks_for_keys(parts: &Parts) -> bool {
     parts.method == Method::POST && parts.uri.path() == "/" && (is_form || names_action())
 }
 
-/// What a request is about.
+/// The resource that a request addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Resource {
     Service,
-    /// A path of MinIO's own APIs, whole.
+    /// The full path of a request to MinIO's own APIs.
     MinioApi(String),
     Bucket(String),
     Object {
@@ -68,13 +69,14 @@ impl Resource {
         }
     }
 
-    /// Whether this is a path of administration.
+    /// Whether the path belongs to an admin API.
     pub(crate) fn is_admin(&self) -> bool {
         let is_ours = self.bucket() == Some(ADMIN_BUCKET) && self.key().is_some();
         is_ours || matches!(self, Self::MinioApi(_))
     }
 
-    /// Whether `uri` is just this object's [`Self::path`] without any escapes, as most targets are.
+    /// Whether `uri` is exactly this object's [`Self::path`], without escapes. Most request targets
+    /// are, and need no rewriting.
     pub(crate) fn is_plain_target(&self, uri: &Uri) -> bool {
         let Self::Object { bucket, key } = self else { return false };
         let names = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
@@ -84,7 +86,7 @@ impl Resource {
             && text::is_plain_path(uri.path())
     }
 
-    /// The path in the one form that all later steps use: the bucket in the path, everything escaped.
+    /// The canonical path that all later steps use: path-style and percent-encoded.
     pub(crate) fn path(&self) -> String {
         match self {
             Self::Service => "/".to_owned(),
@@ -95,24 +97,25 @@ impl Resource {
     }
 }
 
-/// The signature of a request, in one form. It is the same for all that can be sent with it.
+/// A request's signature in a normalized form, which is the same for every replay of the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Signature(pub(crate) String);
 
-/// As an extension, makes a request this process's own. It needs no signature, has root's
-/// permissions, and appears in traces and the audit log with this name as its access key.
+/// A request extension that marks a request as coming from this process. The request needs no
+/// signature, has root's permissions, and appears in traces and the audit log with this name as its
+/// access key.
 #[derive(Clone, Copy)]
 pub struct InternalCaller(pub &'static str);
 
 /// The host and port as the client named them.
 pub(crate) fn host_of(headers: &HeaderMap, uri: &Uri) -> String {
     let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
-    // In HTTP/2 the host is no header.
+    // HTTP/2 carries the host in the URI instead of a header.
     let host = host.or_else(|| uri.authority().map(|host| host.as_str().as_bytes()));
     String::from_utf8_lossy(host.unwrap_or_default()).into_owned()
 }
 
-/// The request that a response belongs to.
+/// The details of a request that are needed to process it and to complete its response.
 pub(crate) struct RequestInfo {
     pub(crate) request_id: String,
     pub(crate) method: Method,
@@ -128,7 +131,7 @@ pub(crate) struct RequestInfo {
     /// Whether the client waits for `100 Continue`.
     waits: bool,
     has_no_body: bool,
-    /// Whether anybody asked for the body. The client is then told to continue.
+    /// Whether the gateway has started to read the body, which sends `100 Continue` to the client.
     pub(crate) is_body_asked_for: Arc<AtomicBool>,
     pub(crate) activity: Arc<RequestActivity>,
 }
@@ -170,16 +173,20 @@ impl RequestInfo {
         known.map_or(is_minio_api(&self.path), |known| matches!(known, Resource::MinioApi(_)))
     }
 
-    /// Whether the client waits for a `100 Continue` that does not come. Nobody could tell whether the next bytes on
-    /// the connection are the body, so that the connection ends, and the client is told (RFC 9110, 10.1.1). This also
-    /// holds for an empty body: HTTP sends no `100 Continue` for it, but S3 does, and botocore, which asks before empty
-    /// files, would take the response for that of the connection's *next* upload.
+    /// Whether the client waits for a `100 Continue` that will not be sent. The response must then
+    /// close the connection, because the server cannot know whether the next bytes are the body
+    /// (RFC 9110, 10.1.1).
+    ///
+    /// This includes empty bodies, for which hyper sends no `100 Continue` although S3 does.
+    /// botocore expects one for empty files too, and would mistake this response for that of the
+    /// connection's *next* upload.
     pub(crate) fn is_left_waiting(&self) -> bool {
         self.waits && (self.has_no_body || !self.is_body_asked_for.load(Ordering::Relaxed))
     }
 }
 
-/// S3 user guide, "Bucket naming rules". s3s allows labels that begin or end with a hyphen.
+/// Whether `name` follows the S3 user guide's "Bucket naming rules". s3s alone would allow labels
+/// that begin or end with a hyphen.
 #[must_use]
 pub fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');

@@ -28,7 +28,7 @@ pub(crate) fn version_header(version: VersionId) -> Option<String> {
     (version != VersionId::NULL).then(|| version.to_string())
 }
 
-/// An id that was never given out names no upload.
+/// Parses an upload ID. A malformed one cannot have been issued, so it gives `NoSuchUpload`.
 pub(crate) fn upload_id(id: &str) -> S3Result<OperationId> {
     id.parse().map_err(|_| crate::error::s3_error(StoreError::NoSuchUpload))
 }
@@ -50,7 +50,8 @@ pub(crate) fn checksum_type(composite: bool) -> ChecksumType {
     ChecksumType::from_static(name)
 }
 
-/// The value of `checksum` when it is of that algorithm, or has to stand in its field ([`extra_checksums`]).
+/// The value for s3s's field of `algorithm`, if `checksum` has that algorithm or is carried in that
+/// field (see [`extra_checksums`]).
 pub(crate) fn value_of(checksum: &Checksum, algorithm: &str) -> Option<String> {
     if checksum.algorithm == algorithm {
         return Some(checksum.value.clone());
@@ -86,7 +87,8 @@ macro_rules! any_checksum {
 }
 pub(crate) use any_checksum;
 
-/// Refuses several checksums, for only one is stored and could be compared.
+/// Returns the one checksum among `fields`. Several are refused, because only one is stored and can
+/// be compared.
 pub(crate) fn named_checksum(
     fields: [(Algorithm, Option<String>); 5],
 ) -> S3Result<Option<NamedChecksum>> {
@@ -99,11 +101,11 @@ pub(crate) fn named_checksum(
     }
 }
 
-/// Everything but unreserved characters and the slash, which S3 leaves readable.
+/// The bytes to percent-encode: all except unreserved characters and the slash, as in S3.
 pub(crate) const URL: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
 
-/// How keys appear in a list: as they are, or percent-encoded under `encoding-type=url`.
+/// How keys appear in a listing: unchanged, or percent-encoded with `encoding-type=url`.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyText {
     url: bool,
@@ -124,7 +126,7 @@ impl KeyText {
         if self.url { utf8_percent_encode(key, URL).to_string() } else { key.to_owned() }
     }
 
-    /// Keys come in as UTF-8; the store keeps bytes.
+    /// As [`Self::text`], for a stored key. The store keeps bytes, but keys arrive as UTF-8.
     pub(crate) fn bytes(self, key: &[u8]) -> String {
         self.text(&String::from_utf8_lossy(key))
     }

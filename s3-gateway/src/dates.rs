@@ -1,11 +1,11 @@
-//! Times of the store as S3 shows them.
+//! Converts the store's times, in microseconds since 1970, to S3's timestamps and HTTP dates.
 
 use s3s::dto::{Timestamp, TimestampFormat};
 use time::OffsetDateTime;
 
 const MICROS: i64 = 1_000_000;
 
-/// HTTP's Last-Modified has whole seconds.
+/// Rounds down to whole seconds, the precision of HTTP's `Last-Modified`.
 pub(crate) fn timestamp(micros: u64) -> Timestamp {
     let seconds = i64::try_from(micros).unwrap_or(i64::MAX) / MICROS;
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH).into()

@@ -1,12 +1,14 @@
-//! Checksum algorithms that s3s has no fields for. s3s knows five of S3's ten. A checksum of another algorithm passes
-//! s3s in the field of SHA-256, with its algorithm's name before its value, and both sides put it right:
+//! Supports the five of S3's ten checksum algorithms that s3s has no fields for. Such a checksum
+//! passes through s3s in the SHA-256 field, prefixed with the name of its algorithm. This module
+//! converts between the wire form (left) and that form (right):
 //!
 //! ```text
 //! <ChecksumXXHASH3>v</ChecksumXXHASH3> <--> <ChecksumSHA256>XXHASH3:v</ChecksumSHA256>
 //! x-amz-checksum-xxhash3: v            <--- x-amz-checksum-sha256: XXHASH3:v
 //! ```
-//! No value in base64 has a colon. Operations read the checksum headers of requests by themselves
-//! ([`crate::body::integrity_headers`]).
+//!
+//! The prefix is unambiguous because Base64 has no colon. Request headers need no conversion,
+//! because the operations read them directly ([`crate::body::integrity_headers`]).
 
 use bytes::Bytes;
 use holdfast_engine_api::{api::NamedChecksum, checksum::Algorithm, meta::Checksum};
@@ -21,14 +23,15 @@ const PLACE: Algorithm = Algorithm::Sha256;
 const OTHERS: [Algorithm; 5] =
     [Algorithm::Sha512, Algorithm::Md5, Algorithm::Xxh64, Algorithm::Xxh3, Algorithm::Xxh128];
 
-/// The text for `checksum` in the field of `algorithm`, if it has to stand there.
+/// The prefixed value of `checksum`, if it has no field of its own and `algorithm` names the field
+/// that carries it.
 pub(crate) fn stand_in(checksum: &Checksum, algorithm: &str) -> Option<String> {
     let is_other = OTHERS.iter().any(|other| other.name() == checksum.algorithm);
     let stands = algorithm == PLACE.name() && is_other;
     stands.then(|| format!("{}:{}", checksum.algorithm, checksum.value))
 }
 
-/// The checksum in the field of `algorithm`.
+/// Decodes the value of the field of `algorithm`, which may carry another algorithm's checksum.
 pub(crate) fn named(algorithm: Algorithm, value: String) -> NamedChecksum {
     let other = value.split_once(':').filter(|_| algorithm == PLACE);
     let other = other.and_then(|(name, value)| Some((Algorithm::by_name(name)?, value.to_owned())));
@@ -36,7 +39,7 @@ pub(crate) fn named(algorithm: Algorithm, value: String) -> NamedChecksum {
     NamedChecksum { algorithm, value }
 }
 
-/// Renames the header of a response.
+/// Moves a prefixed checksum in a response's headers to the header of its own algorithm.
 pub(crate) fn restore_headers(headers: &mut HeaderMap) {
     let place = header_name(PLACE);
     let value = headers.get(place).and_then(|value| value.to_str().ok()).map(str::to_owned);
@@ -50,7 +53,7 @@ pub(crate) fn restore_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Renames the elements of a response's XML; `None` when there are none of these algorithms.
+/// Moves prefixed checksums in a response's XML to their own elements; `None` if there are none.
 pub(crate) fn restore_xml(xml: &str) -> Option<String> {
     let place = format!("Checksum{}", PLACE.name());
     let (open, close) = (format!("<{place}>"), format!("</{place}>"));
@@ -66,7 +69,7 @@ pub(crate) fn restore_xml(xml: &str) -> Option<String> {
     is_changed.then_some(written)
 }
 
-/// A request's XML with the elements that s3s knows.
+/// Rewrites a request's XML so that it has only checksum elements that s3s knows.
 pub(crate) fn for_s3s(xml: Bytes) -> Bytes {
     let has_others = |text: &&str| OTHERS.iter().any(|other| text.contains(&element(*other)));
     let Some(text) = str::from_utf8(&xml).ok().filter(has_others) else { return xml };

@@ -1,5 +1,5 @@
-//! Ends a body whose client sends nothing. The body holds a place among the requests in flight, so that the gateway
-//! cannot wait for it without end.
+//! Fails a request body whose client stops sending. The request holds an admission permit, so the
+//! gateway cannot wait forever.
 
 use std::{
     future::Future,
@@ -24,8 +24,8 @@ pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 #[error("the client sent nothing for too long")]
 pub(crate) struct IdleTimeout;
 
-/// A body that ends with [`IdleTimeout`] when nothing comes for [`IDLE_MAX`]. Time counts only while somebody waits for
-/// bytes, so that clients are not blamed for the pace of this node.
+/// A body that fails with [`IdleTimeout`] when nothing arrives for [`IDLE_MAX`]. The timer runs
+/// only while the reader waits for bytes, so that a slow node does not cause a timeout.
 pub(crate) struct IdleTimeoutBody<B> {
     inner: B,
     deadline: Option<Pin<Box<Sleep>>>,

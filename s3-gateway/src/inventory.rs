@@ -1,4 +1,4 @@
-//! The uploads of a bucket, for work in the background.
+//! Lists the incomplete multipart uploads of a bucket for background jobs.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

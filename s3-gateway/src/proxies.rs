@@ -1,4 +1,4 @@
-//! Whose requests they are that come through proxies.
+//! Finds the real client address and scheme of a request that came through trusted proxies.
 
 use std::{
     fmt,
@@ -10,21 +10,22 @@ use http::{HeaderMap, request::Parts};
 
 use crate::activity::ClientAddress;
 
-/// Each proxy adds here whom it has a request from.
+/// Each proxy appends the address from which it received the request.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// The scheme by which a proxy received the request.
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
-/// Proxies that are believed about their clients. Nobody else is: whoever sends a request can write that header, too.
+/// The proxies whose `X-Forwarded-*` headers are trusted. These headers are ignored from any other
+/// peer, because a client can forge them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustedProxies(Vec<IpNetwork>);
 
 impl TrustedProxies {
-    /// Reads addresses and networks with commas between them.
+    /// Parses a comma-separated list of addresses and networks.
     ///
     /// # Errors
-    /// The first that is neither.
+    /// The first entry that is neither an address nor a network.
     pub fn read(text: &str) -> Result<Self, &str> {
         let all = text.split(',').map(str::trim).filter(|one| !one.is_empty());
         all.map(|one| IpNetwork::read(one).ok_or(one)).collect::<Result<_, _>>().map(Self)
@@ -83,7 +84,7 @@ impl fmt::Display for TrustedProxies {
     }
 }
 
-/// Some proxies add the port.
+/// Parses an address, with or without the port that some proxies add.
 fn address_of(text: &str) -> Option<IpAddr> {
     let text = text.trim();
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());

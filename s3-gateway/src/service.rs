@@ -1,4 +1,7 @@
-//! The service that a listener calls.
+//! [`GatewayService`], the HTTP service that a listener calls for each request.
+//!
+//! It authenticates and admits the request, passes it to s3s or to the handler for admin, STS,
+//! form, preflight or event requests, and completes the response.
 
 mod administration;
 mod cross_origin;
@@ -89,7 +92,7 @@ struct GatewayParts {
     refusals: Arc<RefusalLog>,
     authorizer: Arc<Authorizer>,
     proxies: TrustedProxies,
-    /// For buckets without rules of their own.
+    /// The CORS rules for buckets that have none of their own.
     default_cors: CorsRules,
     tokens: TokenService,
     /// Whether the listener uses TLS.
@@ -160,10 +163,11 @@ impl GatewayService {
         &self.inner.services
     }
 
-    /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.
+    /// Authenticates a metrics request by its signature or bearer token, and returns the access key
+    /// if its user may read metrics.
     ///
     /// # Errors
-    /// Why nobody is known to, in words.
+    /// A message that says why the request is refused.
     #[dyn_async]
     pub async fn caller(&self, parts: &Parts) -> Result<String, String> {
         let inner = &*self.inner;
@@ -184,10 +188,10 @@ impl GatewayService {
     }
 
     /// Whether the sender of a request without a query may perform `action` on a key. The request
-    /// is not executed. Unlike its response, the result tells "forbidden" from "missing".
+    /// is not executed. Unlike its response, the result distinguishes "forbidden" from "missing".
     ///
     /// # Errors
-    /// Why that is unknown.
+    /// When the signature is invalid or the store does not respond.
     #[dyn_async]
     pub async fn allows(
         &self,
@@ -217,7 +221,7 @@ impl GatewayService {
         Ok(decision.map_err(|error| error.to_string())?.0.is_allowed())
     }
 
-    /// All who may sign requests.
+    /// The users and their credentials.
     #[must_use]
     pub fn users(&self) -> &Arc<Users> {
         &self.inner.authorizer.users
@@ -229,7 +233,8 @@ impl GatewayService {
         self.inner.tokens.ldap.as_ref().map(|ldap| &ldap.server)
     }
 
-    /// Whether a request's bucket stands in its host. Then its path is a key, whatever it looks like.
+    /// Whether a request is virtual-hosted-style. Its whole path is then an object key, even if it
+    /// looks like an admin path.
     pub fn has_bucket_in_host<B>(&self, request: &Request<B>) -> bool {
         self.inner.hosts.is_bucket(&host_of(request.headers(), request.uri()))
     }
@@ -239,13 +244,13 @@ impl GatewayService {
         i64::try_from(self.inner.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX)
     }
 
-    /// What policies see of a verified request. Every entrance gets its facts from here.
+    /// Collects the values of condition keys for a verified request.
     fn facts(&self, parts: &Parts, client: Option<IpAddr>, is_tls: bool) -> Arc<RequestFacts> {
         let region = self.inner.authorizer.region.clone();
         Arc::new(RequestFacts::of(parts, client, is_tls, self.now(), region))
     }
 
-    /// Stores the facts in the request's extensions, where all of its decisions find them.
+    /// Stores the request's facts in its extensions, for all of its authorization decisions.
     fn attach_facts(&self, parts: &mut Parts) -> S3Result<()> {
         let info = parts.extensions.get::<Arc<RequestInfo>>();
         let info = info.ok_or_else(|| error::denied("AccessDenied", None, &[]))?;
@@ -254,7 +259,7 @@ impl GatewayService {
         Ok(())
     }
 
-    /// Answers one request. Every failure is a response, too.
+    /// Handles one request. Errors are returned as responses.
     pub fn handle<B>(&self, request: Request<B>) -> BoxFuture<'_, Response<GatewayBody>>
     where
         B: Into<s3s::Body>,
@@ -266,12 +271,12 @@ impl GatewayService {
     async fn respond(&self, request: Request<s3s::Body>) -> Response<GatewayBody> {
         let (mut parts, body) = request.into_parts();
         let is_tls = self.inner.proxies.look_behind(&mut parts, self.inner.is_tls);
-        // A policy that demands TLS is not meant for requests that cross no network.
+        // Internal requests cross no network, so a policy that demands TLS must not refuse them.
         let is_tls = is_tls || parts.extensions.get::<InternalCaller>().is_some();
         let request_id = format!("{:016X}", self.inner.random.next_u64());
         let activity = self.inner.activity.begin(&parts, &request_id);
         let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, is_tls));
-        // The span begins before the request waits or is refused, which belongs to the request, too.
+        // The span starts here so that it also covers queueing and rejections.
         let span = self.span(&parts, &request_info);
         let script = Script::of(&parts);
         let may_take_long = early_response::may_take_long(&parts);
@@ -307,14 +312,14 @@ impl GatewayService {
     ) -> Response<GatewayBody> {
         let mut completion = RequestEnd::new(request_info.activity.clone());
         let may_create_bucket = validation::may_create_bucket(&parts);
-        // Whoever takes a future in moves all of it: what is below takes a pointer.
+        // Boxed, because each wrapper below would otherwise move the whole large future.
         let answering = Box::pin(self.admitted(parts, body, request_info));
         let answering = answering.instrument(span.clone());
         let answering = request_info.activity.timers.drives.clone().during(answering);
         let answered = self.inner.refusals.watch(request_info, answering).await;
         let (answer, place) = match answered {
             Ok((answer, place)) => (answer, Some(place)),
-            // Clients of STS read another XML than those of S3.
+            // STS has its own XML format for errors.
             Err(error) if request_info.is_sts => {
                 (sts::refused(&error, &request_info.request_id), None)
             }
@@ -327,7 +332,7 @@ impl GatewayService {
             }
             _ => answer,
         };
-        // The status is signed here because collectors get unsigned numbers as text.
+        // The status is a signed integer because collectors receive unsigned ones as text.
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
         self.inner.refusals.note_status(request_info, answer.status());
         let answer = response::finish(request_info, answer);
@@ -344,7 +349,8 @@ impl GatewayService {
         is_missing.then(|| response::of_error(error::s3_error(error)))
     }
 
-    /// A body with an idle timeout that is read on after its request is answered.
+    /// Wraps a body so that its bytes are counted, it fails if the client stalls, and its unread
+    /// rest is drained after the response.
     fn with_timeouts(
         &self,
         parts: &mut Parts,
@@ -362,7 +368,7 @@ impl GatewayService {
         StreamingBlob::new(IdleTimeoutBody::new(counted)).into()
     }
 
-    /// The span of a request; none when it is not traced.
+    /// The span of a request, which is disabled if the request is not traced.
     fn span(&self, parts: &Parts, request_info: &RequestInfo) -> tracing::Span {
         holdfast_trace::root(
             &parts.headers,
@@ -381,10 +387,11 @@ impl GatewayService {
         )
     }
 
-    /// Lets a request in and answers it. What few requests need is boxed, for all have the size of the largest way.
+    /// Authenticates, admits and dispatches a request. The futures of rare paths are boxed, because
+    /// every request pays for the size of the largest branch.
     ///
     /// # Errors
-    /// Why it is not.
+    /// When the request is refused before it is admitted, or a form or preflight request fails.
     async fn admitted(
         &self,
         mut parts: Parts,
@@ -407,7 +414,7 @@ impl GatewayService {
             return Box::pin(self.store_form(parts, body, address?, request_info)).await;
         }
         if context::asks_for_keys(&parts) {
-            // Clients of STS sign the hash of the form, and do not send it.
+            // STS clients sign the hash of the form but do not send it, so it is computed here.
             let place = inner.admission.unread(request_info.activity.client());
             body = Box::pin(read_in(&place, sts::hashed(&mut parts, body))).await?;
         }
@@ -430,7 +437,7 @@ impl GatewayService {
         let makes_bucket = parts.method == Method::PUT && address.resource.key().is_none();
         inner.hosts.check(host, &address, makes_bucket).await?;
         let mut held = None;
-        // Calls of administration read their bodies by themselves, if they take any.
+        // Admin handlers that take a body read it themselves.
         if has_no_length(&parts) && !address.resource.is_admin() {
             let held = held.insert(inner.account(&identity.caller).await);
             let client = activity.client();
@@ -450,7 +457,7 @@ impl GatewayService {
         Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, stranger))
     }
 
-    /// Waits until a request may be worked on. Admin requests never queue behind uploads.
+    /// Waits until a request may be processed. Admin requests never queue for an upload slot.
     async fn admit(
         &self,
         parts: &Parts,
@@ -467,7 +474,7 @@ impl GatewayService {
         Ok((inner.admission.turn(parts, timers, inner.holder(caller)).await?, slot))
     }
 
-    /// Answers who asks for temporary keys.
+    /// Waits for a turn and serves an STS request.
     async fn give_keys(
         &self,
         parts: &Parts,
@@ -484,7 +491,7 @@ impl GatewayService {
         Ok((answer, turn))
     }
 
-    /// The place of a request that nobody signed, when it may come in. Others need none.
+    /// Admits an anonymous request and returns its permit. Returns `None` for a signed request.
     async fn stranger(
         &self,
         parts: &Parts,
@@ -496,7 +503,7 @@ impl GatewayService {
             return Ok(None);
         }
         let place = self.inner.admission.stranger(parts, &request_info.activity.timers).await?;
-        // Tokens of identity providers speak for whoever asks for keys.
+        // STS requests are exempt, because a token or password in the form authenticates them.
         if !context::asks_for_keys(parts) || *resource != Resource::Service {
             let witness = request_info.activity.witness();
             self.inner.authorizer.admit_stranger(&parts.method, resource, query, &witness).await?;
@@ -504,6 +511,8 @@ impl GatewayService {
         Ok(Some(place))
     }
 
+    /// Passes an admitted request to s3s. XML bodies are read first. An object's body bypasses s3s
+    /// in the request's extensions.
     async fn answer(
         &self,
         mut parts: Parts,
@@ -546,7 +555,7 @@ impl GatewayService {
     }
 }
 
-/// Tells listeners what a request is about.
+/// Records the request's bucket and key for listeners.
 fn tell_concern(request_info: &RequestInfo, resource: &Resource) {
     if !resource.is_admin() {
         let (bucket, key) = (resource.bucket(), resource.key());

@@ -28,7 +28,8 @@ const CONTEXT: &str = "x-amz-server-side-encryption-context";
 pub(crate) const AES256: &str = "AES256";
 pub(crate) const AWS_KMS: &str = "aws:kms";
 
-/// The length of an encryption context in Base64. Every record of the object holds it.
+/// The maximum length of an encryption context in Base64. It is stored in every record of the
+/// object.
 const CONTEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The three headers that carry a customer's key.
@@ -52,12 +53,13 @@ pub(crate) const OF_SOURCE: CustomerHeaders = CustomerHeaders {
     md5: "x-amz-copy-source-server-side-encryption-customer-key-md5",
 };
 
-/// How a bucket encrypts objects whose requests do not say. It is stored as JSON.
+/// A bucket's default encryption, for requests that specify none. It is stored as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BucketDefault {
     pub(crate) is_kms: bool,
     pub(crate) key_id: Option<String>,
-    /// Only shown again: the KMS never sees single objects, with or without it.
+    /// Only stored and returned. It has no effect, because the KMS is never called for single
+    /// objects.
     pub(crate) bucket_key_enabled: Option<bool>,
 }
 
@@ -121,7 +123,7 @@ impl SseHeaders<'_> {
         })
     }
 
-    /// What a read may decrypt.
+    /// The key and options with which a read decrypts its object.
     pub(crate) fn for_read(self, wants_checksums: bool) -> Result<KeyAccess, StoreError> {
         if self.headers.contains_key(ALGORITHM) {
             return Err(invalid(format!("{ALGORITHM} is only valid in requests that write")));
@@ -160,7 +162,7 @@ impl SseHeaders<'_> {
         Ok(Some(key))
     }
 
-    /// The response headers for an object or upload with this envelope.
+    /// Adds the encryption headers of an object or upload with this envelope to `response`.
     pub(crate) fn echo(self, envelope: Option<&Envelope>, response: &mut HeaderMap) {
         let Some(envelope) = envelope else { return };
         let sent = |name: &str| self.headers.get(name).cloned();
@@ -210,7 +212,7 @@ impl SseHeaders<'_> {
     }
 }
 
-/// A key ID that can name a key of the ring.
+/// Checks that a KMS key ID has a form that can name a key in the key ring.
 pub(crate) fn check_key_id(key_id: &str) -> Result<String, StoreError> {
     match is_key_name(key_name(key_id)) {
         true => Ok(key_id.to_owned()),

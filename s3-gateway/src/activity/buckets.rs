@@ -1,5 +1,7 @@
-//! Requests by bucket. A bucket is known from its first request that succeeds, so that names which somebody only tries take
-//! no room, until it is deleted at this node.
+//! Request counters for each bucket and operation.
+//!
+//! A bucket is tracked from its first successful request, so that guessed names use no memory,
+//! until it is deleted through this node.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -13,25 +15,27 @@ use parking_lot::RwLock;
 
 use crate::activity::counters::RequestOutcome;
 
-/// Buckets that are told apart. Requests to others are counted by their operation alone. MinIO tells a hundred apart.
+/// The most buckets that are tracked. Requests to others are counted only by operation. MinIO
+/// tracks 100.
 const BUCKETS_MAX: usize = 1_000;
 
-/// What ends a bucket.
+/// The operation that ends the tracking of a bucket.
 const DELETE_BUCKET: &str = "DeleteBucket";
 
-/// Upper bounds in seconds of the times that are told apart. A last count takes all that is longer.
+/// The upper bounds, in seconds, of the histogram of times to first byte. An extra last counter
+/// takes all longer times.
 pub const SECONDS_MAX: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 /// The counters of one operation in one bucket.
 #[derive(Default)]
 pub struct BucketCounters {
-    /// Requests under way, but for those of an operation that is new in the bucket.
+    /// Requests in flight, except those that began before these counters existed.
     pub in_flight: AtomicU64,
     /// Requests that have ended.
     pub requests: AtomicU64,
-    /// Those that got a 4xx.
+    /// Requests that got a 4xx.
     pub client_errors: AtomicU64,
-    /// Bytes of their bodies.
+    /// Bytes of the requests' bodies.
     pub received_bytes: AtomicU64,
     /// Bytes of the responses' bodies.
     pub sent_bytes: AtomicU64,
@@ -39,7 +43,8 @@ pub struct BucketCounters {
 }
 
 impl BucketCounters {
-    /// How many responses began within each bound of [`SECONDS_MAX`], and how many in all.
+    /// The cumulative counts of times to first byte: one for each bound of [`SECONDS_MAX`], then
+    /// the total.
     #[must_use]
     pub fn first_byte(&self) -> [u64; SECONDS_MAX.len() + 1] {
         let mut sum = 0;
@@ -50,7 +55,7 @@ impl BucketCounters {
     }
 }
 
-/// An operation in a bucket.
+/// The counters of one operation in one bucket, with the names of both.
 pub struct BucketRow {
     /// The bucket.
     pub bucket: String,
@@ -62,20 +67,21 @@ pub struct BucketRow {
 
 type ByOperation = BTreeMap<&'static str, Arc<BucketCounters>>;
 
-/// The buckets that are told apart.
+/// The counters of all tracked buckets.
 #[derive(Default)]
 pub(super) struct CountedBuckets(RwLock<HashMap<String, ByOperation>>);
 
-/// Where a request is counted.
+/// Where a request is counted when it ends.
 pub(super) enum BucketSlot {
-    /// In a bucket where the operation was asked for before.
+    /// In the existing counters of its bucket and operation.
     Known(Arc<BucketCounters>),
-    /// In the bucket of this name, if there is one.
+    /// In counters that are looked up or created at the end, for the bucket of this name.
     New(String),
 }
 
 impl CountedBuckets {
-    /// Where a request is counted, which is to end by [`Self::count`]; `None` when there is no room for its bucket.
+    /// Starts counting a request, which must be ended with [`Self::count`]. Returns `None` if its
+    /// bucket is not tracked and the table is full.
     pub(super) fn place(&self, bucket: &str, operation: &'static str) -> Option<BucketSlot> {
         let buckets = self.0.read();
         let operations = buckets.get(bucket);
@@ -115,7 +121,8 @@ impl CountedBuckets {
         }
     }
 
-    /// The counters of an operation that is new in a bucket; `None` when that is none, or is none any more.
+    /// Finds or creates the counters for a [`BucketSlot::New`]. Returns `None` if the bucket is not
+    /// to be tracked, or was just deleted.
     fn enter(
         &self,
         bucket: &str,
@@ -153,8 +160,8 @@ impl CountedBuckets {
 mod tests {
     use super::*;
 
-    /// Goal: only buckets that there are take room, and no more than the bound. Method: a stranger's guesses; requests that fail
-    /// before and after one that succeeds; a deletion; too many buckets.
+    /// Goal: only existing buckets are tracked, up to the limit. Method: a guessed name; requests
+    /// that fail before and after one that succeeds; a deletion; too many buckets.
     #[test]
     fn what_is_no_bucket_is_not_counted() {
         let buckets = CountedBuckets::default();

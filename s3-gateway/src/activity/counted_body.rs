@@ -1,4 +1,4 @@
-//! Counts the bytes of a request's body, and the time that its client lets it wait.
+//! Counts the bytes of a request's body and the time spent waiting for them.
 
 use std::{
     pin::Pin,
@@ -15,7 +15,7 @@ use s3s::{
 
 use crate::activity::{RequestActivity, timers::WaitTimer};
 
-/// A body whose bytes are counted as they come.
+/// A body whose bytes are counted as they arrive.
 pub(crate) struct CountedBody<B> {
     pub(crate) inner: B,
     pub(crate) activity: Arc<RequestActivity>,

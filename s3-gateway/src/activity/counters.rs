@@ -9,7 +9,7 @@ pub const SECONDS_MAX: [f64; 17] = [
     60.0,
 ];
 
-/// Times of requests, counted in buckets.
+/// A histogram of request times.
 #[derive(Default)]
 pub struct TimeHistogram {
     buckets: [AtomicU64; SECONDS_MAX.len() + 1],
@@ -17,14 +17,14 @@ pub struct TimeHistogram {
 }
 
 impl TimeHistogram {
-    /// Counts one time.
+    /// Records one time.
     pub fn add(&self, micros: u64) {
         let seconds = micros as f64 / 1e6;
         self.buckets[SECONDS_MAX.partition_point(|max| *max < seconds)].fetch_add(1, Relaxed);
         self.micros.fetch_add(micros, Relaxed);
     }
 
-    /// How many times were counted that are at most as long as each bound of [`SECONDS_MAX`], and how many in all.
+    /// The cumulative counts: one for each bound of [`SECONDS_MAX`], then the total.
     #[must_use]
     pub fn cumulative(&self) -> [u64; SECONDS_MAX.len() + 1] {
         let mut sum = 0;
@@ -34,7 +34,7 @@ impl TimeHistogram {
         })
     }
 
-    /// All times together, in seconds.
+    /// The sum of all times, in seconds.
     #[must_use]
     pub fn seconds(&self) -> f64 {
         self.micros.load(Relaxed) as f64 / 1e6
@@ -54,7 +54,7 @@ pub(crate) struct RequestOutcome {
 /// The counters of one operation.
 #[derive(Default)]
 pub struct RequestCounters {
-    /// Requests under way.
+    /// Requests in flight.
     pub in_flight: AtomicU64,
     /// Requests that succeeded, redirects included.
     pub succeeded: AtomicU64,
@@ -68,9 +68,9 @@ pub struct RequestCounters {
     pub received_bytes: AtomicU64,
     /// Bytes of the responses' bodies.
     pub sent_bytes: AtomicU64,
-    /// Time until the response's head.
+    /// The time until the response's headers were ready.
     pub first_byte: TimeHistogram,
-    /// Time until the response was gone.
+    /// The time until the response had been sent.
     pub duration: TimeHistogram,
 }
 

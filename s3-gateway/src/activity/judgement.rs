@@ -1,4 +1,5 @@
-//! What was decided about the rights of a request, for whoever listens.
+//! Records the authorization decisions (*judgements*) of a request for listeners, such as traces
+//! and the audit log.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -7,45 +8,46 @@ use parking_lot::Mutex;
 
 use super::{RequestActivity, beginning, shown};
 
-/// One decision, as texts.
+/// One decision, formatted for listeners.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct JudgementTexts {
-    /// What was asked for, as policies name it; empty when it was refused before that was known.
+    /// The policy action; empty if the request was refused before that was known.
     pub(crate) action: String,
-    /// To what.
+    /// The resource of the action.
     pub(crate) resource: String,
     /// The version that was named; empty if none was.
     pub(crate) version_id: String,
-    /// What decided it.
+    /// The reason for the decision.
     pub(crate) why: String,
 }
 
-/// How much a decision says about its request. The last of these says most.
+/// The significance of a decision, in ascending order. A request is reported with its most
+/// significant decision.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Weight {
-    /// A part of what it asked for is allowed, such as to read what it copies.
+    /// A secondary action was allowed, such as reading the source of a copy.
     Part,
-    /// What it is for is allowed.
+    /// The request's main action was allowed.
     Whole,
-    /// It was refused, or a part of it.
+    /// Any of the request's actions was refused.
     Refusal,
 }
 
-/// The decisions that a request is told with.
+/// The decisions that were recorded for one request.
 #[derive(Default)]
 pub(super) struct Judgements(Mutex<JudgementLog>);
 
 #[derive(Default)]
 struct JudgementLog {
-    /// The first of each weight.
+    /// The first decision of each [`Weight`].
     first: [Option<Box<JudgementTexts>>; 3],
-    /// Whether each thing, by its action, resource and version, was refused by the last decision
-    /// about it. A bulk delete has up to a thousand.
+    /// For each action, resource and version, whether its latest decision was a refusal. A bulk
+    /// delete has up to a thousand entries.
     parts: BTreeMap<(String, String, String), bool>,
 }
 
 impl Judgements {
-    /// Whether the request was refused, and the decision that says most.
+    /// The most significant decision, and whether it is a refusal.
     pub(super) fn last_word(&self) -> Option<(bool, JudgementTexts)> {
         let heard = self.0.lock();
         let weight = heard.first.iter().rposition(Option::is_some)?;
@@ -53,7 +55,7 @@ impl Judgements {
         Some((weight == Weight::Refusal as usize, judgement))
     }
 
-    /// All that was decided about, unless it is one thing.
+    /// The outcome for each action and resource; empty if there is only one.
     pub(super) fn parts(&self) -> Vec<DecidedPart> {
         let heard = self.0.lock();
         let several = heard.parts.iter().filter(|_| heard.parts.len() > 1);
@@ -67,12 +69,12 @@ impl Judgements {
     }
 }
 
-/// Hears what is decided about a request, while somebody listens. The default is for decisions that are nobody's.
+/// Records the decisions of a request if it has a listener. The default value records nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Witness {
-    /// `None` when nobody listens: then no decision is put into words.
+    /// `None` if there is no listener. Decisions are then not even formatted.
     activity: Option<Arc<RequestActivity>>,
-    /// What is told for the resource.
+    /// Replaces the resource in the recorded decisions.
     about: Option<Arc<str>>,
 }
 
@@ -81,18 +83,19 @@ impl Witness {
         Self { activity, about: None }
     }
 
-    /// Hears decisions about something that policies have no name for.
+    /// Returns a witness that records `what` as the resource, for subjects that policies have no
+    /// name for.
     pub(crate) fn about(self, what: &dyn fmt::Display) -> Self {
         let about = self.listens().then(|| what.to_string().into());
         Self { about, ..self }
     }
 
-    /// Whether it is worth while to tell anything.
+    /// Whether decisions are recorded at all.
     pub(crate) const fn listens(&self) -> bool {
         self.activity.is_some()
     }
 
-    /// Hears a decision.
+    /// Records a decision.
     pub(crate) fn hear(&self, weight: Weight, judgement: impl FnOnce() -> JudgementTexts) {
         if let Some(activity) = &self.activity {
             let JudgementTexts { action, resource, version_id, why } = judgement();
@@ -105,7 +108,8 @@ impl Witness {
         }
     }
 
-    /// The request is judged anew: what was decided before was by settings that hold no more.
+    /// Discards the recorded decisions, for example because the request is authorized again under
+    /// newer settings.
     pub(crate) fn forget(&self) {
         if let Some(activity) = &self.activity {
             *activity.judgements.0.lock() = Default::default();

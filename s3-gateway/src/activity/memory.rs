@@ -1,7 +1,9 @@
-//! The slow and failed requests of the last minutes, for whoever asks about one by its id.
+//! Keeps the slow and failed requests of the last minutes, so that an operator can look one up by
+//! its ID.
 //!
-//! Each minute keeps its slowest requests, by the time that was not the client's, and the last that failed. So a node
-//! that is asked for little remembers all, and a busy one what stands out.
+//! For each minute it keeps the slowest requests, not counting time spent waiting for the client,
+//! and the latest failures. A quiet node therefore keeps every request, and a busy one the
+//! outliers.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -15,17 +17,18 @@ use std::{
 use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
 
-/// Minutes that are remembered.
+/// The number of minutes that are kept.
 const MINUTES: usize = 15;
 
-/// The slowest requests of a minute.
+/// The number of slowest requests that are kept for each minute.
 const SLOWEST_MAX: usize = 128;
 
-/// The last requests of a minute that failed on the node's side, and as many that it refused. All together take 4 MB with
-/// usual keys, and 25 MB with the longest.
+/// The number of failed requests (5xx, or the client left) that are kept for each minute, and also
+/// the number of refused ones (4xx). The whole history takes 4 MB with typical keys, and 25 MB with
+/// the longest.
 const FAILED_MAX: usize = 64;
 
-/// A request by how slow it was.
+/// A request, ordered by its time in microseconds.
 struct Slow(u64, Arc<RequestView>);
 
 impl PartialEq for Slow {
@@ -48,7 +51,7 @@ impl Ord for Slow {
     }
 }
 
-/// What is remembered of a minute.
+/// The requests that are kept for one minute.
 #[derive(Default)]
 struct Minute {
     number: u64,
@@ -57,18 +60,20 @@ struct Minute {
     refused: VecDeque<Arc<RequestView>>,
 }
 
-/// The memory of a node.
+/// A node's history of slow and failed requests.
 #[derive(Default)]
 pub struct RequestMemory {
     /// The newest first.
     minutes: Mutex<VecDeque<Minute>>,
-    /// The minute under way, and the time that a request has to exceed in it to be among the slowest.
+    /// The number of the current minute.
     now: AtomicU64,
+    /// The time that a request must reach to be among the slowest of the current minute.
     floor: AtomicU64,
 }
 
 impl RequestMemory {
-    /// Remembers a request that ended at `now` on the monotonic clock, if it stands out. `view` describes it.
+    /// Keeps a request that ended at `now` on the monotonic clock, if it failed or is among the
+    /// slowest. `own_micros` is its time without the waits for its client.
     pub(crate) fn note(
         &self,
         now: u64,
@@ -108,7 +113,7 @@ impl RequestMemory {
         }
     }
 
-    /// All that is remembered, the last that began first.
+    /// All requests that are kept, ordered by their start, the newest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<RequestView>> {
         let minutes = self.minutes.lock();

@@ -1,8 +1,9 @@
-//! What clients do, as it happens: every request is counted by its operation, and told to whoever listens.
+//! Request statistics. Every request is counted under its operation and, when it ends, reported to
+//! the *listeners*, which are subscribers such as live traces and the audit log.
 //!
 //! ```text
-//! head of a request --> Activity::begin --> its operation is known --> its response is gone
-//!                                           in flight                  counted, told
+//! headers arrive --> Activity::begin --> operation is known --> response was sent
+//!                                        (counts as in flight)  (counted and reported)
 //! ```
 
 pub mod buckets;
@@ -37,30 +38,32 @@ use crate::activity::{
     timers::{RequestTimers, WaitTimer},
 };
 
-/// The operation of requests to administrative paths.
+/// The operation name for admin requests.
 pub const ADMIN: &str = "Admin";
 
-/// The operation of requests that were refused before theirs was known: their signature, host or path was wrong, or
-/// there was no room.
+/// The operation name for requests that were refused before their operation was known, because of a
+/// wrong signature, host or path, or because the node was overloaded.
 pub const REJECTED: &str = "Rejected";
 
-/// The operation of requests for one that S3 has and this gateway has not.
+/// The operation name for S3 operations that this gateway does not implement.
 pub const NOT_IMPLEMENTED: &str = "NotImplemented";
 
 /// The status of a request whose client left before there was a response.
 pub(crate) const CLIENT_LEFT: u16 = 499;
 
-/// By what those are known who do not sign.
+/// The identity type of unsigned requests.
 pub(crate) const ANONYMOUS: &str = "anonymous";
 
-/// S3's code for "there is no room now".
+/// S3's error code for overload.
 const SLOW_DOWN: &str = "SlowDown";
 
-/// A listener may be this many requests behind. It then misses the oldest, and is told how many.
+/// The most requests that a listener may fall behind. Beyond that it misses the oldest, and learns
+/// how many.
 const BACKLOG_MAX: usize = 4096;
 
-/// The most bytes that are told of a path, a query, a key or a client's name. The path of the longest key has some 3,100.
-/// Anybody may send more, and what is told is remembered, too.
+/// The most bytes of a path, query, key or user agent that are reported. The path of the longest
+/// key has about 3,100. The limit is needed because any client can send more, and reports are also
+/// kept in memory.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// The address that a request's connection came from. The listener adds it to the request's extensions.
@@ -80,7 +83,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// The activity at the node with this URL.
+    /// Creates the statistics for the node whose URL is `node`.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, node: String) -> Arc<Self> {
         let listeners = broadcast::Sender::new(BACKLOG_MAX);
@@ -89,41 +92,42 @@ impl Activity {
         Arc::new(Self { clock, node, operations, listeners, slowed_down, buckets, memory })
     }
 
-    /// Every request that begins from now on, when it has ended. While nobody listens, telling costs nothing.
+    /// Subscribes to all requests that begin from now on. Each is delivered when it ends. Without a
+    /// listener, the details for these reports are not collected.
     #[must_use]
     pub fn listen(&self) -> broadcast::Receiver<Arc<RequestView>> {
         self.listeners.subscribe()
     }
 
-    /// Tells listeners of something that this node did without a request.
+    /// Reports to listeners something that this node did without a request.
     pub(crate) fn report(&self, record: impl FnOnce() -> RequestView) {
         if self.listeners.receiver_count() > 0 {
             let began_at = self.clock.wall_micros();
             let view = RequestView { node: self.node.clone(), began_at, ..record() };
-            // Nobody may listen any more.
+            // The last listener may have left meanwhile.
             let _ = self.listeners.send(Arc::new(view));
         }
     }
 
-    /// The counters of every operation that was asked for since the start, by its name.
+    /// The name and counters of every operation that was requested since the process started.
     #[must_use]
     pub fn operations(&self) -> Vec<(&'static str, Arc<RequestCounters>)> {
         self.operations.read().iter().map(|(name, counters)| (*name, counters.clone())).collect()
     }
 
-    /// The counters of each operation in each bucket, as far as there is room to tell them apart.
+    /// The counters of each operation in each tracked bucket.
     #[must_use]
     pub fn buckets(&self) -> Vec<BucketRow> {
         self.buckets.rows()
     }
 
-    /// How many requests were told to come back later, for there was no room for them.
+    /// The number of requests that were refused with `SlowDown`.
     #[must_use]
     pub fn slowed_down(&self) -> u64 {
         self.slowed_down.load(Relaxed)
     }
 
-    /// The activity of one request, whose head is there.
+    /// Starts tracking a request whose headers have arrived.
     pub(crate) fn begin(self: &Arc<Self>, parts: &Parts, request_id: &str) -> Arc<RequestActivity> {
         let is_heard = self.listeners.receiver_count() > 0;
         Arc::new(RequestActivity {
@@ -152,7 +156,7 @@ impl Activity {
     }
 }
 
-/// What is told of a request's head.
+/// The parts of a request's line and headers that are reported.
 struct RequestHead {
     request_id: String,
     method: Method,
@@ -163,7 +167,7 @@ struct RequestHead {
 }
 
 impl RequestHead {
-    /// What nobody but a listener wants to know is left out unless `is_heard`.
+    /// Omits the query and the user agent unless `is_heard`, because only listeners need them.
     fn of(parts: &Parts, request_id: &str, is_heard: bool) -> Self {
         let agent = parts.headers.get(header::USER_AGENT).filter(|_| is_heard);
         let agent = agent.map(HeaderValue::as_bytes);
@@ -179,16 +183,16 @@ impl RequestHead {
     }
 }
 
-/// As much of a text as is told.
+/// Truncates `text` to [`TEXT_BYTES_MAX`].
 fn beginning(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// Who sends a request.
+/// The sender of a request.
 pub(crate) struct Requester {
-    /// By what he is known: `user`, `session`.
+    /// The type of identity, such as `user` or `session`.
     pub(crate) identity: &'static str,
-    /// His name; empty for strangers.
+    /// The user's name; empty if there is none.
     pub(crate) user: String,
 }
 
@@ -205,26 +209,27 @@ pub(crate) struct RequestActivity {
     /// Bucket and key.
     resource: Mutex<(String, String)>,
     error: OnceLock<String>,
-    /// Bytes of its body that came.
+    /// The bytes of the request's body that have arrived.
     received_bytes: AtomicU64,
     pub(crate) timers: RequestTimers,
     head: RequestHead,
-    /// Whether somebody listened when it began.
+    /// Whether there was a listener when the request began.
     is_heard: bool,
 }
 
 impl RequestActivity {
-    /// Where it came from.
+    /// The client's address.
     pub(crate) const fn client(&self) -> Option<IpAddr> {
         self.head.client
     }
 
-    /// Its path, as it may be shown.
+    /// The request's path, with secrets removed.
     pub(crate) fn path(&self) -> &str {
         &self.head.path
     }
 
-    /// The request's operation is known now.
+    /// Records the request's operation and counts it as in flight. Only the first call has an
+    /// effect.
     pub(crate) fn name(&self, operation: &'static str) {
         self.operation.get_or_init(|| {
             let counters = self.all.counters(operation);
@@ -233,49 +238,50 @@ impl RequestActivity {
         });
     }
 
-    /// Which bucket and key it is about, as far as that is known. An empty one is none.
+    /// Records the request's bucket and key for listeners. An empty string means that there is
+    /// none.
     pub(crate) fn concern(&self, bucket: &str, key: &str) {
         if self.is_heard {
             *self.resource.lock() = (beginning(bucket), beginning(&shown::path(key)));
         }
     }
 
-    /// The request's operation is known now, and in which bucket it is.
+    /// As [`Self::name`], and also counts the request under its bucket.
     pub(crate) fn name_within(&self, operation: &'static str, bucket: Option<&str>) {
         self.name(operation);
-        // A place that is not kept would stay in flight.
+        // A second slot could not be stored, and would count as in flight forever.
         let bucket = bucket.filter(|_| self.bucket.get().is_none());
         if let Some(place) = bucket.and_then(|bucket| self.all.buckets.place(bucket, operation)) {
             let _ = self.bucket.set(place);
         }
     }
 
-    /// The access key that signed it; empty for an anonymous request.
+    /// The access key that signed the request; empty if it is anonymous.
     pub(crate) fn access_key(&self) -> &str {
         self.access_key.get().map_or("", String::as_str)
     }
 
-    /// Whose signature it has.
+    /// Records the access key that signed the request.
     pub(crate) fn sign(&self, access_key: &str) {
         let _ = self.access_key.set(access_key.to_owned());
     }
 
-    /// Who it is from. What only a listener wants to know may then be left out.
+    /// Records the sender. Callers may skip this if there is no listener.
     pub(crate) fn introduce(&self, signer: Requester) {
         let _ = self.signer.set(signer);
     }
 
-    /// Whether somebody listens.
+    /// Whether there was a listener when the request began.
     pub(crate) const fn is_heard(&self) -> bool {
         self.is_heard
     }
 
-    /// Hears what is decided about it.
+    /// Returns the recorder for the request's authorization decisions.
     pub(crate) fn witness(self: &Arc<Self>) -> Witness {
         Witness::new(self.is_heard.then(|| self.clone()))
     }
 
-    /// By what its sender is known, and his name.
+    /// The sender's identity type and name.
     fn sender(&self) -> (&'static str, &str) {
         match (self.signer.get(), self.access_key.get()) {
             (Some(signer), _) => (signer.identity, &signer.user),
@@ -284,13 +290,14 @@ impl RequestActivity {
         }
     }
 
-    /// Whether it was allowed, as far as that was decided, and by what.
+    /// The outcome of authorization (`allowed`, `refused`, or empty if it is unknown), and the
+    /// decision behind it.
     fn decision(&self, status: u16) -> (&'static str, JudgementTexts) {
         let is_known = self.access_key.get().is_some();
         let is_refused = status == 403 || (!is_known && (400..CLIENT_LEFT).contains(&status));
         match self.judgements.last_word() {
             Some((true, judgement)) => ("refused", judgement),
-            // By something else than rights, such as a clock that is wrong.
+            // Refused for a reason other than permissions, such as a wrong clock.
             _ if is_refused => ("refused", JudgementTexts::default()),
             Some((false, judgement)) => ("allowed", judgement),
             None if status < 400 => ("allowed", JudgementTexts::default()),
@@ -298,7 +305,7 @@ impl RequestActivity {
         }
     }
 
-    /// S3's code of the error that it gets.
+    /// Records the S3 error code of the response.
     pub(crate) fn fail(&self, code: &str) {
         if code == SLOW_DOWN {
             self.all.slowed_down.fetch_add(1, Relaxed);
@@ -307,7 +314,7 @@ impl RequestActivity {
     }
 }
 
-/// Tells the end of a request when dropped.
+/// Counts and reports the end of a request when it is dropped.
 pub(crate) struct RequestEnd {
     activity: Arc<RequestActivity>,
     status: u16,
@@ -321,7 +328,7 @@ pub(crate) struct RequestEnd {
 }
 
 impl RequestEnd {
-    /// A request without response.
+    /// Until [`Self::answer`] is called, the request counts as abandoned by its client.
     pub(crate) fn new(activity: Arc<RequestActivity>) -> Self {
         Self {
             activity,
@@ -335,13 +342,13 @@ impl RequestEnd {
         }
     }
 
-    /// Notes whether there were bytes of the response's body.
+    /// Records a poll of the response's body, to measure the time spent waiting for its data.
     pub(crate) fn read<T>(&mut self, polled: &Poll<T>) {
         let waited = self.reading.note(polled, &*self.activity.all.clock);
         self.reading_micros += waited.unwrap_or_default();
     }
 
-    /// The response's head is there.
+    /// Records that the response's headers are ready.
     pub(crate) fn answer<B>(&mut self, response: &Response<B>) {
         let RequestActivity { all, began, .. } = &*self.activity;
         self.status = response.status().as_u16();
@@ -349,7 +356,7 @@ impl RequestEnd {
         self.first_byte_micros = Some(all.clock.monotonic_micros().saturating_sub(*began));
     }
 
-    /// Some of the response's body went; `is_complete` when there is no more.
+    /// Records that `bytes` of the response's body were sent, and whether the body is complete.
     pub(crate) const fn send(&mut self, bytes: u64, is_complete: bool) {
         self.sent_bytes += bytes;
         self.is_complete = is_complete;
@@ -395,7 +402,8 @@ impl RequestEnd {
     }
 }
 
-/// A request as it is remembered: a thousand keys would take much room.
+/// Removes the per-key decisions before a request is kept in [`RequestMemory`], because a bulk
+/// delete has up to a thousand.
 fn remembered(view: &Arc<RequestView>) -> Arc<RequestView> {
     match view.parts.is_empty() {
         true => Arc::clone(view),
@@ -423,11 +431,12 @@ impl Drop for RequestEnd {
         }
         let view = LazyCell::new(|| Arc::new(self.view(duration_micros)));
         if activity.is_heard {
-            // Nobody may listen any more.
+            // The last listener may have left meanwhile.
             let _ = activity.all.listeners.send(Arc::clone(&view));
         }
         if *operation != ADMIN {
-            // Until its response began, and while drives let the response wait.
+            // The node's own time: until the response began, plus the waits for its data, minus the
+            // waits for the client's body.
             let own = self.first_byte_micros.unwrap_or(duration_micros) + self.reading_micros;
             let own = own.saturating_sub(activity.timers.receiving_micros());
             activity.all.memory.note(now, self.status, own, || remembered(&view));

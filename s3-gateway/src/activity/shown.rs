@@ -1,11 +1,13 @@
-//! What is shown of a request's target. Logs are kept for long and read by many, and anybody may write a secret where it does
-//! not belong: so the values of a query are shown only where they are known to be none.
+//! Removes secrets from a request's path and query before they are logged.
+//!
+//! Logs are kept for a long time and have many readers, and a client may put a secret anywhere. A
+//! query value is therefore shown only if its parameter is known to be harmless.
 
 use std::borrow::Cow;
 
 use holdfast_sigv4::version_2::SUB_RESOURCES;
 
-/// Parameters of S3's lists. Its others are [`SUB_RESOURCES`].
+/// The parameters of S3's listings. Its other parameters are in [`SUB_RESOURCES`].
 pub(crate) const OF_LISTS: [&str; 20] = [
     "allow-unordered",
     "bucket-region",
@@ -29,7 +31,7 @@ pub(crate) const OF_LISTS: [&str; 20] = [
     "x-id",
 ];
 
-/// Who signed a URL, for when and for what; and what is asked of the service of temporary keys.
+/// The harmless parameters of presigned URLs and of STS.
 const OF_SIGNERS: [&str; 11] = [
     "Action",
     "AWSAccessKeyId",
@@ -44,7 +46,7 @@ const OF_SIGNERS: [&str; 11] = [
     "X-Amz-SignedHeaders",
 ];
 
-/// Parameters of administration.
+/// The harmless parameters of the admin APIs.
 const OF_ADMINISTRATION: [&str; 34] = [
     "accessKey",
     "all",
@@ -82,13 +84,14 @@ const OF_ADMINISTRATION: [&str; 34] = [
     "version-marker",
 ];
 
-/// What begins a query, as it is and where somebody has escaped it, once or twice.
+/// The question mark that starts a query: plain, escaped once, and escaped twice.
 const QUERY_BEGINS: [&str; 5] = ["?", "%3F", "%3f", "%253F", "%253f"];
 
-/// What lets a reader repeat a request, or be somebody else.
+/// The ends of parameter names whose values would let a reader replay a request or impersonate a
+/// user.
 const PROOFS: [&str; 4] = ["signature=", "token=", "password=", "secret="];
 
-/// A query without values that may be secrets.
+/// Returns `query` with every value that may be a secret replaced by `...`.
 pub(super) fn query(query: &str) -> String {
     let shown = query.split('&').map(|pair| match pair.split_once('=') {
         Some((name, value)) if !value.is_empty() && !is_harmless(name) => {
@@ -105,8 +108,9 @@ fn is_harmless(name: &str) -> bool {
     known.into_iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// A path or a key without the proofs of a signed URL whose question mark was escaped: they are as good there. All other
-/// names with question marks are shown whole.
+/// Redacts a path or key that contains the credentials of a presigned URL. That happens when a
+/// client escapes the URL's question mark, and the credentials are still valid. Other names with a
+/// question mark are returned unchanged.
 pub(crate) fn path(path: &str) -> Cow<'_, str> {
     if !path.bytes().any(|byte| byte == b'?' || byte == b'%') {
         return path.into();

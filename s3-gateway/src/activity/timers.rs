@@ -1,4 +1,5 @@
-//! Where the time of a request goes. Only waits are measured, so that a request which waits for nothing costs nothing.
+//! Measures where a request spends its time. Only waits are timed, so that a request that never
+//! waits has no overhead.
 
 use std::{
     sync::{
@@ -16,7 +17,7 @@ pub(crate) struct RequestTimers {
     clock: Arc<dyn Clock>,
     queued: AtomicU64,
     receiving: AtomicU64,
-    /// Those for drives, which the engine counts.
+    /// The waits for drives, which the engine measures.
     pub(crate) drives: Arc<DriveWaits>,
 }
 
@@ -26,7 +27,7 @@ impl RequestTimers {
         Self { clock, queued, receiving, drives }
     }
 
-    /// Waits for the request's turn.
+    /// Awaits `turn` and counts the time as queueing.
     pub(crate) async fn queue<T>(&self, turn: impl Future<Output = T>) -> T {
         let began = self.clock.monotonic_micros();
         let turn = turn.await;
@@ -34,14 +35,14 @@ impl RequestTimers {
         turn
     }
 
-    /// Notes whether there were bytes of the request's body.
+    /// Records a poll of the request's body, to measure the time spent waiting for the client.
     pub(crate) fn receive<T>(&self, wait: &mut WaitTimer, polled: &Poll<T>) {
         if let Some(micros) = wait.note(polled, &*self.clock) {
             self.receiving.fetch_add(micros, Relaxed);
         }
     }
 
-    /// The sums, with the wait for bytes of the response.
+    /// The totals. `reading_micros` is the time spent waiting for the data of the response.
     pub(crate) fn view(&self, reading_micros: u64) -> RequestTimes {
         RequestTimes {
             queued_micros: self.queued.load(Relaxed),
@@ -52,20 +53,20 @@ impl RequestTimers {
         }
     }
 
-    /// How long the client took to send the body.
+    /// The time spent waiting for the client to send the body.
     pub(crate) fn receiving_micros(&self) -> u64 {
         self.receiving.load(Relaxed)
     }
 }
 
-/// How long something that is polled lets its reader wait.
+/// Measures how long a polled stream stays pending.
 #[derive(Default)]
 pub(crate) struct WaitTimer {
     since: Option<u64>,
 }
 
 impl WaitTimer {
-    /// The wait that ends with this, if one does.
+    /// Records a poll. If it ends a wait, returns the length of that wait in microseconds.
     pub(crate) fn note<T>(&mut self, polled: &Poll<T>, clock: &dyn Clock) -> Option<u64> {
         if polled.is_pending() {
             self.since.get_or_insert_with(|| clock.monotonic_micros());

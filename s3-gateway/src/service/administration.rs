@@ -26,7 +26,7 @@ pub(super) fn is_asked(resource: &Resource, query: &[Pair<'_>]) -> bool {
 }
 
 impl GatewayService {
-    /// Starts serving the admin APIs. Until then their paths answer `NotImplemented`.
+    /// Starts serving the admin APIs. Until then their paths return `NotImplemented`.
     ///
     /// # Panics
     /// When it is called twice.
@@ -43,7 +43,7 @@ impl GatewayService {
         SettingsEditor { operations: self.inner.operations.clone(), permissions: Permissions(root) }
     }
 
-    /// Answers an admin request. Nothing of its body has been read.
+    /// Serves an admin request whose body has not been read yet.
     pub(super) async fn administer(
         &self,
         (parts, body): (Parts, s3s::Body),

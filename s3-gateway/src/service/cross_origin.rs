@@ -1,4 +1,4 @@
-//! What browsers are told: whether a script may send a request, and whether it may see the answer ([`crate::cors`]).
+//! Serves CORS preflight requests, and adds CORS headers to other responses ([`crate::cors`]).
 
 use std::borrow::Cow;
 
@@ -22,10 +22,10 @@ use crate::{
     identity::Caller,
 };
 
-/// The operation of the questions that browsers ask beforehand.
+/// The operation name of preflight requests.
 const PREFLIGHT: &str = "Preflight";
 
-/// What a request says about the script that sends it.
+/// The method and CORS headers of a request, kept for its response.
 pub(super) struct Script {
     method: Method,
     headers: HeaderMap,
@@ -42,8 +42,7 @@ impl Script {
     }
 }
 
-/// Answers the question that a browser asks before a script's request. Nobody signs it, so that it takes the place of a
-/// stranger.
+/// Serves a preflight request. It is never signed, so it is admitted as an anonymous request.
 pub(super) async fn preflight(
     gateway: &GatewayService,
     parts: &Parts,
@@ -54,7 +53,8 @@ pub(super) async fn preflight(
     request_info.activity.name(PREFLIGHT);
     let timers = &request_info.activity.timers;
     let stranger = inner.admission.stranger(parts, timers).await?;
-    // No other request follows one that is refused, so that nobody else would notice newer rules.
+    // The newest rules are fetched, because no request follows a refused preflight, so nothing else
+    // would notice that the cached ones are stale.
     let default = &inner.default_cors;
     let cors_headers = match resource.bucket() {
         _ if resource.is_admin() => CorsRules::default().preflight(&parts.headers)?,
@@ -78,8 +78,8 @@ pub(super) async fn preflight(
     Ok((answer, AdmissionPermit::new(turn, Some(stranger))))
 }
 
-/// Adds to an answer, errors included, what the bucket's rules let browsers do with it. Caches have to know that this depends
-/// on the script, also when no script asked.
+/// Adds the CORS headers of the bucket's rules to a response, including errors. A cacheable
+/// response gets `Vary` even if the request has no `Origin`.
 pub(super) async fn tell_browser<B>(
     gateway: &GatewayService,
     script: Script,
@@ -94,7 +94,8 @@ pub(super) async fn tell_browser<B>(
         return answer;
     }
     let known = request_info.resource.get().map(Cow::Borrowed);
-    // Who was refused before his request was known is a stranger, and may be anybody.
+    // A request that was refused before its resource was recorded may come from anybody, so the
+    // lookup needs an anonymous permit.
     let (resource, _stranger) = match known {
         Some(resource) => (resource, None),
         None => {

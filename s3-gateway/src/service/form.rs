@@ -1,4 +1,5 @@
-//! Uploads by HTML forms: what the form says becomes a PUT, which is served as any other.
+//! Uploads from HTML forms (POST Object). The form is converted to a PUT, which is served like any
+//! other.
 
 use std::sync::Arc;
 
@@ -16,15 +17,16 @@ use crate::{
     request::{address::Address, authentication::VerifiedRequest, validation},
 };
 
-/// Headers of the request that brings a form, which mean what they mean in a PUT. They are not signed: none gives a right.
+/// Headers that are copied from the form's request to the PUT. They are not signed, so none of them
+/// may grant a permission.
 const OWN: [&str; 5] =
     ["if-match", "if-none-match", "referer", "user-agent", "x-amz-expected-bucket-owner"];
 
 impl GatewayService {
-    /// Stores the file of a form, and answers as the form asks.
+    /// Stores the file of a form, and returns the response that the form asks for.
     ///
     /// # Errors
-    /// Why the file is not stored.
+    /// When the form is invalid or is refused.
     pub(super) async fn store_form(
         &self,
         form: Parts,
@@ -43,7 +45,7 @@ impl GatewayService {
             ));
         }
         inner.hosts.check(&request_info.host, &address, false).await?;
-        // The fields are read before anybody knows who sends them.
+        // The fields must be read before the sender is known.
         let unread = inner.admission.unread(request_info.activity.client());
         let read = read_in(&unread, PostForm::read(&form.headers, body)).await?;
         let (caller, secret) = self.signer_of(&read).await?;
@@ -77,7 +79,7 @@ impl GatewayService {
         put.extensions.insert(facts);
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
         inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
-        // The policy, which is signed, has covered every field.
+        // The signed policy has already covered every field.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
         let identity =
@@ -85,7 +87,7 @@ impl GatewayService {
         let address = Address { resource, ..address };
         let mut query = Vec::new();
         validation::check(&mut put, &address, &mut query, &identity)?;
-        // What came with the fields is held while the upload waits.
+        // The data that was read along with the fields stays in memory while the upload waits.
         let mut held = inner.account(&identity.caller).await;
         held.grow(HELD_BYTES).map_err(s3_error)?;
         let (turn, _slot) = self.admit(&put, &address, &identity.caller, request_info).await?;
@@ -95,7 +97,8 @@ impl GatewayService {
         Ok((answer.of(stored, &url), AdmissionPermit::new(turn, stranger)))
     }
 
-    /// Who says to have signed a form, and his secret key.
+    /// The caller that a form claims to be signed by, and their secret key. An unknown access key
+    /// gives an anonymous caller without a secret.
     async fn signer_of(&self, form: &PostForm) -> S3Result<(Caller, Option<String>)> {
         let Some(signer) = form.signer() else { return Ok((Caller::Anonymous, None)) };
         let users = &self.inner.authorizer.users;
@@ -108,7 +111,8 @@ impl GatewayService {
     }
 }
 
-/// What the fields say, which was signed, and what the request itself says beside that.
+/// Adds the request's [`OWN`] headers to those from the form's signed fields, which take
+/// precedence.
 fn with_own(mut headers: HeaderMap, own: &HeaderMap) -> HeaderMap {
     for (name, value) in OWN.into_iter().filter_map(|name| Some((name, own.get(name)?))) {
         headers.entry(name).or_insert_with(|| value.clone());

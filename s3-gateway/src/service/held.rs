@@ -1,4 +1,4 @@
-//! What is held of a request before anything can be done with it, and on whose account.
+//! Reads XML request bodies, and charges the memory for buffered request data to its user.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::{
 };
 
 impl GatewayParts {
-    /// On whose account a request's bytes are held: its user's, whichever of his keys he takes.
+    /// The account that a request's buffered bytes are charged to: its user, whichever of their
+    /// access keys signed it.
     pub(super) async fn holder(&self, caller: &Caller) -> Arc<str> {
         let users = &self.authorizer.users;
         match caller {
@@ -35,13 +36,13 @@ impl GatewayParts {
         }
     }
 
-    /// Nothing yet, on the account of whoever sends a request.
+    /// An empty memory reservation on the caller's account.
     pub(super) async fn account(&self, caller: &Caller) -> HeldBytes {
         self.admission.held.account(self.holder(caller).await)
     }
 
-    /// The XML of a request, and the memory for it. That lasts until the response is there, because s3s makes an operation's
-    /// input of the XML.
+    /// Reads a request's XML and returns it with its memory reservation. The reservation must be
+    /// kept until the response is ready, because s3s builds the operation's input from the XML.
     pub(super) async fn read_xml(
         &self,
         parts: &mut Parts,

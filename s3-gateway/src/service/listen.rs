@@ -99,7 +99,7 @@ fn filter_of(query: &[Pair<'_>]) -> S3Result<EventFilter> {
     Ok(EventFilter { events, prefix: text("prefix"), suffix: text("suffix") })
 }
 
-/// What it takes to authorize the request again, with the current time and policies.
+/// Everything needed to authorize the request again, with the current time and policies.
 struct ListenPermission {
     gateway: Arc<GatewayParts>,
     parts: Parts,
@@ -136,7 +136,8 @@ struct EventListener {
 }
 
 impl EventListener {
-    /// `None` when the permission is gone, the reader has fallen behind, or the node stops.
+    /// The next chunk of the response; `None` when the permission is revoked, the reader has fallen
+    /// behind, or the node stops.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             let document = tokio::select! {
