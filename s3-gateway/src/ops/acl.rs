@@ -1,4 +1,4 @@
-//! The access control lists of buckets and objects.
+//! Get/PutBucketAcl and Get/PutObjectAcl, and the ACL of a new object.
 
 use bytes::Bytes;
 use holdfast_engine_api::api::{self, Revision};
@@ -41,7 +41,7 @@ pub(crate) async fn of_object(
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }
 
-/// A list as it counts in a bucket.
+/// The ACL that is in effect. `BucketOwnerEnforced` disables ACLs, which makes all of them private.
 fn counting(rules: &BucketRules, acl: Acl) -> Acl {
     if rules.is_owner_enforced { Acl::Private } else { acl }
 }
@@ -73,7 +73,8 @@ pub(crate) async fn put_on_object(
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 
-/// The list that a request is about, in its headers or its body; with terms that know it by its name.
+/// Parses the ACL in a request's headers or body. For an ACL in the body, the returned gateway
+/// authorizes the request as if `x-amz-acl` had named it.
 async fn asked_for(
     gateway: &Gateway,
     bucket: &str,
@@ -97,7 +98,8 @@ async fn asked_for(
     }
 }
 
-/// The list that a request gives a new object or bucket; [`super::terms`] has the last word on it.
+/// The ACL that a request's headers give a new object. [`super::terms`] checks later whether the
+/// bucket accepts it.
 pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap) -> S3Result<Acl> {
     let is_asked = headers.keys().any(|name| {
         let name = name.as_str();

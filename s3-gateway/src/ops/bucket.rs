@@ -1,4 +1,4 @@
-//! Buckets.
+//! CreateBucket, HeadBucket, GetBucketLocation, DeleteBucket and ListBuckets.
 
 use std::collections::BTreeMap;
 
@@ -27,16 +27,17 @@ use crate::{
     xml::bucket_tags::NewBucketTags,
 };
 
-/// S3: at most 10,000 buckets a page.
+/// S3 returns at most 10,000 buckets in a page.
 const BUCKETS_PAGE_MAX: usize = 10_000;
 
 /// Longer than every region's name.
 const LOCATION_BYTES_MAX: usize = 64;
 
-/// Clients that were made for MinIO ask for more than objects below this name. A bucket of an earlier release stays.
+/// Reserved, because MinIO's clients use paths below `/minio/` for other APIs. A bucket of this
+/// name that an earlier release created remains valid.
 const MINIO: &str = "minio";
 
-/// Whether a new bucket may have a name.
+/// Whether `name` is allowed for a new bucket.
 #[must_use]
 pub fn is_new_bucket_name(name: &str) -> bool {
     is_bucket_name(name) && !is_reserved(name) && name != MINIO
@@ -98,7 +99,7 @@ pub(crate) async fn create(
     Ok(S3Response::new(CreateBucketOutput { location }))
 }
 
-/// The user who sends the request; `None` for root, and for further keys of root.
+/// The user who sent the request; `None` for root and for root's other access keys.
 async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
     let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
     if caller.is_root() {
@@ -106,12 +107,12 @@ async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
     }
     let directory = authorizer.users.directory().await.map_err(s3_error)?;
     let known = caller.known_in(&directory, facts.now_micros());
-    // A bucket that belongs to nobody in particular would be root's.
+    // Returning `None` for an unknown caller would make root the owner of the caller's new bucket.
     let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
     Ok((!known.is_root_child).then(|| known.user.to_owned()))
 }
 
-/// What a bucket has from the beginning.
+/// The owner, ACL and object ownership of a new bucket, as settings.
 async fn first_settings(
     gateway: &Gateway,
     headers: &HeaderMap,
@@ -142,8 +143,9 @@ async fn first_settings(
     Ok(settings.filter_map(|(name, text)| Some((name.to_owned(), text?))).collect())
 }
 
-/// S3 API, CreateBucket, `BucketAlreadyOwnedByYou`: in us-east-1, creating one's own bucket again succeeds and changes nothing.
-/// Another's is refused, and one's own that does not have what is asked for.
+/// Decides the response to CreateBucket for a bucket that exists. As in us-east-1, creating one's
+/// own bucket again succeeds and changes nothing (S3 API, CreateBucket, `BucketAlreadyOwnedByYou`).
+/// It fails if the bucket has another owner, or lacks a requested setting.
 async fn check_own(
     gateway: &Gateway,
     bucket: &str,
@@ -166,14 +168,16 @@ async fn check_own(
     }
 }
 
-/// S3 user guide, "Bucket naming rules": prefixes and suffixes that S3 reserves for aliases and other kinds of buckets.
+/// Whether the name has a prefix or suffix that S3 reserves for aliases and other kinds of buckets
+/// (S3 user guide, "Bucket naming rules").
 fn is_reserved(name: &str) -> bool {
     let starts = ["xn--", "sthree-", "amzn-s3-demo-"];
     let ends = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
     starts.iter().any(|start| name.starts_with(start)) || ends.iter().any(|end| name.ends_with(end))
 }
 
-/// The region of a bucket, from the location that it was made for.
+/// The region of a bucket: the location constraint that it was created with, or else the cluster's
+/// region.
 fn region_of(gateway: &Gateway, location: String) -> String {
     if location.is_empty() { gateway.names.region.clone() } else { location }
 }
@@ -193,7 +197,8 @@ pub(crate) async fn location(
     request: S3Request<GetBucketLocationInput>,
 ) -> S3Result<S3Response<GetBucketLocationOutput>> {
     let bucket = gateway.store.bucket(&request.input.bucket).await.map_err(s3_error)?;
-    // API reference, GetBucketLocation: "Buckets in Region us-east-1 have a LocationConstraint of null."
+    // API reference, GetBucketLocation: "Buckets in Region us-east-1 have a LocationConstraint of
+    // null."
     let is_null = bucket.location.is_empty() && gateway.names.region == REGION_DEFAULT;
     let location = if is_null { String::new() } else { region_of(gateway, bucket.location) };
     let location_constraint = Some(BucketLocationConstraint::from(location));
@@ -213,7 +218,8 @@ pub(crate) async fn delete(
     Ok(S3Response::with_status(DeleteBucketOutput {}, http::StatusCode::NO_CONTENT))
 }
 
-/// The continuation token is the last name. Names are no secret to clients that may list them.
+/// The continuation token is the last bucket name in plain text, because the caller has already
+/// seen that name.
 pub(crate) async fn list(
     gateway: &Gateway,
     request: S3Request<ListBucketsInput>,
@@ -253,8 +259,11 @@ pub(crate) async fn list(
     }))
 }
 
-/// A page of the buckets that the request may see: all, or those that it may list or ask the place of, as at MinIO, whose clients
-/// begin with this list; none when a policy denies it.
+/// A page of the buckets that the caller may see.
+///
+/// With `s3:ListAllMyBuckets`, these are all buckets. If a policy explicitly denies that action,
+/// the request fails. Otherwise they are the buckets for which the caller has `s3:ListBucket` or
+/// `s3:GetBucketLocation`. MinIO does the same, and its clients start with this request.
 async fn visible(
     gateway: &Gateway,
     prefix: &str,
@@ -272,7 +281,8 @@ async fn visible(
         let message = format!("{} on {}: {why}", asked.action, asked.resource());
         return Err(StoreError::AccessDenied { message });
     }
-    // Who may not was looked up a moment ago: that counts for every bucket.
+    // The denial of `s3:ListAllMyBuckets` has just refreshed the users, so the checks below need
+    // not refresh them for each bucket.
     let directory = authorizer.users.directory().await?;
     let mut seen = BucketPage::default();
     loop {
@@ -284,7 +294,8 @@ async fn visible(
                 Err(StoreError::NoSuchBucket { .. }) => continue,
                 settings => settings?,
             };
-            // Other tenants choose how expensive the policies of their buckets are.
+            // Yield regularly, because other tenants control how expensive their bucket policies
+            // are.
             tokio::task::coop::consume_budget().await;
             let place = AskedAction::new("s3:GetBucketLocation", &bucket.name, "");
             let mut asked = [AskedAction::list(&bucket.name, ""), place].into_iter();

@@ -114,7 +114,8 @@ async fn check_changes_object(
     ))
 }
 
-/// What `x-amz-copy-source` names: the very object that the request asked to read.
+/// Parses `x-amz-copy-source`. Fails unless it names exactly the object whose read is among the
+/// actions that the request is authorized for.
 pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::GetObject> {
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(not_implemented("copying from access points"));
@@ -133,8 +134,8 @@ pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::Ge
     })
 }
 
-/// S3 answers every failed condition on a copy's source with 412. The error for a source that is too large must not
-/// speak of a body, for there is none.
+/// Converts the error of a copy. S3 returns 412 for every failed condition on the source. The error
+/// for a source that is too large must not mention a body, because a copy has none.
 pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
     s3_error(match error {
         StoreError::NotModified { .. } => {
@@ -156,8 +157,9 @@ pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
     })
 }
 
-/// What becomes of the source's tags. Who copies them must have the right to read and to set them (S3 API, CopyObject,
-/// "Permissions"): they can be read at the target, and policies go by them.
+/// Decides whether the source's tags are copied. That requires the permissions to read them at the
+/// source and to set them at the target (S3 API, CopyObject, "Permissions"), because the copy
+/// reveals the tags, and policies can depend on them.
 async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Result<TagsOfCopy> {
     match directive.map(TaggingDirective::as_str) {
         None | Some(TaggingDirective::COPY) => {}
@@ -169,7 +171,8 @@ async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Resu
     let written = asked.iter().find(|asked| asked.action == "s3:PutObject");
     for (of, action) in [(read, "s3:GetObjectTagging"), (written, "s3:PutObjectTagging")] {
         let Some(of) = of else { return Ok(TagsOfCopy::Denied) };
-        // This is decided here alone: no drive is asked for tags, and would know of newer settings.
+        // Refresh the settings first. Unlike the request's own actions, these are not authorized
+        // again if a drive reports newer settings.
         gateway.store.newest_settings(&of.bucket).await.map_err(s3_error)?;
         if !gateway.may_also(action, of).await? {
             return Ok(TagsOfCopy::Denied);

@@ -1,4 +1,4 @@
-//! The rules by which a bucket answers browsers.
+//! Put/GetBucketCors.
 
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};

@@ -30,7 +30,7 @@ pub(crate) async fn one(
         if input.version_id.is_some() || !conditions.is_empty() {
             return Err(not_implemented("conditional delete of a prefix"));
         }
-        // `a//` is below `a/`, where others may have objects.
+        // Keep all trailing slashes: reducing `a//` to `a/` would delete other objects too.
         let slash = if input.key.ends_with('/') { "" } else { "/" };
         let folder = format!("{}{slash}", input.key);
         below(gateway, &input.bucket, Bytes::from(folder)).await?;
@@ -60,15 +60,16 @@ pub(crate) async fn one(
     Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }
 
-/// Deletes all objects below a prefix, with all their versions, until there is one that the request
-/// may not delete. An object written meanwhile may stay. If the client disconnects, a retry
-/// continues the work.
+/// Deletes all objects below a prefix, with all their versions. Stops after the first page in which
+/// a deletion fails or is denied. An object written meanwhile may remain. If the client
+/// disconnects, a retry continues the work.
 pub(crate) async fn below(gateway: &Gateway, bucket: &str, prefix: Bytes) -> S3Result<()> {
     object_lock::refuse_forced_delete(gateway, bucket).await?;
     purge(gateway, bucket, prefix, |_| true).await
 }
 
-/// The same for the keys that are `wanted`, which must be the first ones below the prefix.
+/// Like [`below`], for only the keys that are `wanted`. These must sort first below the prefix,
+/// because the listing stops at any other key.
 async fn purge(
     gateway: &Gateway,
     bucket: &str,
@@ -138,7 +139,8 @@ pub(crate) async fn many(
     Ok(S3Response::new(output))
 }
 
-/// Deletes those keys that the request may delete, and says of each what became of it.
+/// Authorizes each key separately, and deletes the allowed ones. Returns one result for each key,
+/// in the same order.
 async fn each(
     gateway: &Gateway,
     bucket: &str,
@@ -146,7 +148,8 @@ async fn each(
 ) -> Result<Vec<Result<api::Deleted, StoreError>>, StoreError> {
     let settings = gateway.store.newest_settings(bucket).await?;
     let asked: Vec<Vec<AskedAction>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
-    // All at once: what is refused is looked up once more first, and they share the look.
+    // Authorize concurrently. Every denial is checked again after a refresh of the users, and
+    // concurrent checks share one refresh.
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
     let judged = join_all(judged).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let allowed = keys.into_iter().zip(asked).zip(&judged).filter(|(_, judged)| judged.is_ok());
@@ -174,7 +177,8 @@ async fn each(
     Ok(judged.into_iter().map(|judged| judged.and_then(|()| next())).collect())
 }
 
-/// What deleting one key asks for: on a condition as DELETE with `If-Match` does.
+/// The actions that deleting one key requires. With a condition they include `s3:GetObject`, as for
+/// a DELETE with `If-Match`.
 fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
     let if_match = key.conditions.if_match.as_ref().map(|condition| match condition {
         api::EtagCondition::Any => "*".to_owned(),
@@ -190,7 +194,8 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
     [ask("s3:DeleteObject")].into_iter().chain(read).collect()
 }
 
-/// Whether the request may do all that one key asks for. The outer error is of the whole request.
+/// Authorizes the actions of one key. The inner error concerns that key, and the outer error fails
+/// the whole request.
 async fn judge(
     authority: &Authority,
     asked: &[AskedAction],

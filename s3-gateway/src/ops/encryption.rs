@@ -1,4 +1,4 @@
-//! A bucket's default encryption, and what the operations on objects need for encryption.
+//! A bucket's default encryption, and the encryption parameters of object operations.
 
 use holdfast_engine_api::{
     StoreError,
@@ -24,7 +24,7 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
     let input = request.input;
     let default = bucket_default(input.server_side_encryption_configuration)?;
-    // Authorization comes first, because the next errors tell which keys exist.
+    // Authorization comes first, because the next errors reveal which keys exist.
     gateway.rules(&input.bucket).await?;
     gateway.store.require_level(ClusterLevel::VERSIONS, "encryption").await.map_err(s3_error)?;
     if let Some(keys) = &gateway.names.encryption.keys {
@@ -106,9 +106,10 @@ impl<'a> Encrypting<'a> {
             }
         }
         let headers = self.headers();
-        // Drives refuse a small body together with its outdated stamp. They store a large one
-        // first, which would leave plaintext on them after another node has set a default, and
-        // it could not be sent again if the bucket has been recreated.
+        // Cached settings are enough for a small body, because drives refuse it if its bucket stamp
+        // is outdated. A large body is stored before the stamp is checked. With outdated settings,
+        // that would leave plaintext on the drives after another node has set a default, and the
+        // body could not be sent again if the bucket has been recreated.
         let is_inline = length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX);
         let settings = match is_inline {
             true => store.known_settings(bucket),
@@ -123,12 +124,12 @@ impl<'a> Encrypting<'a> {
         self.after_policy(bucket, sse).await
     }
 
-    /// What a GET or HEAD may decrypt.
+    /// The key access of a GET or HEAD: its SSE-C key, if any, and whether it needs the checksums.
     pub(crate) async fn read(self, bucket: &str, wants_checksums: bool) -> S3Result<KeyAccess> {
         self.after_policy(bucket, self.headers().for_read(wants_checksums)).await
     }
 
-    /// What a copy may decrypt of its source.
+    /// The key access for the source of a copy.
     pub(crate) async fn source(self, bucket: &str) -> S3Result<KeyAccess> {
         let customer_key = self.after_policy(bucket, self.headers().customer_key(&OF_SOURCE));
         Ok(KeyAccess { customer_key: customer_key.await?, wants_checksums: false })
@@ -152,7 +153,8 @@ impl<'a> Encrypting<'a> {
         SseHeaders { headers: &facts.headers, is_tls: facts.is_tls }
     }
 
-    /// S3 evaluates policies before the headers: a denied `AES192` gets 403, not 400.
+    /// Authorizes the request before it returns a parse error, because S3 evaluates policies before
+    /// the headers: a denied `AES192` gets 403, not 400.
     async fn after_policy<T>(self, bucket: &str, parsed: Result<T, StoreError>) -> S3Result<T> {
         if parsed.is_err() {
             self.0.store.bucket(bucket).await.map_err(s3_error)?;

@@ -24,7 +24,8 @@ pub(crate) struct RequestEvents {
 }
 
 impl RequestEvents {
-    /// The note for one of the request's writes.
+    /// The note that one of the request's writes stores in its entry; `None` if the write causes no
+    /// event.
     pub(super) fn note(
         &self,
         authority: &Authority,
@@ -40,9 +41,9 @@ impl RequestEvents {
         self.notifier.note(settings, name, key, || self.origin(authority))
     }
 
-    /// Passes a finished read or write of the request's object to listeners, and a read to its
-    /// targets too. A write reaches its targets through the feed. `response_bytes` is the length
-    /// of what a GET or HEAD selects.
+    /// Passes a finished read or write of the request's object to listeners (`mc watch`). A read
+    /// also goes to the bucket's notification targets, which get writes through the feed instead.
+    /// `response_bytes` is the length of the range that a GET or HEAD selects.
     pub(super) async fn announce(
         &self,
         authority: &Authority,

@@ -1,5 +1,6 @@
-//! Access control lists as clients write them: by a name, as headers, or as XML. What lists can say here is what S3's canned
-//! ones say; policies say everything else.
+//! Parses ACLs in the three forms that clients send: a canned name, `x-amz-grant-*` headers and
+//! XML. Only grants that are equivalent to a canned ACL are supported. Other permissions need a
+//! policy.
 
 use holdfast_engine_api::StoreError;
 use http::HeaderMap;
@@ -13,10 +14,10 @@ use crate::{
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const SIGNERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
-/// The one list that clients may name where lists are off.
+/// The only canned ACL that clients may send to a bucket whose ACLs are disabled.
 const OF_THE_OWNER: &str = "bucket-owner-full-control";
 
-/// Headers that grant something, with what they do.
+/// The grant headers, and the permission that each one grants.
 const HEADERS: [(&str, &str); 5] = [
     ("x-amz-grant-full-control", Permission::FULL_CONTROL),
     ("x-amz-grant-read", Permission::READ),
@@ -25,15 +26,16 @@ const HEADERS: [(&str, &str); 5] = [
     ("x-amz-grant-write-acp", Permission::WRITE_ACP),
 ];
 
-/// A list that a request asks for.
+/// The ACL that a request specifies, reduced to a canned one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NamedAcl {
     pub(crate) acl: Acl,
-    /// Whether it gives the bucket's owner everything and nobody else anything, which is so where lists are off.
+    /// Whether it is `bucket-owner-full-control`, or explicit grants to the owner alone. Only these
+    /// are accepted while ACLs are disabled.
     is_owners: bool,
 }
 
-/// One grant: whom, and what.
+/// A grantee and a permission.
 type Granted<'a> = (Whom<'a>, &'a str);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,16 +43,16 @@ enum Whom<'a> {
     Everybody,
     Signers,
     Owner,
-    /// One whom lists cannot name here.
+    /// Any other user or group, which no supported ACL can name.
     Other(&'a str),
     ByMail,
 }
 
 impl NamedAcl {
-    /// The list that headers ask for, in a bucket of this owner.
+    /// Parses the ACL headers, if there are any. `owner` is the ID of the bucket's owner.
     ///
     /// # Errors
-    /// When there is none such.
+    /// When the headers are malformed, or their grants match no canned ACL.
     pub(crate) fn of_headers(headers: &HeaderMap, owner: &str) -> Result<Option<Self>, StoreError> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let granting =
@@ -66,7 +68,7 @@ impl NamedAcl {
                     granted.push((Whom::of_header(grantee.trim(), owner)?, permission));
                 }
             }
-            // S3's own examples leave the owner out.
+            // The owner's grant is implied, because S3's own examples leave it out.
             return Self::meant_by(granted, true).map(Some);
         };
         if !granting.is_empty() {
@@ -79,10 +81,10 @@ impl NamedAcl {
         Ok(Some(Self { acl, is_owners: name == OF_THE_OWNER }))
     }
 
-    /// The list that XML asks for.
+    /// Parses an ACL in XML.
     ///
     /// # Errors
-    /// When there is none such.
+    /// When its grants match no canned ACL.
     pub(crate) fn of_xml(policy: &AccessControlPolicy, owner: &str) -> Result<Self, StoreError> {
         let grants = policy.grants.iter().flatten();
         let granted = grants.map(|grant| {
@@ -120,15 +122,15 @@ impl NamedAcl {
         Ok(Self { acl, is_owners: acl == Acl::Private })
     }
 
-    /// What `x-amz-acl` calls it.
+    /// The ACL's name in `x-amz-acl`.
     pub(crate) const fn name(self) -> &'static str {
         if self.is_owners { OF_THE_OWNER } else { self.acl.name() }
     }
 
-    /// Whether a bucket with these rules takes it, for itself or for an object.
+    /// Checks that a bucket with these rules accepts the ACL, for itself or for an object.
     ///
     /// # Errors
-    /// Why not.
+    /// When ACLs are disabled, or the ACL is public and public ACLs are blocked.
     pub(crate) fn check(
         self,
         rules: &BucketRules,
@@ -146,7 +148,7 @@ impl NamedAcl {
 }
 
 impl<'a> Whom<'a> {
-    /// `id="..."`, `uri="..."` or `emailAddress="..."`.
+    /// Parses `id="..."`, `uri="..."` or `emailAddress="..."`.
     fn of_header(text: &'a str, owner: &str) -> Result<Self, StoreError> {
         let unclear = || StoreError::InvalidArgument {
             message: "Argument format not recognized: a grant is id=\"...\" or uri=\"...\""
@@ -183,7 +185,7 @@ impl<'a> Whom<'a> {
     }
 }
 
-/// What a list grants. Groups come first, as ceph/s3-tests expect them.
+/// The grants of an ACL. Groups come first, as ceph/s3-tests expect.
 pub(crate) fn of(acl: Acl, owner: &Owner) -> Vec<Grant> {
     let grant = |grantee, permission| Grant {
         grantee: Some(grantee),

@@ -1,4 +1,4 @@
-//! The rules by which a bucket's old objects go.
+//! Put/GetBucketLifecycleConfiguration.
 
 use holdfast_types::ClusterLevel;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
@@ -11,8 +11,9 @@ use crate::{
     xml::document::{self, RawXml},
 };
 
-/// What S3 says of objects that are too small to change their storage class. Nothing changes it here, and clients such as Terraform
-/// wait until they are told what they sent.
+/// S3's default for the minimum size of objects that change their storage class. Holdfast has no
+/// transitions, but reports this value because clients such as Terraform wait until they read back
+/// what they sent.
 const SMALLEST: &str = TransitionDefaultMinimumObjectSize::ALL_STORAGE_CLASSES_128K;
 
 fn smallest() -> Option<TransitionDefaultMinimumObjectSize> {

@@ -20,11 +20,11 @@ use crate::{
     xml::list_xml::ListXml,
 };
 
-/// File systems such as Hadoop's S3A list up to this many keys to learn whether a directory exists,
-/// and take an empty page for "no" even if it is truncated.
+/// File systems such as Hadoop's S3A list up to this many keys to learn whether a directory exists.
+/// They treat an empty page as "no" even if it is truncated, so such a page must not end early.
 const PROBE_KEYS_MAX: usize = 2;
 
-/// What the three operations have in common.
+/// The parameters that the three operations have in common.
 struct ListParameters {
     bucket: String,
     prefix: Option<String>,
@@ -36,7 +36,7 @@ struct ListParameters {
     with_attributes: bool,
 }
 
-/// Reads the inputs of all three, whose fields have the same names.
+/// Reads the common parameters from the input of any of the three operations.
 macro_rules! asked {
     ($request:ident, $input:ident) => {
         ListParameters::new(
@@ -121,14 +121,15 @@ impl ListParameters {
         text.as_deref().map(|text| self.keys.text(text))
     }
 
-    /// The prefix asked for, empty when none was.
+    /// The requested prefix, or an empty string if there is none.
     fn shown_prefix(&self) -> Option<String> {
         self.shown(&Some(self.prefix.clone().unwrap_or_default()))
     }
 
-    /// The prefix in version 1. Under encoding-type=url botocore does not decode this element, and version 1 of the
-    /// Java SDK, which Hadoop uses, does, and asks for the next page with the result. So only characters that decoding
-    /// would change are encoded.
+    /// The `Prefix` element in a response of ListObjects version 1. With `encoding-type=url`,
+    /// botocore does not decode this element. Version 1 of the Java SDK, which Hadoop uses, decodes
+    /// it and requests the next page with the result. To suit both, only the characters that
+    /// decoding would change are encoded.
     fn prefix_of_version_1(&self) -> String {
         let prefix = self.prefix.clone().unwrap_or_default();
         let decodes = self.encoding.is_some();
@@ -205,8 +206,8 @@ pub(crate) async fn version_1(
             contents: None,
             is_truncated: Some(page.next.is_some()),
             marker: Some(asked.keys.text(&marker)),
-            // S3 names the next marker only under a delimiter, and clients take the last key otherwise. All clients
-            // understand a marker that is always there.
+            // S3 returns `NextMarker` only if there is a delimiter, and clients use the last key
+            // otherwise. Returning it in both cases works with all clients.
             next_marker: asked.next(&page),
             prefix: Some(asked.prefix_of_version_1()),
         },
@@ -275,7 +276,8 @@ pub(crate) async fn versions(
     list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
     if with_digests && gateway.authority.caller.is_site() {
-        // A former primary has the only copy of these, which a repair would remove as extra.
+        // Hide SSE-C objects from the other site. A former primary has their only copy, which a
+        // repair would remove as extra.
         page.versions.retain(|row| !row.object.has_customer_key());
     }
     if asked.with_attributes {

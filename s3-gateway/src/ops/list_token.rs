@@ -12,7 +12,7 @@ use crate::{
     identity::Users,
 };
 
-/// Begins an encrypted token. Base64 does not have this character.
+/// The first character of an encrypted token. It does not occur in Base64.
 const ENCRYPTED: char = '.';
 
 /// The token for the page after `page`, if there is one.

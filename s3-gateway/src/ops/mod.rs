@@ -1,5 +1,9 @@
-//! The table of operations, one module a family. Each takes s3s's request apart, asks the store, and puts s3s's response together.
-//! What is not in the table, s3s answers with NotImplemented.
+//! The handlers of S3 operations, with one module for each family, and the table that connects them
+//! to s3s. s3s returns `NotImplemented` for an operation that is not in the table.
+//!
+//! A handler converts s3s's input, calls the store, and builds s3s's output. Most handlers contain
+//! no permission check, because their `Gateway` has a store that authorizes the request against the
+//! bucket's settings (see `terms`).
 
 mod acl;
 pub(crate) mod bucket;
@@ -66,10 +70,10 @@ use crate::{
     },
 };
 
-/// What operations need.
+/// The context of a handler for one request.
 #[derive(Clone)]
 pub(crate) struct Gateway {
-    /// The store as the request may use it.
+    /// The store, with the request's authorization hook attached.
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) authority: Arc<Authority>,
     pub(crate) names: Arc<StoreNames>,
@@ -91,20 +95,20 @@ pub(crate) struct StoreNames {
 }
 
 impl Gateway {
-    /// A user as an owner, as listings show him; root when there is no name.
+    /// The `Owner` element for a user. An empty name means root.
     pub(crate) fn owner_called(&self, name: &str) -> Owner {
         let id = self.authority.authorizer.owner_id(name).into_owned();
         let shown = if name.is_empty() { self.names.owner.display_name.as_str() } else { name };
         Owner { id: Some(id), display_name: Some(shown.to_owned()) }
     }
 
-    /// The owner of a bucket and all that is in it.
+    /// The owner of a bucket, who is also shown as the owner of its objects.
     pub(crate) async fn owner_of(&self, bucket: &str) -> S3Result<Owner> {
         Ok(self.owner_called(&self.known_rules(bucket).await?.owner))
     }
 
-    /// What `x-amz-expiration` says of the object that the request is for. Nobody is refused what he asked for because that is not
-    /// known now.
+    /// The value of `x-amz-expiration` for the request's object. If the settings are unavailable,
+    /// the header is omitted and the request still succeeds.
     pub(crate) async fn expiration(&self, meta: &ObjectMeta) -> Option<Expiration> {
         let of = self.authority.asked.first()?;
         let settings = self.store.known_settings(&of.bucket).await.ok()?;
@@ -120,7 +124,7 @@ impl Gateway {
         self.events.announce(&self.authority, info, None).await;
     }
 
-    /// When a lifecycle rule will abort an upload, and the id of that rule.
+    /// When a lifecycle rule will abort an upload, and the ID of that rule.
     pub(crate) async fn abort_rule(
         &self,
         bucket: &str,
@@ -130,13 +134,15 @@ impl Gateway {
         self.expiries.abort_rule(&settings, upload)
     }
 
-    /// What a bucket's settings say, as requests go by them now.
+    /// The parsed settings of a bucket, from this node's cache. Unlike [`Self::rules`], they may be
+    /// outdated.
     pub(crate) async fn known_rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         let settings = self.store.known_settings(bucket).await.map_err(s3_error)?;
         Ok(self.authority.authorizer.rules.of(&settings))
     }
 
-    /// Whether the request may do one thing more to something that it asked for, by what is known of rights now.
+    /// Whether the caller may also perform `action` on the target of `to`, according to the cached
+    /// users and settings.
     pub(crate) async fn may_also(&self, action: &'static str, to: &AskedAction) -> S3Result<bool> {
         let settings = self.store.known_settings(&to.bucket).await.map_err(s3_error)?;
         let version = to.version.as_deref().unwrap_or_default();
@@ -145,8 +151,9 @@ impl Gateway {
         Ok(verdict.is_allowed())
     }
 
-    /// The same for a request that says in headers what it says in its body, or said when its upload began: policies hear of it,
-    /// whichever way it came, and it needs the same rights.
+    /// A gateway that authorizes the request as if it had the headers `said`. They stand for values
+    /// that came in the body, or when a multipart upload was created. Policies then see the same
+    /// condition keys, and require the same permissions, however a value was sent.
     pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
         let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
@@ -169,7 +176,8 @@ impl Gateway {
         self.under(authority.into(), None)
     }
 
-    /// The same for what was decided one by one.
+    /// A gateway whose authorization hook also covers actions that the handler has authorized
+    /// itself.
     pub(crate) fn decided(&self, decided: DecidedTerms) -> Self {
         self.under(self.authority.clone(), Some(decided))
     }
@@ -181,7 +189,8 @@ impl Gateway {
     }
 }
 
-/// The table of operations. None has a store but the one that goes by its request's authority.
+/// The gateway's implementation of s3s's [`S3`] trait. It gives each handler a store with the
+/// request's authorization hook, and never the unchecked `store`.
 #[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
@@ -219,7 +228,8 @@ impl Operations {
         Self { draft: Some(draft), ..self.clone() }
     }
 
-    /// What an operation needs for one request. [`crate::request::access`] has left the authority there.
+    /// Builds the context for one request from the [`Authority`] that [`crate::request::access`]
+    /// has put into its extensions.
     fn gateway(&self, extensions: &Extensions) -> S3Result<Gateway> {
         let authority = extensions.get::<Arc<Authority>>().cloned();
         let authority = authority.ok_or_else(|| denied("AccessDenied", None, &[]))?;
@@ -234,7 +244,8 @@ impl Operations {
     }
 }
 
-/// One line an operation: `method: Input => Output = module::function, "action";`. The action is what policies allow or deny.
+/// Takes one entry for each operation: `method: Input => Output = module::function, "action";`. The
+/// action is the name that policies allow or deny.
 macro_rules! operations {
     ($($method:ident: $input:ident => $output:ident = $call:path, $action:literal;)*) => {
         #[async_trait]
@@ -250,12 +261,12 @@ macro_rules! operations {
             )*
         }
 
-        /// Inputs of operations, and their actions.
+        /// The name of each operation's input type, and its policy action.
         const ACTIONS: &[(&str, &str)] = &[$((stringify!($input), $action)),*];
     };
 }
 
-/// The action of an operation that is served.
+/// The policy action of an operation; `None` if the operation is not supported.
 pub(crate) fn action_of(operation: &str) -> Option<&'static str> {
     let is_it = |input: &str| input.strip_suffix("Input") == Some(operation);
     ACTIONS.iter().find(|(input, _)| is_it(input)).map(|(_, action)| *action)

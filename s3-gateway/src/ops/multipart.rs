@@ -87,7 +87,7 @@ fn composite(algorithm: Option<Algorithm>, kind: Option<&ChecksumType>) -> S3Res
             )),
         };
     };
-    // S3: CRC64NVME is of the full object, all others are composite unless told otherwise.
+    // As in S3, the default type is FULL_OBJECT for CRC64NVME and COMPOSITE for all others.
     let composite = kind.map_or(Ok(algorithm != Algorithm::Crc64Nvme), is_composite)?;
     if algorithm.allows(composite) {
         return Ok(composite);
@@ -109,8 +109,8 @@ fn is_composite(kind: &ChecksumType) -> S3Result<bool> {
     }
 }
 
-/// S3's `x-amz-mp-object-size`. A client whose parts make an object of another size is refused. The header is read here
-/// because s3s ignores what follows the digits.
+/// Parses `x-amz-mp-object-size`. The completion fails if the parts add up to another size. s3s's
+/// value is not used, because s3s ignores anything after the digits.
 fn announced_size(headers: &http::HeaderMap) -> S3Result<Option<u64>> {
     let Some(value) = headers.get("x-amz-mp-object-size") else { return Ok(None) };
     let size = value.to_str().ok().and_then(|text| text.trim().parse().ok());
@@ -147,14 +147,14 @@ pub(crate) async fn complete(
         customer_key: Encrypting(gateway).upload(&input.bucket).await?,
     };
     let begun = match gateway.store.upload(&input.bucket, &complete.key, upload).await {
-        // Clients complete again when they did not hear that it was done.
+        // The upload may already be complete: clients retry when the response was lost.
         Err(StoreError::NoSuchUpload) => None,
         begun => Some(begun.map_err(s3_error)?),
     };
     if is_replica_write(&request.headers) {
         let sent = replica::of_completion(gateway, &input.bucket, begun.as_ref());
         let sent = Box::pin(sent).await?;
-        // Its checksum type is unreliable; see `create`.
+        // MinIO's checksum type is unreliable; see `create`.
         if sent.sender.is_minio() {
             complete.announced.composite = None;
         }
@@ -179,8 +179,8 @@ pub(crate) async fn complete(
     Ok(Encrypting(&gateway).respond(output, info.meta.envelope()))
 }
 
-/// The gateway for a request that completes an upload. What the upload's beginning asked for must still be allowed: its object
-/// gets it now.
+/// The gateway for completing an upload. The ACL, tags, redirect and lock from the upload's
+/// creation are authorized again, because the object gets them only now.
 fn as_begun(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
     let tags = encode_tags(&attributes.tags);
     let said = [
@@ -211,7 +211,7 @@ fn completed(listed: Vec<CompletedPart>) -> S3Result<Vec<api::CompletedPart>> {
     if !parts.is_sorted_by_key(|part| part.number) {
         return Err(s3_error(StoreError::InvalidPartOrder));
     }
-    // A part that was sent twice may be named twice. The later entry counts.
+    // A part that was sent twice may be listed twice. The later entry is used.
     parts.reverse();
     parts.dedup_by_key(|part| part.number);
     parts.reverse();
@@ -247,7 +247,7 @@ pub(crate) async fn list(
     })?;
     let limit = limit.min(PAGE_KEYS_MAX);
     let key_marker = input.key_marker.unwrap_or_default();
-    // Without a key marker the upload-id marker is ignored (S3: ListMultipartUploads).
+    // Without a key marker the upload-id marker is ignored (S3 API, ListMultipartUploads).
     let upload_marker = input.upload_id_marker.filter(|marker| !marker.is_empty());
     let after_upload = match &upload_marker {
         Some(marker) if !key_marker.is_empty() => Some(
@@ -300,7 +300,8 @@ pub(crate) async fn list(
     }))
 }
 
-/// Whose the object of an upload will be, and who began the upload. Uploads of earlier releases do not tell him.
+/// The owner of an upload's future object, and the user who initiated the upload. Earlier releases
+/// did not record the initiator, so their uploads show the owner instead.
 pub(crate) fn people(
     gateway: &Gateway,
     upload: &UploadInfo,

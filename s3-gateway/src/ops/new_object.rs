@@ -10,7 +10,7 @@ use crate::{
     ops::{Gateway, acl, object_lock, object_metadata, tagging},
 };
 
-/// Headers, metadata, tags and access control list that a request gives a new object.
+/// The headers, metadata, ACL, tags, lock and owner that a request gives a new object.
 pub(crate) async fn attributes(
     gateway: &Gateway,
     bucket: &str,

@@ -22,7 +22,7 @@ pub(crate) async fn put(
     request: S3Request<PutBucketNotificationConfigurationInput>,
 ) -> S3Result<S3Response<PutBucketNotificationConfigurationOutput>> {
     let input = request.input;
-    // This authorizes the request, before it can learn which targets exist.
+    // This authorizes the request, so that the errors below do not reveal which targets exist.
     gateway.rules(&input.bucket).await?;
     let rules = rules_of(input.notification_configuration)?;
     let mut text = None;

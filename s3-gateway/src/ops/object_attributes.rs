@@ -58,7 +58,7 @@ pub(crate) async fn attributes(
     Ok(answer)
 }
 
-/// The header is a list, which may come in one line or in several.
+/// Parses `x-amz-object-attributes`, a list that may be split over several header lines.
 fn asked_for(list: &ObjectAttributesList) -> S3Result<Vec<String>> {
     let names: Vec<String> = list
         .iter()
@@ -90,7 +90,7 @@ fn checksum(meta: &ObjectMeta) -> Option<Checksum> {
     Some(shown)
 }
 
-/// S3 shows the parts themselves only when they have checksums.
+/// One page of the object's parts. Unlike S3, this also lists parts that have no checksums.
 fn parts(
     meta: &ObjectMeta,
     marker: Option<i32>,

@@ -17,7 +17,8 @@ use crate::{
 pub(crate) const ACL: &str = "x-amz-acl";
 pub(crate) const TAGGING: &str = "x-amz-tagging";
 
-/// Reads the headers and metadata that a PUT, a multipart upload or a replacing copy gives its object.
+/// Reads the headers and metadata that a PUT, a multipart upload or a replacing copy gives its
+/// object.
 pub(crate) fn from_request(
     original: &OriginalHeaders<'_>,
     metadata: Option<Metadata>,
@@ -32,7 +33,8 @@ pub(crate) fn from_request(
             kept.insert(name.to_owned(), value);
         }
     }
-    // s3s decodes text that looks like RFC 2047, and loses the rest of it. S3 presents ASCII text as it was sent.
+    // Use the original header values. s3s decodes text that looks like RFC 2047 and drops the rest
+    // of the value, whereas S3 returns ASCII text as it was sent.
     let as_sent = |(name, read): (String, String)| {
         let sent = original.get(&format!("x-amz-meta-{name}"));
         let sent = sent.map(|value| utf8(value.as_bytes()).trim().to_owned());
@@ -80,7 +82,7 @@ pub(crate) fn user(meta: &ObjectMeta) -> Option<Metadata> {
         .then(|| meta.user.iter().map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
-/// `Expires` as it was sent. s3s would pass on dates alone.
+/// The `Expires` header as it was sent. s3s's field for it can hold only a valid date.
 pub(crate) fn expires(meta: &ObjectMeta) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let value = meta.headers.get("expires").and_then(|value| HeaderValue::from_str(value).ok());

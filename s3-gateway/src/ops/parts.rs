@@ -100,7 +100,7 @@ pub(crate) async fn copy(
     Ok(Encrypting(gateway).respond(output, part.envelope.as_ref()))
 }
 
-/// S3: `bytes=first-last`, both ends named.
+/// Parses `x-amz-copy-source-range`. S3 requires both ends: `bytes=first-last`.
 fn copied_range(text: &str) -> S3Result<Wanted> {
     match Range::parse(text) {
         Ok(Range::Int { first, last: Some(last) }) => Ok(Wanted::Range { first, last: Some(last) }),

@@ -1,4 +1,4 @@
-//! Policies of buckets, and whether a bucket is public.
+//! Put/GetBucketPolicy and GetBucketPolicyStatus.
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::{Dialect, Policy, PolicyKind};
@@ -11,8 +11,8 @@ use crate::{
     ops::{Gateway, setting_version},
 };
 
-/// In a response, the rules that the policy follows: `aws` or `minio`. In a request, `keep` for
-/// those of the policy that is replaced, or `aws`.
+/// In a response, the dialect in which the policy is evaluated: `aws` or `minio`. In a request,
+/// `aws`, or `keep` for the dialect of the policy that is replaced.
 const RULES_HEADER: &str = "x-holdfast-policy-rules";
 
 pub(crate) async fn put(
@@ -33,8 +33,8 @@ pub(crate) async fn put(
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
-/// Reads the policy that replaces `previous`. An unchanged document keeps its meaning, unless the
-/// request names other rules.
+/// Parses the policy that replaces `previous`. An unchanged document keeps its dialect, unless the
+/// request names another.
 fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -> S3Result<Policy> {
     let text = &request.input.policy;
     let kind = PolicyKind::Bucket(&request.input.bucket);
@@ -51,7 +51,7 @@ fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -
     parsed.map_err(|error| invalid("MalformedPolicy", error.to_string()))
 }
 
-/// The policy as it was written.
+/// Returns the policy as it was written.
 pub(crate) async fn get(
     gateway: &Gateway,
     request: S3Request<GetBucketPolicyInput>,
@@ -70,8 +70,9 @@ pub(crate) async fn get(
     Ok(response)
 }
 
-/// By the policy or by the access control list, when that counts. A bucket without either is not public, and no error as at AWS:
-/// ceph/s3-tests (`test_get_bucket_policy_status`).
+/// A bucket is public if its policy is, or if it has a public ACL that is in effect. A bucket
+/// without a policy gets a normal response, whereas AWS returns an error, because ceph/s3-tests
+/// expect that (`test_get_bucket_policy_status`).
 pub(crate) async fn status(
     gateway: &Gateway,
     request: S3Request<GetBucketPolicyStatusInput>,

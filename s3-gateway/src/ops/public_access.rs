@@ -1,5 +1,5 @@
-//! What keeps a bucket from being public: S3's "Block public access", and the ownership of objects, which turns access control
-//! lists off.
+//! The settings that keep a bucket from becoming public: S3's Block Public Access, and Object
+//! Ownership, which can disable ACLs.
 
 use holdfast_engine_api::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
@@ -10,7 +10,7 @@ use crate::{
     ops::{Gateway, setting_version},
 };
 
-/// Under this ownership nobody's access control lists count.
+/// The ownership setting that disables ACLs.
 pub(crate) const ENFORCED: &str = ObjectOwnership::BUCKET_OWNER_ENFORCED;
 
 pub(crate) async fn put_block(
@@ -36,7 +36,7 @@ pub(crate) async fn get_block(
 ) -> S3Result<S3Response<GetPublicAccessBlockOutput>> {
     let (bucket, name) = (&request.input.bucket, names::PUBLIC_ACCESS_BLOCK);
     let text = gateway.setting(bucket, name, "NoSuchPublicAccessBlockConfiguration").await?;
-    // What cannot be read blocks everything.
+    // An unreadable setting blocks all public access.
     let block: PublicAccessBlock = serde_json::from_str(&text).unwrap_or(PublicAccessBlock::ALL);
     let configuration = PublicAccessBlockConfiguration {
         block_public_acls: Some(block.block_acls),
@@ -76,7 +76,8 @@ pub(crate) async fn get_ownership(
     Ok(S3Response::new(GetBucketOwnershipControlsOutput { ownership_controls }))
 }
 
-/// The ownership that a new bucket is to have, if its list goes with it.
+/// Validates the ownership that CreateBucket requests, which must be compatible with the bucket's
+/// ACL.
 pub(crate) fn of_new_bucket(asked: Option<ObjectOwnership>, acl: Acl) -> S3Result<Option<String>> {
     let Some(ownership) = asked else { return Ok(None) };
     check_ownership(ownership.as_str())?;
@@ -92,7 +93,8 @@ fn check_ownership(name: &str) -> S3Result<()> {
     Err(invalid("InvalidArgument", format!("Invalid object ownership: {name}")))
 }
 
-/// A list that lets others in must go before lists are turned off: nobody may think that it still counts.
+/// Refuses to disable ACLs while the bucket's ACL grants access to others, because the owner might
+/// believe that it still applies.
 fn check_lists(ownership: &str, acl: Acl) -> Result<(), StoreError> {
     match ownership == ENFORCED && acl.is_public() {
         true => Err(rejected("InvalidBucketAclWithObjectOwnership", "")),

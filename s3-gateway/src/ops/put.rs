@@ -81,8 +81,8 @@ pub(crate) async fn put(
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
-/// A small body is prepared for the cached bucket. If the drives know a newer default encryption,
-/// or a new bucket of that name, the body is written again for that.
+/// Writes a small body, which was prepared with cached bucket settings. Retries once if it turns
+/// out that the default encryption has changed, or that the bucket was recreated.
 async fn put_small(
     gateway: &Gateway,
     mut put: api::PutObject,
@@ -99,7 +99,7 @@ async fn put_small(
     gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)
 }
 
-/// S3 requires the length of a body, and takes at most 5 GiB in one request.
+/// S3 requires the length of a body, and accepts at most 5 GiB in one request.
 pub(crate) fn check_length(announced: &IntegrityHeaders) -> S3Result<()> {
     match announced.length {
         None => Err(coded("MissingContentLength", http::StatusCode::LENGTH_REQUIRED, "")),

@@ -28,7 +28,7 @@ use crate::{
     ops::{Gateway, encryption::Encrypting, object_lock, object_metadata, replica_record},
 };
 
-/// The read that GET and HEAD ask for. Their inputs have fields of the same names.
+/// Builds the store's request from the input of a GET or HEAD, whose fields have the same names.
 macro_rules! asked {
     ($input:ident, $conditions:ident, $key_access:ident) => {
         api::GetObject {
@@ -127,7 +127,8 @@ pub(crate) async fn head(
     Ok(S3Response::with_headers(output, headers))
 }
 
-/// Reads as [`read_as_it_is`] does, when the request may read what is found.
+/// Calls [`read_as_it_is`], then authorizes the request for the object that was actually found, and
+/// announces the read.
 async fn read_validated<R>(
     gateway: &Gateway,
     get: api::GetObject,
@@ -151,9 +152,10 @@ where
     }
 }
 
-/// Reads the wanted range, or the whole object where `If-Range` names another object than the stored one: the client
-/// would combine the range with bytes of that other object (RFC 9110, 13.1.5). Each response is judged by what it read
-/// itself.
+/// Reads the requested range, or the whole object if `If-Range` does not match the stored object.
+/// The client would otherwise combine bytes of two different objects (RFC 9110, 13.1.5). The
+/// validator is compared with the metadata from the read itself, so a concurrent overwrite cannot
+/// slip between the check and the read.
 async fn read_as_it_is<R>(
     gateway: &Gateway,
     get: api::GetObject,
@@ -184,8 +186,9 @@ where
     Ok((read(whole).await?, Wanted::Whole))
 }
 
-/// S3 answers 416 InvalidPartNumber. ceph/s3-tests (`test_non_multipart_get_part`), which clients are tested with, too,
-/// expect 400 InvalidPart.
+/// Converts the error of a read. For a part that does not exist, S3 returns 416
+/// `InvalidPartNumber`. This returns 400 `InvalidPart`, which ceph/s3-tests expect
+/// (`test_non_multipart_get_part`), because clients are also tested against that suite.
 fn read_error(error: StoreError) -> s3s::S3Error {
     match error {
         StoreError::InvalidPart { number } => {
@@ -196,8 +199,10 @@ fn read_error(error: StoreError) -> s3s::S3Error {
     }
 }
 
-/// Headers that s3s does not write: `Expires` as stored, unless the request names another, and the number of tags for those who
-/// may read them (S3 API, GetObject, `x-amz-tagging-count`). And when the object goes.
+/// The response headers that are not set through s3s: `Expires`, lifecycle expiration, encryption,
+/// object lock, replication status and tags. `Expires` is the stored value unless the request
+/// overrides it. The tag count requires the permission to read tags (S3 API, GetObject,
+/// `x-amz-tagging-count`).
 async fn headers(
     gateway: &Gateway,
     asked: Option<AskedExpires>,
@@ -245,7 +250,7 @@ fn wanted(range: Option<Range>, part: Option<i32>) -> S3Result<Wanted> {
     }
 }
 
-/// An empty part has no first byte to name.
+/// The `Content-Range` header. An empty part gets none, because it has no first byte.
 fn content_range(wanted: Wanted, read: &ObjectRead) -> Option<String> {
     let some = wanted != Wanted::Whole && !read.range.is_empty();
     let last = || read.range.end - 1;
@@ -257,7 +262,7 @@ fn parts_count(wanted: Wanted, meta: &ObjectMeta) -> Option<i32> {
     asked.then(|| i32::try_from(meta.parts.len()).ok()).flatten()
 }
 
-/// The checksum of what is sent: of the object, of a part, of nothing in between.
+/// The checksum of the returned bytes. Only whole objects and parts have one, and ranges do not.
 fn shown_checksum(wanted: Wanted, meta: &ObjectMeta) -> (Option<&Checksum>, Option<ChecksumType>) {
     let whole = meta.checksum.as_ref();
     let kind = whole.map(|checksum| checksum_type(checksum.composite));
@@ -272,7 +277,7 @@ fn shown_checksum(wanted: Wanted, meta: &ObjectMeta) -> (Option<&Checksum>, Opti
     }
 }
 
-/// The store's bytes as hyper takes them, with their exact length.
+/// Adapts the store's byte stream to a hyper body of known length.
 struct OutgoingBody {
     source: ByteStream,
     left: u64,
@@ -291,7 +296,8 @@ impl http_body::Body for OutgoingBody {
             self.left = self.left.saturating_sub(bytes.len() as u64);
         }
         if let Some(Err(error)) = &item {
-            // The status line has been sent. hyper cuts the connection, which is all that a client can notice.
+            // The status line has been sent, so hyper can signal the error only by closing the
+            // connection.
             tracing::warn!(%error, "reading an object failed after the response had started");
         }
         Poll::Ready(item.map(|item| item.map(Frame::data)))

@@ -1,4 +1,7 @@
-//! Replica writes: what a request says about its version, and the requests that have no body.
+//! Replica writes, with which a replication source or an import stores a version under its original
+//! ID and time. This module parses their description of the version, and handles those that have no
+//! body: deletes, metadata updates and trial writes. A trial write only checks that replica writes
+//! are allowed.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -46,7 +49,8 @@ pub(super) async fn described(gateway: &Gateway, bucket: &str) -> S3Result<Box<R
     Ok(Box::new(sent))
 }
 
-/// What a new upload must keep, because MinIO does not repeat it in the completion.
+/// The replica fields that a new upload must store, because MinIO does not repeat them in the
+/// completion.
 pub(super) fn of_new_upload(gateway: &Gateway) -> S3Result<Option<UploadReplica>> {
     let facts = &gateway.authority.facts;
     if !is_replica_write(&facts.headers) || !sender(gateway)?.is_minio() {
@@ -95,7 +99,8 @@ pub(super) async fn lists_digests(gateway: &Gateway, bucket: &str) -> S3Result<b
 pub(super) async fn trial(gateway: &Gateway, bucket: &str) -> S3Error {
     let mut response = match gateway.store.settings(bucket).await {
         Ok(_) => invalid(CHECK_PASSED, "replication is allowed; this trial stored nothing"),
-        // The caller has the permission, so it may learn whether this is its own bucket.
+        // The caller has the permission, so it still gets the IDs. They let it detect that the
+        // destination is its own bucket.
         Err(closed @ StoreError::InvalidBucketState { .. }) => s3_error(closed),
         Err(error) => return s3_error(error),
     };
@@ -153,7 +158,8 @@ pub(super) async fn delete(
     Ok(S3Response::with_status(output, StatusCode::NO_CONTENT))
 }
 
-/// MinIO removes a marker with the request that created it, but with a later time.
+/// Stores a delete marker, or removes it. MinIO removes a marker by repeating the request that
+/// created it with a later time.
 async fn put_marker(
     gateway: &Gateway,
     bucket: &str,
@@ -208,7 +214,7 @@ pub(super) async fn revise(
         let merge = Revision::Merge { replica: sent.clone(), metadata: Some(attributes) };
         match gateway.store.revise(bucket, &key, Some(version), merge).await {
             Ok(_) | Err(StoreError::PreconditionFailed { .. }) => (sent.etag, sent.modified_micros),
-            // Another `null` is there.
+            // The `null` version here is a delete marker, and so not the one that was sent.
             Err(StoreError::IsDeleteMarker(_)) => return Err(s3_error(StoreError::NoSuchVersion)),
             Err(error) => return Err(s3_error(error)),
         }

@@ -60,8 +60,8 @@ pub fn of_deletion(
     headers
 }
 
-/// The number by which a bucket's replicas name it. Bucket IDs are random, so it differs between
-/// clusters, and between a deleted bucket and a new one of the same name.
+/// The number that identifies a source bucket in its replicas. Bucket IDs are random, so it differs
+/// between clusters, and between a deleted bucket and a new one of the same name.
 #[must_use]
 pub const fn source_number(bucket: BucketId) -> u64 {
     bucket.0 as u64

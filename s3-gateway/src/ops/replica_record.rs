@@ -25,7 +25,8 @@ use crate::{
 /// other servers ignore it and return the object.
 pub const RECORD_HEADER: &str = "x-holdfast-record";
 
-/// Everything that is stored with a version or delete marker, except for its keys.
+/// Everything that is stored with a version or delete marker, except for its encryption keys and
+/// replication state.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     /// Its rank among the versions of its key, as a hybrid time.

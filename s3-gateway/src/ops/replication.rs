@@ -28,7 +28,7 @@ pub(crate) async fn put(
     request: S3Request<PutBucketReplicationInput>,
 ) -> S3Result<S3Response<PutBucketReplicationOutput>> {
     let bucket = &request.input.bucket;
-    // This authorizes the request, before it can learn which destinations exist.
+    // This authorizes the request, so that the errors below do not reveal which destinations exist.
     gateway.rules(bucket).await?;
     gateway.store.require_level(ClusterLevel::RECOVERY, REPLICATION).await.map_err(s3_error)?;
     let body = request.extensions.get::<RawXml>().map(|raw| &raw.0[..]);
@@ -62,7 +62,7 @@ pub(crate) async fn delete(
         replace_rules(gateway, bucket, &ReplicationConfig::default()).await?;
     }
     let mut response = S3Response::new(DeleteBucketReplicationOutput::default());
-    // S3 answers 204, which minio-go takes for an error.
+    // S3 returns 204, which minio-go treats as an error.
     let agent = request.headers.get("user-agent");
     if agent.is_some_and(|agent| agent.as_bytes().starts_with(b"MinIO")) {
         response.extensions.insert(StatusCode::OK);

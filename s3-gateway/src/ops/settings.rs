@@ -1,4 +1,5 @@
-//! Settings of buckets. They are read as they were set last, and a change is in force at every node with its answer.
+//! Reading and changing bucket settings. A read returns the latest value, and a change is in effect
+//! on every node when it returns (INV-BUCKET-5).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,7 +15,8 @@ use crate::{
 };
 
 impl Gateway {
-    /// One setting, or S3's error for a bucket without it.
+    /// The text of one setting. If it is not set, fails with status 404 and the error code
+    /// `missing`.
     pub(crate) async fn setting(
         &self,
         bucket: &str,
@@ -26,7 +28,7 @@ impl Gateway {
         set.ok_or_else(|| coded(missing, StatusCode::NOT_FOUND, ""))
     }
 
-    /// What a bucket's settings say, as they were set last.
+    /// The latest settings of a bucket in parsed form, or those of the draft if there is one.
     pub(crate) async fn rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         if let Some(draft) = &self.draft {
             return Ok(Arc::new(BucketRules::of(&draft.lock())));
@@ -44,7 +46,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Changes one setting, or takes it away, if what else the bucket has allows it.
+    /// Stores one setting, or removes it if `text` is `None`. `check` can refuse the change because
+    /// of the bucket's current settings, and may be called several times.
     pub(crate) async fn set(
         &self,
         bucket: &str,
@@ -68,14 +71,14 @@ impl Gateway {
         }
         let known = self.store.settings(bucket).await.map_err(s3_error)?;
         if text.is_none() && known.id == OperationId::NIL {
-            // Nothing was ever set, so that no node can go by anything.
+            // The bucket has never had a setting, so no node can have one cached.
             return Ok(());
         }
         self.store.configure(bucket, &edit).await.map_err(s3_error)
     }
 }
 
-/// Operations that take a setting away. S3 confirms it for a bucket without one, too.
+/// Defines operations that remove a setting. As in S3, they also succeed if it is not set.
 macro_rules! removals {
     ($($operation:ident: $input:ident => $output:ident, $name:expr;)*) => {
         $(

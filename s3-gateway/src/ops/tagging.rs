@@ -1,4 +1,4 @@
-//! Tags of buckets and objects: names and values by which people and policies sort them.
+//! The tags of buckets and objects: the tagging operations, `x-amz-tagging`, and S3's limits.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -75,14 +75,14 @@ pub(crate) async fn remove_from_object(
     Ok(S3Response::with_status(output, StatusCode::NO_CONTENT))
 }
 
-/// Answers the value of `x-amz-version-id`.
+/// Replaces the tags of a version. Returns the value for `x-amz-version-id`.
 async fn set(
     gateway: &Gateway,
     (bucket, key): (&str, String),
     version_id: Option<&str>,
     tags: Tags,
 ) -> S3Result<Option<String>> {
-    // Policies may ask for the tags that a request brings, and know them by the header.
+    // Policy conditions on a request's tags read them from `x-amz-tagging`.
     let gateway = gateway.saying(&[(TAGGING, &encode_tags(&tags))]);
     let asked = version(version_id)?;
     let info = gateway.store.revise(bucket, &Bytes::from(key), asked, Revision::Tags(tags)).await;
@@ -107,7 +107,7 @@ pub(crate) async fn of_object(
 /// The tags that `x-amz-tagging` gives a new object.
 ///
 /// # Errors
-/// What S3 would refuse.
+/// `InvalidTag` for tags that S3 would refuse.
 pub(crate) fn of_header(headers: &HeaderMap) -> S3Result<Tags> {
     let Some(text) = headers.get(TAGGING) else { return Ok(Tags::new()) };
     let text = utf8(text.as_bytes());
@@ -126,7 +126,8 @@ fn shown(tags: impl IntoIterator<Item = (String, String)>) -> TagSet {
     tags.map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
 }
 
-/// A replica keeps the `aws:` tags and the punctuation that its source has accepted.
+/// Validates tags as S3 does. A replica keeps the `aws:` tags and the punctuation that its source
+/// has accepted.
 fn checked(
     pairs: impl Iterator<Item = (String, String)>,
     most: usize,
@@ -154,7 +155,8 @@ fn checked(
     Ok(tags)
 }
 
-/// S3: "letters, numbers, and spaces representable in UTF-8, and the following characters: + - = . _ : / @".
+/// S3 allows "letters, numbers, and spaces representable in UTF-8", and the characters in
+/// `+-=._:/@`.
 fn is_text(text: &str, characters_max: usize, is_replica: bool) -> bool {
     let is_allowed = |character: char| {
         character.is_alphanumeric()

@@ -1,5 +1,8 @@
-//! What the store asks before it carries out anything for a request: whether the request may, and whether its bucket takes the
-//! access control list that it names.
+//! The authorization hook of an S3 request.
+//!
+//! The store calls the hook before it acts on a bucket, and again whenever it finds newer bucket
+//! settings (INV-BUCKET-5). The hook checks the caller's permissions, and that the bucket accepts
+//! this writer, encryption and ACL.
 
 use std::sync::Arc;
 
@@ -20,7 +23,7 @@ use crate::{
     sse,
 };
 
-/// Actions by which something gets an access control list.
+/// The actions that can set an ACL.
 const GIVE_LISTS: [&str; 5] = [
     "s3:PutObject",
     "s3:PutObjectAcl",
@@ -29,18 +32,19 @@ const GIVE_LISTS: [&str; 5] = [
     "s3:ReplicateObject",
 ];
 
-/// The terms of one request.
+/// The authorization hook of one request.
 pub(crate) struct RequestTerms {
     pub(crate) authority: Arc<Authority>,
     pub(crate) decided: Option<DecidedTerms>,
     pub(crate) events: RequestEvents,
 }
 
-/// What was decided one by one, beside what the authority asks for.
+/// Actions that a handler has authorized itself, in addition to those in `Authority::asked`: the
+/// keys of a bulk delete, or a bypass of governance mode.
 pub(crate) struct DecidedTerms {
-    /// The settings that it was decided by.
+    /// The ID of the bucket settings under which they were authorized.
     pub(crate) settings: OperationId,
-    /// All that is allowed by them.
+    /// The actions that were allowed.
     pub(crate) allowed: Vec<AskedAction>,
 }
 
@@ -120,7 +124,7 @@ impl RequestTerms {
         Ok(())
     }
 
-    /// Fails when the bucket does not take the list that headers give it, or an object in it.
+    /// Fails when the bucket does not accept the ACL in the request's headers.
     fn check_list(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
         let Authority { authorizer, asked, facts, .. } = &*self.authority;
         let gives = asked
@@ -139,7 +143,7 @@ impl RequestTerms {
 }
 
 impl DecidedTerms {
-    /// Under settings that came later all of it is decided anew.
+    /// Authorizes all actions again if the bucket's settings have changed.
     async fn check(
         &self,
         authority: &Authority,

@@ -1,5 +1,6 @@
-//! S3's responses for features that are not configured, and that nobody can configure here. Each operation looks for
-//! the bucket first, because a missing bucket has no state.
+//! Operations on bucket features that Holdfast does not support. They respond as S3 does when the
+//! feature is not configured. Each first looks up the bucket, so that a missing one gives
+//! `NoSuchBucket`.
 
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
@@ -13,7 +14,8 @@ async fn bucket_is_there(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     gateway.store.bucket(bucket).await.map(drop).map_err(s3_error)
 }
 
-/// Features that S3 reports as an empty configuration, and removing what is not configured, which S3 confirms.
+/// Defines operations that succeed with an empty output: reading a feature that S3 reports as an
+/// empty configuration, and removing a configuration that does not exist.
 macro_rules! empty {
     ($($name:ident: $input:ident => $output:ident;)*) => {
         $(
@@ -85,7 +87,7 @@ lists! {
     all_metrics: ListBucketMetricsConfigurationsInput => ListBucketMetricsConfigurationsOutput;
 }
 
-/// The owner pays: there is nobody else.
+/// The payer is always the bucket's owner.
 pub(crate) async fn request_payment(
     gateway: &Gateway,
     request: S3Request<GetBucketRequestPaymentInput>,
@@ -95,7 +97,7 @@ pub(crate) async fn request_payment(
     Ok(S3Response::new(GetBucketRequestPaymentOutput { payer }))
 }
 
-/// Accepts the only payer that there is.
+/// Accepts only the bucket's owner as the payer.
 pub(crate) async fn owner_pays(
     gateway: &Gateway,
     request: S3Request<PutBucketRequestPaymentInput>,

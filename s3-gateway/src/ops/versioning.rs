@@ -58,7 +58,8 @@ impl Gateway {
         Some(version.to_string())
     }
 
-    /// The same for the object that the request is about. It is also shown if the request named it.
+    /// Like [`Self::shown_version`], for the request's own object. The ID is always shown if the
+    /// request named a version.
     pub(crate) async fn read_version(&self, version: VersionId) -> Option<String> {
         let asked = self.authority.asked.first()?;
         match asked.version {

@@ -19,14 +19,15 @@ use crate::{
 const IMPORTING: &str = "is being imported, and is read-only until `adminctl import finish`";
 
 /// Fails if the request writes objects, and the bucket does not accept that from its sender.
-/// `decided` are the actions that were authorized one by one.
+/// `decided` are the actions that the handler has authorized itself, such as those of a bulk
+/// delete.
 pub(super) fn check(
     authority: &Authority,
     decided: &[AskedAction],
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
-    // A replica write names one bucket, and asks for its own action first.
+    // A replica write names one bucket, and its replication action comes first.
     let replicates = authority.asked.first().is_some_and(AskedAction::replicates);
     let mut asked = authority.asked.iter().chain(decided);
     let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
@@ -47,7 +48,7 @@ pub(super) fn check(
     if settings.is_importing() {
         return if is_import && !changes { Ok(()) } else { Err(refusal(bucket, IMPORTING)) };
     }
-    // The parts of all senders look the same.
+    // An UploadPart request does not show which kind of sender it comes from.
     if is_import && facts.routed_operation() != "UploadPart" {
         return Err(refusal(bucket, "accepts an import's writes only while it is being imported"));
     }

@@ -42,7 +42,8 @@ pub(crate) async fn bypass(gateway: &Gateway, headers: &HeaderMap) -> S3Result<(
     Ok((gateway.decided(DecidedTerms { settings: settings.id, allowed: vec![asked] }), true))
 }
 
-/// As [`bypass`], for one key of a bulk delete. `allowed` is what that key was authorized for.
+/// Like [`bypass`], for one key of a bulk delete. `allowed` has the actions that were authorized
+/// for that key, and gains the bypass if it is permitted.
 pub(crate) async fn authorize_bypass(
     gateway: &Gateway,
     settings: &BucketSettings,
@@ -82,7 +83,8 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     Err(s3_error(error))
 }
 
-/// The retention that a request asks for. The date is kept in milliseconds, as responses show it.
+/// Validates a requested retention. The date is truncated to milliseconds, the precision of
+/// responses.
 fn retention(gateway: &Gateway, mode: RetentionMode, until: OffsetDateTime) -> S3Result<Retention> {
     let until_micros = u64::try_from(until.unix_timestamp_nanos() / 1_000_000 * 1000).unwrap_or(0);
     // A replica keeps a retention that has ended.
