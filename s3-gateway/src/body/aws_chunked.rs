@@ -1,20 +1,24 @@
-//! Bodies in aws-chunked framing (S3 API, "Transferring payload in multiple chunks", with and without trailing
-//! headers).
+//! Decodes and verifies bodies in aws-chunked framing (S3 API, "Transferring payload in multiple
+//! chunks"), with and without trailers.
 //!
 //! ```text
 //! Line --"size"--> Data --last byte--> DataEnd --CRLF--> Line
 //!   \--"0"--> Rest: trailers, to the end of the body
 //! ```
 //!
-//! Unsigned chunks pass as their bytes arrive, for SDKs send whole gigabytes in one. Signed chunks are held until some
-//! have come. The signature of each covers its SHA-256, and these hashes do not depend on each other, so that the
-//! processor computes several together (`holdfast-hashes`). One after the other they were half of a PUT's work on
-//! processors without SHA extensions.
+//! Unsigned chunks are passed on as their bytes arrive, because SDKs send gigabytes in one chunk.
 //!
-//! A chunk that is long, or whose client is slow, passes as its bytes arrive, too, and is verified at its end. Whoever
-//! takes the data learns of a wrong signature before the end of the body, and then stores nothing.
+//! Signed chunks are buffered until several have arrived. Each signature covers the SHA-256 of its
+//! chunk, and these hashes are independent, so the CPU can compute several at once
+//! (`holdfast-hashes`). Computing them one at a time would be half of a PUT's work on CPUs without
+//! SHA extensions.
 //!
-//! A body that ends anywhere but in `Rest` is refused: only the last, empty chunk says that the body is complete.
+//! A signed chunk that is long, or whose client is slow, is also passed on as it arrives, and is
+//! verified at its end. The reader gets the error for a wrong signature before the body ends, and
+//! then stores nothing (INV-GATE-1).
+//!
+//! A body that ends in any state but `Rest` is refused, because only the final, empty chunk shows
+//! that the body is complete.
 
 use std::{
     collections::VecDeque,
@@ -32,20 +36,21 @@ use tokio::time::Sleep;
 
 use crate::error::{cut_off, rejected};
 
-/// A chunk's first line: size, signature, CRLF.
+/// The limit for a chunk's first line, which has its size, its signature and CRLF.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// Trailers are some checksums and a signature.
+/// The limit for the trailers, which are a few checksums and a signature.
 const TRAILERS_BYTES_MAX: usize = 16 << 10;
 
-/// Chunks of this many bytes are verified at once, though more could be hashed with them, and longer ones pass. This
-/// bounds the memory of one upload.
+/// Buffered chunks are verified once they have this many bytes, even if more could be hashed at
+/// once. A longer chunk is not buffered. This limits the memory of one upload.
 const GROUP_BYTES: usize = 1 << 20;
 
-/// A piece shorter than this is copied to the pieces beside it.
+/// Consecutive pieces shorter than this are copied into one buffer.
 const SHORT_BYTES: usize = 1 << 10;
 
-/// Bytes of a slow client wait this long for others, well below what counts as a pause.
+/// How long buffered bytes wait for more chunks from a slow client. This is well below the time
+/// after which an upload counts as paused.
 const COMPANY_WAIT: Duration = Duration::from_millis(100);
 
 /// The position in the framing.
@@ -54,9 +59,9 @@ enum FramingState {
     Line(Vec<u8>),
     /// In a chunk's data, with this many bytes left.
     Data(u64),
-    /// Behind a chunk's data; this many bytes of the line's end have come.
+    /// After a chunk's data, with this many bytes of the CRLF received.
     DataEnd(usize),
-    /// Behind the last chunk's first line.
+    /// After the first line of the final chunk.
     Rest(Vec<u8>),
     Ended,
 }
@@ -65,15 +70,15 @@ enum FramingState {
 struct Chunk {
     signature: String,
     pieces: Vec<Bytes>,
-    /// Short pieces in a row, which follow `pieces`.
+    /// A copy of the consecutive short pieces that follow `pieces`.
     short: BytesMut,
-    /// The hash of the data that have passed, once the chunk does not wait for its end.
+    /// The hash of the data passed on so far; `None` while the chunk is buffered.
     passed: Option<Box<Sha256>>,
 }
 
 impl Chunk {
-    /// Short pieces are copied, for each piece keeps the whole buffer that it was received in. A client that sends
-    /// single bytes would make a chunk take a hundred times its length.
+    /// Short pieces are copied, because each piece keeps its whole receive buffer alive. A client
+    /// that sends single bytes could otherwise make a chunk use a hundred times its length.
     fn push(&mut self, piece: Bytes) {
         if piece.len() < SHORT_BYTES {
             self.short.extend_from_slice(&piece);
@@ -83,7 +88,7 @@ impl Chunk {
         }
     }
 
-    /// The data that are held.
+    /// Removes and returns the buffered data.
     fn take(&mut self) -> Vec<Bytes> {
         self.join_short();
         std::mem::take(&mut self.pieces)
@@ -96,17 +101,18 @@ impl Chunk {
     }
 }
 
-/// A body in chunks. It yields the data alone.
+/// Decodes an aws-chunked body into a stream of its data.
 pub(crate) struct AwsChunkedBody {
     inner: s3s::Body,
     chain: Option<Chain>,
     has_trailers: bool,
     trailers: Vec<(String, String)>,
     state: FramingState,
-    /// Signed chunks that are not verified yet. The last one may not be whole, and the first may have passed.
+    /// Signed chunks that are not verified yet. The last may be incomplete, and the data of the
+    /// first may already have been passed on.
     chunks: Vec<Chunk>,
     waiting_bytes: usize,
-    /// When what is held is verified or passes, however little has come.
+    /// The timer after which buffered data is passed on, however little there is.
     due: Option<Pin<Box<Sleep>>>,
     out: VecDeque<Bytes>,
 }
@@ -205,13 +211,13 @@ impl AwsChunkedBody {
         if size == 0 { self.verify() } else { Ok(()) }
     }
 
-    /// The number of chunks that have come whole: all, or all but the last.
+    /// The number of chunks that have arrived completely: all, or all but the last.
     fn whole_chunks(&self) -> usize {
         let is_within = matches!(self.state, FramingState::Data(_) | FramingState::DataEnd(_));
         self.chunks.len() - usize::from(is_within && !self.chunks.is_empty())
     }
 
-    /// Ready when what is held has waited long enough for more.
+    /// Ready when the unverified chunks have waited [`COMPANY_WAIT`] for more data.
     fn poll_due(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let is_held = self.chunks.iter().any(|chunk| chunk.passed.is_none());
         if !is_held && self.whole_chunks() == 0 {
@@ -221,7 +227,8 @@ impl AwsChunkedBody {
         due.as_mut().poll(context)
     }
 
-    /// Lets everything pass that is held: whole chunks once they are verified, and the beginning of the last one.
+    /// Passes on all buffered data: complete chunks after verifying them, and the start of an
+    /// incomplete chunk unverified.
     fn pass(&mut self) -> Result<(), StoreError> {
         self.verify()?;
         if let Some(chunk) = self.chunks.last_mut() {
@@ -233,13 +240,13 @@ impl AwsChunkedBody {
         Ok(())
     }
 
-    /// Verifies chunks when enough have come to be hashed together.
+    /// Verifies the chunks if enough have arrived to be hashed together.
     fn end_chunk(&mut self) -> Result<(), StoreError> {
         let is_enough = self.chunks.len() >= streams_at_once::<Sha256Function>();
         if is_enough || self.waiting_bytes >= GROUP_BYTES { self.verify() } else { Ok(()) }
     }
 
-    /// Releases the whole chunks whose signatures are right.
+    /// Verifies the signatures of all complete chunks, and then passes on their data.
     fn verify(&mut self) -> Result<(), StoreError> {
         (self.due, self.waiting_bytes) = (None, 0);
         let part = self.chunks.split_off(self.whole_chunks());
@@ -260,7 +267,7 @@ impl AwsChunkedBody {
         Ok(())
     }
 
-    /// Decides whether the body is complete at the end of its bytes.
+    /// Checks, at the end of the input, that the body is complete.
     fn end(&mut self) -> Result<(), StoreError> {
         match std::mem::replace(&mut self.state, FramingState::Ended) {
             FramingState::Ended => Ok(()),
@@ -292,7 +299,8 @@ impl AwsChunkedBody {
     }
 }
 
-/// Names in lower case with their values, and the signature among them. SDKs end the lines in either way.
+/// Parses the trailers into pairs with lower-case names, and the trailer signature. SDKs end the
+/// lines with either LF or CRLF.
 fn trailers(rest: &[u8]) -> Option<(Vec<(String, String)>, Option<String>)> {
     let (mut found, mut signature) = (Vec::new(), None);
     for line in str::from_utf8(rest).ok()?.lines().filter(|line| !line.trim().is_empty()) {
@@ -306,7 +314,7 @@ fn trailers(rest: &[u8]) -> Option<(Vec<(String, String)>, Option<String>)> {
     Some((found, signature))
 }
 
-/// Moves bytes up to the line's end; true once the line is complete.
+/// Moves bytes into `line`, up to and including LF. Returns true once the line is complete.
 fn take_line(line: &mut Vec<u8>, bytes: &mut Bytes) -> Result<bool, StoreError> {
     let end = bytes.iter().position(|byte| *byte == b'\n');
     let piece = bytes.split_to(end.map_or(bytes.len(), |end| end + 1));
@@ -317,7 +325,7 @@ fn take_line(line: &mut Vec<u8>, bytes: &mut Bytes) -> Result<bool, StoreError> 
     Ok(end.is_some())
 }
 
-/// The size that a chunk's first line names. It ends in LF, before which there may be one CR.
+/// Parses the size in a chunk's first line, which must end in LF or CRLF.
 fn chunk_size(line: &[u8]) -> Result<u64, StoreError> {
     let line = str::from_utf8(line).ok().and_then(|line| line.strip_suffix('\n'));
     let line = line.map(|line| line.strip_suffix('\r').unwrap_or(line));

@@ -1,9 +1,10 @@
-//! Hashes a body while it passes: its MD5 and one additional checksum, beside the engine's encoding.
+//! Computes the MD5 and one additional checksum of a body while the engine reads it.
 //!
-//! The MD5 of one body runs at 0.7 GB/s. It would be the ceiling of every PUT, and half of its work. Short bodies are
-//! hashed where they arrive, which is cheaper than waking another thread. Longer ones are hashed together with others
-//! in [`crate::body::hash_pool`], while the engine encodes and sends what has already passed. A checksum that costs
-//! more than such an MD5 has a thread for its batches.
+//! The MD5 of a single body runs at 0.7 GB/s. On the request's own task, it would limit the speed
+//! of every PUT and be half of its work. So only short bodies are hashed inline, which is cheaper
+//! than waking another thread. Longer ones are hashed together with other bodies in
+//! [`crate::body::hash_pool`], while the engine encodes and sends their bytes. If the checksum is
+//! slower than the pool's MD5, the body is instead hashed in batches on a blocking thread.
 
 use std::{
     future::Future,
@@ -21,19 +22,19 @@ use tokio::task::JoinHandle;
 
 use crate::body::hash_pool::PooledBody;
 
-/// The first bytes of a body are hashed where they arrive: 256 KiB take about 400 us.
+/// Up to this many bytes of a body are hashed inline, which takes about 400 us.
 const INLINE_BYTES: u64 = 256 << 10;
 
-/// A body announced to be as long as this is hashed elsewhere from its first byte on.
+/// A body with at least this declared length is hashed on another thread from its first byte.
 const LONG_BYTES: u64 = 4 * INLINE_BYTES;
 
-/// One trip to another thread (about 20 us of wake-ups) is worth about 800 us of hashing.
+/// The smallest batch for a blocking thread. Its 800 us of hashing justify about 20 us of wake-ups.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// The most bytes that wait for their hash. This bounds the memory of one upload.
+/// The most bytes that may wait for a [`DedicatedHasher`]. This limits the memory of one upload.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
-/// The hashes, and the bytes they have not seen yet.
+/// The hash state of one body, and the bytes that it has yet to hash.
 pub(crate) struct BodyHasher {
     total: u64,
     state: HashingState,
@@ -47,7 +48,7 @@ enum HashingState {
 }
 
 impl BodyHasher {
-    /// Hashes a body of this length, when its length was announced.
+    /// `length` is the declared length of the body, if it has one.
     pub(crate) fn new(algorithm: Option<Algorithm>, length: Option<u64>) -> Self {
         let mut lane =
             Self { total: 0, state: HashingState::Here(Box::new(Digester::new(algorithm))) };
@@ -57,7 +58,7 @@ impl BodyHasher {
         lane
     }
 
-    /// Takes in bytes of the body. They are shared, not copied.
+    /// Adds the next bytes of the body. They are shared, not copied.
     pub(crate) fn push(&mut self, bytes: &Bytes) {
         self.total += bytes.len() as u64;
         if self.total > INLINE_BYTES {
@@ -102,7 +103,7 @@ impl BodyHasher {
         }
     }
 
-    /// Sends the hashes of a long body elsewhere.
+    /// Moves the hashing to the pool or to a blocking thread, unless it has already moved.
     fn send_away(&mut self) {
         // The pool belongs to the process, so simulated nodes would share its workers.
         if holdfast_blocking::is_simulated() {
@@ -118,9 +119,9 @@ impl BodyHasher {
     }
 }
 
-/// Hashes that work through batches on a blocking thread of their own.
+/// Hashes one body in batches on a blocking thread.
 struct DedicatedHasher {
-    /// `None` while the thread has them.
+    /// `None` while a batch is being hashed.
     hashes: Option<Box<Digester>>,
     away: Option<JoinHandle<Box<Digester>>>,
     backlog: Vec<Bytes>,

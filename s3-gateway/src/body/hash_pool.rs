@@ -1,17 +1,20 @@
-//! Hashes many bodies at once, each in a lane of its own (`holdfast-hashes`).
+//! A pool of worker threads that hash many bodies at once (`holdfast-hashes`).
 //!
-//! ```text
-//! body 1: bytes wait ----------------+   enough bodies have some, or one is pressed
-//! body 2: bytes wait ----------------+--> worker: a slice of each, turn by turn
-//! body 3: it ended, or waits long ---+      `--> too few are left and none is pressed: the rest goes home
-//! ```
-//! Eight bodies together cost little more than one alone. The pool therefore lets bytes wait while their body goes on,
-//! until three quarters of the lanes have something to do. A body is *pressed* when it has ended or has no room for
-//! more bytes. The pool serves a pressed body at once, however few others there are. The body is no longer pressed when
-//! half of its bytes are hashed.
+//! - A *lane* is one of the streams that a worker hashes in parallel. Each has one body.
+//! - In one *turn*, a worker hashes a *slice* of the same length in each of its lanes.
+//! - A body is *pressed* while its task waits for the pool, because the body has ended or has
+//!   reached its limit of unhashed bytes. At that limit, it stays pressed until those bytes are
+//!   down to half of the limit.
+//! - A body is *ripe*, and enters the queue, when it has [`RIPE_BYTES`] waiting, or has any bytes
+//!   waiting and is pressed.
 //!
-//! A body in a lane is slower than one alone. While a machine has few bodies for its processors,
-//! each body therefore has a worker to itself.
+//! Hashing eight bodies together costs little more than hashing one. The pool therefore lets bytes
+//! wait, while their upload continues, until three quarters of the lanes can be filled. It serves a
+//! pressed body at once, however few others there are. A worker ends when too few of its lanes are
+//! in use and none is pressed, and returns the unhashed bytes to their bodies.
+//!
+//! A body is hashed more slowly beside others than alone. While there are few bodies for the number
+//! of processors, each therefore gets its own worker.
 
 use std::{
     cmp::Reverse,
@@ -27,33 +30,37 @@ use bytes::{Buf, Bytes};
 use holdfast_engine_api::checksum::Digester;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Bytes that each lane hashes between two looks at the queue: about 20 us for one lane, 50 us for all lanes.
+/// The longest slice. A turn then takes about 20 us with one lane and 50 us with all lanes, after
+/// which the worker checks the queue.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// Slices are whole blocks of the hash. The rest of a piece is hashed by itself.
+/// A slice consists of whole hash blocks. The remainder of a piece is hashed separately.
 const BLOCK_BYTES: usize = 64;
 
 /// A body enters the queue when this many of its bytes wait. Fewer are not worth a lane.
 const RIPE_BYTES: usize = 256 << 10;
 
-/// The most bytes of one body that wait for their hash. This bounds the memory of one upload.
+/// The most unhashed bytes of one body. This limits the memory of one upload.
 const BACKLOG_BYTES_MAX: usize = 2 << 20;
 
-/// The most bytes of all bodies that wait, as long as each may have [`BACKLOG_BYTES_MIN`]. Many bodies fill the lanes
-/// with few bytes of each.
+/// The most unhashed bytes of all bodies together, except that each may always have
+/// [`BACKLOG_BYTES_MIN`]. With many bodies, a few bytes of each are enough to fill the lanes.
 const BACKLOG_BYTES_ALL: usize = 32 << 20;
 
-/// Every body may have this many bytes waiting: enough for a lane, and as many again that come meanwhile.
+/// Every body may have this many unhashed bytes: enough for a lane, and as many again that arrive
+/// meanwhile.
 const BACKLOG_BYTES_MIN: usize = 2 * RIPE_BYTES;
 
-/// A body that ends with no more bytes than this is hashed where it is, which is cheaper than waking a thread.
+/// If at most this many bytes wait when a body ends, they are hashed inline, which is cheaper than
+/// waking a thread.
 const LAST_BYTES: usize = 64 << 10;
 
-/// Workers together have this many lanes for each processor. A worker hashes more with more lanes, up to 6 GB/s with 16: of
-/// narrow ones it takes more to keep up with the network, and fewer wide ones have fuller lanes.
+/// The target number of lanes for each processor, over all workers. A worker's throughput grows
+/// with its lanes, up to 6 GB/s with 16. So it takes more workers to keep up with the network if
+/// each has few lanes. If each has many, fewer workers keep their lanes fuller.
 const LANES_A_PROCESSOR: usize = 2;
 
-/// Bodies are hashed alone while there are this many processors for each.
+/// Each body gets its own worker while there are at least this many processors for each body.
 const PROCESSORS_PER_LONE_BODY: usize = 4;
 
 const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
@@ -62,24 +69,24 @@ const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
 #[derive(Debug)]
 pub(crate) struct HasherGone;
 
-/// A body's hashes and the bytes that they have not seen.
+/// A body's hash state, and the bytes that it has yet to hash.
 #[derive(Default)]
 struct BodyState {
     /// `None` while a worker has them.
     hashes: Option<Box<Digester>>,
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
-    /// Bytes that a worker has taken.
+    /// Bytes that a worker has taken and not yet hashed.
     away_bytes: usize,
     listed: bool,
     lost: bool,
-    /// Of the task that waits for room, or for the end.
+    /// Wakes the task that waits for buffer space or for the final hashes.
     waker: Option<Waker>,
     has_ended: bool,
 }
 
 impl BodyState {
-    /// Takes the waiting bytes out.
+    /// Removes the waiting bytes for hashing, and counts them in `away_bytes`.
     fn take(&mut self) -> VecDeque<Bytes> {
         self.away_bytes = std::mem::take(&mut self.waiting_bytes);
         std::mem::take(&mut self.waiting)
@@ -93,15 +100,16 @@ impl BodyState {
         self.waker.is_some()
     }
 
-    /// Notes that a worker has hashed `len` bytes, and returns the task to wake. A task that waits for room is woken
-    /// when half of its bytes are done, and has as many again ready when the rest is.
+    /// Records that a worker has hashed `len` bytes, and returns the task to wake, if any. A task
+    /// that waits for buffer space is woken at half of the limit, so that it can refill the buffer
+    /// while the rest is hashed.
     fn hashed(&mut self, len: usize, backlog_bytes: usize) -> Option<Waker> {
         self.away_bytes -= len;
         let has_room = self.waiting_bytes + self.away_bytes <= backlog_bytes / 2;
         self.waker.take_if(|_| has_room && !self.has_ended)
     }
 
-    /// Whether the body is to enter the queue now: it is ripe and was not in it.
+    /// Marks a ripe body as queued. Returns true if the caller must now add it to the queue.
     fn list(&mut self) -> bool {
         self.is_ripe() && !std::mem::replace(&mut self.listed, true)
     }
@@ -118,7 +126,7 @@ pub(crate) struct PooledBody {
 impl Drop for PooledBody {
     fn drop(&mut self) {
         self.pool.bodies.fetch_sub(1, Relaxed);
-        // Nobody waits for the hash any more. A worker counts the bytes that it has down by itself.
+        // The hash is not needed any more. `away_bytes` stays, because a worker subtracts from it.
         let mut inner = self.inner.lock();
         (inner.waker, inner.waiting_bytes) = (None, 0);
         inner.waiting.clear();
@@ -137,7 +145,7 @@ impl PooledBody {
         Self { inner: Arc::new(Mutex::new(inner)), pool }
     }
 
-    /// Takes in bytes. They are shared, not copied.
+    /// Adds the next bytes of the body. They are shared, not copied.
     pub(crate) fn push(&self, bytes: &Bytes) {
         let mut inner = self.inner.lock();
         inner.waiting_bytes += bytes.len();
@@ -159,13 +167,14 @@ impl PooledBody {
         Poll::Pending
     }
 
-    /// Has the waiting bytes hashed, and the caller woken then.
+    /// Marks the body as pressed, so that its bytes are hashed at once and the caller is woken.
     fn wait(&self, mut inner: MutexGuard<'_, BodyState>, context: &Context<'_>) {
         inner.waker = Some(context.waker().clone());
         self.note(inner);
     }
 
-    /// Tells the pool of a body that is ripe or pressed. A worker that has the body's hashes sees its bytes by itself.
+    /// Notifies the pool if the body is ripe or pressed. A worker that is already hashing the body
+    /// finds the new bytes by itself.
     fn note(&self, mut inner: MutexGuard<'_, BodyState>) {
         let (list, is_pressed) = (inner.list(), inner.is_pressed() && inner.waiting_bytes > 0);
         drop(inner);
@@ -200,7 +209,7 @@ impl PooledBody {
 /// The queue of the pool.
 #[derive(Default)]
 struct HashQueue {
-    /// Ripe bodies in the order in which they came.
+    /// Ripe bodies, in order of arrival until [`HashWorker::fill`] sorts them.
     listed: VecDeque<SharedBody>,
     workers: usize,
 }
@@ -208,10 +217,10 @@ struct HashQueue {
 /// The pool that all bodies of this process share. More bodies fill more lanes.
 struct HashPool {
     queue: Mutex<HashQueue>,
-    /// All bodies there are.
+    /// The number of bodies in the pool.
     bodies: AtomicUsize,
     workers_max: usize,
-    /// Lanes of a worker. One lane more would double the cost of a turn.
+    /// The number of lanes of a worker. One more would double the cost of a turn.
     lanes_max: usize,
     /// Up to this many bodies have a worker each.
     lone_bodies_max: usize,
@@ -223,7 +232,8 @@ static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     HashPool::for_machine(processors, Digester::at_once())
 });
 
-/// How many workers there are at most. Half of the processors are left to the requests, however narrow the workers are.
+/// The maximum number of workers. Half of the processors are left for requests, however few lanes a
+/// worker has.
 fn workers(processors: usize, lanes: usize) -> usize {
     assert!(lanes > 0, "a worker hashes something");
     (processors * LANES_A_PROCESSOR).div_ceil(lanes).min(processors.div_ceil(2))
@@ -240,7 +250,7 @@ impl HashPool {
         Self { lone_bodies_max, ..Self::new(workers(processors, lanes), lanes) }
     }
 
-    /// The most workers, and the most lanes of each, for the bodies that there are now.
+    /// The limits for the current number of bodies: workers, and lanes for each worker.
     fn shape(&self) -> (usize, usize) {
         let bodies = self.bodies.load(Relaxed);
         if (1..=self.lone_bodies_max).contains(&bodies) {
@@ -255,7 +265,8 @@ impl HashPool {
         }
     }
 
-    /// The number of lanes that make a turn worth its cost: three quarters of those that could be filled.
+    /// The number of lanes that make a turn worth its cost: three quarters of those that could be
+    /// filled.
     fn enough(&self) -> usize {
         (self.shape().1.min(self.bodies.load(Relaxed)) * 3).div_ceil(4)
     }
@@ -266,7 +277,8 @@ impl HashPool {
         share.clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX)
     }
 
-    /// Queues a body, and starts a worker when there is reason for one.
+    /// Queues the body if `list` is set. Starts a worker, within the limit, if the body is pressed
+    /// or enough bodies are queued.
     fn note(&'static self, body: &SharedBody, list: bool, is_pressed: bool) {
         let mut queue = self.queue.lock();
         if list {
@@ -276,15 +288,16 @@ impl HashPool {
         if is_worth && queue.workers < self.shape().0 {
             queue.workers += 1;
             drop(queue);
-            // The worker is made here, so that dropping it corrects the count even when it never runs. A worker that
-            // panics marks the bodies in its lanes as lost.
+            // Create the worker outside the closure, so that dropping it corrects the count even if
+            // it never runs. A worker that panics marks the bodies in its lanes as lost.
             let worker = HashWorker { pool: self, counted: true, others_wait: false };
             drop(holdfast_blocking::spawn(move || worker.run()));
         }
     }
 }
 
-/// A body that a worker hashes.
+/// A body that a worker is hashing. Dropping it returns the hash state and the unhashed bytes to
+/// the body.
 struct HashLane {
     body: SharedBody,
     hashes: Option<Box<Digester>>,
@@ -299,7 +312,7 @@ impl Drop for HashLane {
             inner.waiting_bytes += last.len();
             inner.waiting.push_front(last);
         }
-        // Half of a slice may be in them when the worker panics.
+        // After a panic, the hash state may contain only part of a slice.
         inner.hashes = self.hashes.take().filter(|_| !std::thread::panicking());
         inner.lost |= inner.hashes.is_none();
         let waker = inner.waker.take();
@@ -311,7 +324,7 @@ impl Drop for HashLane {
 }
 
 impl HashLane {
-    /// Takes a queued body over, if it has bytes and no worker has its hashes.
+    /// Takes over a queued body, if it has waiting bytes and no other worker is hashing it.
     fn of(body: SharedBody) -> Option<Self> {
         let mut inner = body.lock();
         inner.listed = false;
@@ -324,9 +337,9 @@ impl HashLane {
         Some(Self { body, hashes: Some(hashes), bytes })
     }
 
-    /// Whether there is a block to hash at the front. The lane takes more bytes from its body when the body is ripe
-    /// again and no other body waits for the lane. Pieces shorter than a block are hashed here by themselves: in a turn
-    /// they would shorten every lane's slice.
+    /// Whether the next piece has a whole block to hash. An empty lane takes more bytes from its
+    /// body if the body is ripe again and no other body waits for a lane. Pieces shorter than a
+    /// block are hashed here, because in a turn they would shorten every lane's slice.
     fn has_block(&mut self, others_wait: bool) -> bool {
         loop {
             let Some(front) = self.bytes.front() else {
@@ -346,19 +359,19 @@ impl HashLane {
         }
     }
 
-    /// The length of the next slice: bytes that lie together in memory.
+    /// The longest slice that this lane can supply from contiguous memory.
     fn at_hand(&self) -> usize {
         self.bytes.front().map_or(0, |bytes| bytes.len().min(SLICE_BYTES))
     }
 
-    /// The hashes, and the next `len` bytes for them.
+    /// The hash state, and the next `len` bytes to hash.
     fn slice(&mut self, len: usize) -> (&mut Digester, &[u8]) {
         let bytes = self.bytes.front().map_or(&[][..], Bytes::as_ref);
         let hashes = self.hashes.as_mut().expect("a lane has its hashes until it is over");
         (hashes, &bytes[..len])
     }
 
-    /// Releases `len` hashed bytes. Returns false when the lane is over.
+    /// Releases `len` hashed bytes. Returns false when the lane has nothing more to hash.
     fn advance(&mut self, len: usize, backlog_bytes: usize, others_wait: bool) -> bool {
         let waker = self.body.lock().hashed(len, backlog_bytes);
         waker.into_iter().for_each(Waker::wake);
@@ -371,7 +384,8 @@ impl HashLane {
 
 struct HashWorker {
     pool: &'static HashPool,
-    /// Whether the worker counts among the pool's workers. One that panics counts until it is dropped.
+    /// Whether the worker is included in [`HashQueue::workers`]. After a panic, it is until it is
+    /// dropped.
     counted: bool,
     /// Whether there are more bodies than lanes. Bodies then take turns.
     others_wait: bool,
@@ -386,13 +400,13 @@ impl Drop for HashWorker {
 }
 
 impl HashWorker {
-    /// Hashes for as long as it is worth it.
+    /// Hashes turn after turn, until [`Self::fill`] finds too little work.
     fn run(mut self) {
         let mut lanes: Vec<HashLane> = Vec::with_capacity(self.pool.lanes_max);
         while self.fill(&mut lanes) {
             let others_wait = self.others_wait;
             lanes.retain_mut(|lane| lane.has_block(others_wait));
-            // Every lane hashes as many bytes, for a turn costs what its longest slice does.
+            // All slices have the same length, because a turn costs as much as its longest slice.
             let at_hand = lanes.iter().map(HashLane::at_hand).min();
             let len = at_hand.unwrap_or(0) / BLOCK_BYTES * BLOCK_BYTES;
             let slices = lanes.iter_mut().map(|lane| lane.slice(len));
@@ -402,9 +416,12 @@ impl HashWorker {
         }
     }
 
-    /// Fills free lanes. Pressed bodies come first, in the order of the queue, for one that has ended has the fewest
-    /// bytes; then the bodies with the most bytes. Returns false when the worker is to end because too few bodies have
-    /// bytes and none is pressed. The worker leaves the count under the lock that [`HashPool::note`] takes.
+    /// Fills the free lanes. Returns false if the worker must end, because too few bodies have
+    /// bytes and none is pressed. It is then uncounted under the lock that [`HashPool::note`]
+    /// takes, so that `note` never relies on a worker that is ending.
+    ///
+    /// Pressed bodies come first, followed by those with the most bytes. Pressed bodies are not
+    /// ranked by size, because one that has ended has few bytes and would wait the longest.
     fn fill(&mut self, lanes: &mut Vec<HashLane>) -> bool {
         let pool = self.pool;
         let mut queue = pool.queue.lock();

@@ -1,4 +1,5 @@
-//! What a client announces of its body: its length, Content-MD5, and an additional checksum in a header or a trailer.
+//! Parses what a client declares about its body: the length, Content-MD5, and an additional
+//! checksum in a header or a trailer.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use holdfast_engine_api::{
@@ -22,17 +23,17 @@ const NO_CHECKSUMS: [&str; 3] =
 pub(crate) enum ChecksumSource {
     /// A header: the value is known.
     Header(String),
-    /// A trailer behind the body.
+    /// A trailer after the body.
     Trailer,
-    /// Nowhere: it is computed for the client.
+    /// The client sends no value, and the gateway computes one.
     Computed,
 }
 
-/// The announcements of one body.
+/// The declared length and digests of one body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct IntegrityHeaders {
     pub(crate) length: Option<u64>,
-    /// In hex, as entity tags are.
+    /// In hex, like an ETag.
     pub(crate) md5: Option<String>,
     pub(crate) checksum: Option<(Algorithm, ChecksumSource)>,
 }
@@ -48,7 +49,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim)
 }
 
-/// The header of a checksum's value.
+/// The name of the header that holds a checksum of this algorithm.
 pub(crate) fn header_name(algorithm: Algorithm) -> &'static str {
     match algorithm {
         Algorithm::Crc32 => "x-amz-checksum-crc32",
@@ -64,8 +65,8 @@ pub(crate) fn header_name(algorithm: Algorithm) -> &'static str {
     }
 }
 
-/// The checksum of the whole object that CompleteMultipartUpload names. Several are refused, for only one is stored and
-/// could be compared.
+/// The checksum of the whole object in the headers of a multipart request. Several are refused,
+/// because only one is stored and can be compared.
 pub(crate) fn named(headers: &HeaderMap) -> S3Result<Option<NamedChecksum>> {
     let mut found = Algorithm::ALL.into_iter().filter_map(|algorithm| {
         let value = text(headers, header_name(algorithm))?.to_owned();
@@ -92,7 +93,7 @@ pub(crate) fn is_of_nothing(name: &str, value: &str) -> bool {
     })
 }
 
-/// The length of the data itself. Content-Length of a body in aws-chunked framing counts the framing, too.
+/// The length of the decoded data. The Content-Length of an aws-chunked body includes the framing.
 fn length(headers: &HeaderMap) -> S3Result<Option<u64>> {
     let hash = text(headers, "x-amz-content-sha256").unwrap_or_default();
     let name = match hash.starts_with("STREAMING-") {
@@ -112,7 +113,8 @@ fn md5(headers: &HeaderMap) -> S3Result<Option<String>> {
         .ok_or_else(|| invalid("InvalidDigest", "Content-MD5 is not 16 bytes in base64"))
 }
 
-/// Refuses checksums of unknown kinds. They cannot be verified, and a client would believe that they were.
+/// Refuses checksums of unknown algorithms. They cannot be verified, and the client would believe
+/// that they were.
 fn refuse_unknown(headers: &HeaderMap) -> S3Result<()> {
     let sent = headers.keys().map(http::HeaderName::as_str);
     let announced = headers.get_all("x-amz-trailer").iter().filter_map(|names| names.to_str().ok());
@@ -170,7 +172,8 @@ fn checksum(headers: &HeaderMap) -> S3Result<Option<(Algorithm, ChecksumSource)>
     }
 }
 
-/// Whether the client says that it sends a checksum, and none came: what was to protect the body got lost.
+/// For a request without a checksum: whether the client declared one, and no Content-MD5 protects
+/// the body instead.
 fn is_lost(headers: &HeaderMap) -> bool {
     let said = text(headers, "x-amz-sdk-checksum-algorithm").is_some_and(|name| !name.is_empty());
     said && !headers.contains_key("content-md5")
@@ -186,8 +189,8 @@ fn trailer(headers: &HeaderMap) -> Option<Algorithm> {
     })
 }
 
-/// The algorithm that a client asks for: `x-amz-sdk-checksum-algorithm` of uploads, `x-amz-checksum-algorithm` of
-/// copies and multipart uploads.
+/// The algorithm that a client requests. Uploads use `x-amz-sdk-checksum-algorithm`, and copies and
+/// multipart uploads use `x-amz-checksum-algorithm`.
 pub(crate) fn asked(headers: &HeaderMap) -> S3Result<Option<Algorithm>> {
     let name = text(headers, "x-amz-sdk-checksum-algorithm")
         .or_else(|| text(headers, "x-amz-checksum-algorithm"));

@@ -1,8 +1,9 @@
-//! Reads the rest of a body whose request is answered already.
+//! Drains the rest of a request body after an early response, which is called lingering.
 //!
-//! A client that does not wait for `100 Continue` is still sending when it is refused, and reads the response only
-//! afterwards. If the connection were closed then, the client would see a reset instead of the response, and would try
-//! again at once. The gateway therefore reads for a while what comes, and throws it away (RFC 9112, 9.6).
+//! A client that does not wait for `100 Continue` is still sending when its request is refused, and
+//! reads the response only afterwards. If the connection were closed then, the client would see a
+//! reset instead of the response, and would retry at once. The gateway therefore reads and discards
+//! the body for a limited time (RFC 9112, 9.6).
 
 use std::{
     any::Any,
@@ -25,35 +26,36 @@ use s3s::{
 };
 use tokio::{runtime::Handle, sync::Semaphore};
 
-/// The rest of one body is read for this long at most.
+/// The longest time for which one body is drained.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The most bytes of that rest.
+/// The most bytes that are drained from one body.
 const BYTES_MAX: usize = 64 << 20;
 
-/// The most bodies whose rest is read at a time, and no more than [`BodyInProgress::lingering`] allows. The connections of
-/// others are closed.
+/// The most bodies that are drained at a time. [`BodyInProgress::lingering`] is a second limit.
+/// Beyond either limit, the connection is closed instead.
 pub(crate) const AT_ONCE_MAX: usize = 256;
 
-/// What the listener puts into a request's extensions.
+/// The connection's state, which the listener puts into a request's extensions.
 #[derive(Clone)]
 pub struct BodyInProgress {
-    /// The gateway keeps this until the request's body has been read or given up: until then the connection is busy,
-    /// whether the request is answered or not.
+    /// A guard that marks the connection as busy. The gateway keeps it until the body has been read
+    /// or abandoned, which may be after the response.
     pub body: Arc<dyn Any + Send + Sync>,
-    /// The places of connections that may be busy so for a request that is answered. Strangers can take all of them.
+    /// The listener's permits for connections that are busy only with draining. Anonymous clients
+    /// can use up all of them.
     pub lingering: Arc<Semaphore>,
 }
 
-/// A body that is read on when nobody wants it any more.
+/// A request body that is drained in the background if it is dropped before its end.
 pub(crate) struct LingeringBody {
     /// `None` when it has ended.
     inner: Option<StreamingBlob>,
     places: Arc<Semaphore>,
-    /// Whether the client sends without being asked. A client that waits for `100 Continue` and got a response instead
-    /// sends no body.
+    /// Whether the client is sending the body. A client that waits for `100 Continue`, and gets a
+    /// final response instead, sends none.
     sends: bool,
-    /// Set when somebody asks for bytes.
+    /// Set when the body is first polled.
     is_asked_for: Arc<AtomicBool>,
     connection: Option<BodyInProgress>,
 }
@@ -70,7 +72,7 @@ impl LingeringBody {
         Self { inner: Some(body.into()), places, sends, is_asked_for, connection: None }
     }
 
-    /// The same, which keeps its connection busy.
+    /// Keeps `connection` busy until the body has been dropped and drained.
     pub(crate) fn on(mut self, connection: Option<BodyInProgress>) -> Self {
         self.connection = connection;
         self
@@ -81,7 +83,7 @@ impl Stream for LingeringBody {
     type Item = Result<Bytes, StdError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // Asking for bytes has the listener say `100 Continue`.
+        // Polling the body makes the listener send `100 Continue`.
         self.sends = true;
         self.is_asked_for.store(true, Ordering::Relaxed);
         let Some(inner) = &mut self.inner else { return Poll::Ready(None) };

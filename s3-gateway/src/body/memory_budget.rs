@@ -1,9 +1,9 @@
-//! One memory budget for what is held of requests before anything can be done with it: XML and the bodies of calls until
-//! they are read, and what came of HTTP/2 uploads that wait for their turn. Without a common budget, a thousand requests
-//! could each take their own bound.
+//! A shared memory budget for request data that must be buffered before it can be processed: XML
+//! and other bodies that are read completely, and the received part of HTTP/2 uploads that wait for
+//! admission. Without it, a thousand requests could each use up to their own limit.
 //!
-//! Bytes count when they come, and on whose account they are held. However many requests somebody sends, he leaves room
-//! for others.
+//! Bytes are charged as they arrive, to an account that is called the *holder*. However many
+//! requests a holder sends, part of the budget stays free for others.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,11 +12,11 @@ use futures::{Stream, StreamExt as _};
 use holdfast_engine_api::StoreError;
 use parking_lot::Mutex;
 
-/// The account of all who have no key.
+/// The holder that all anonymous clients share.
 pub(crate) const STRANGERS: &str = "";
 
-/// Nobody holds more than this many times what is left free: one alone has three quarters of the budget, of two each has
-/// three sevenths.
+/// A holder may have at most this many times the bytes that remain free. A single holder can thus
+/// use three quarters of the budget, and two can use three sevenths each.
 const SHARE: usize = 3;
 
 /// The budget, in bytes. Clones share it.
@@ -32,7 +32,7 @@ struct Taken {
     by: HashMap<Arc<str>, usize>,
 }
 
-/// What a request holds of a budget, given back when dropped.
+/// One request's share of a budget, which is released on drop.
 pub(crate) struct HeldBytes {
     budget: MemoryBudget,
     holder: Arc<str>,
@@ -44,22 +44,22 @@ impl MemoryBudget {
         Self { bytes_max, taken: Arc::default() }
     }
 
-    /// Nothing yet, on the account of `holder`.
+    /// An empty reservation that is charged to `holder`.
     pub(crate) fn account(&self, holder: Arc<str>) -> HeldBytes {
         HeldBytes { budget: self.clone(), holder, bytes: 0 }
     }
 }
 
 impl HeldBytes {
-    /// On whose account it is.
+    /// The holder that is charged.
     pub(crate) fn holder(&self) -> &Arc<str> {
         &self.holder
     }
 
-    /// Holds `bytes` more.
+    /// Reserves `bytes` more.
     ///
     /// # Errors
-    /// When others would have too little room.
+    /// `Overloaded` if too little of the budget would remain for other holders.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), StoreError> {
         let mut taken = self.budget.taken.lock();
         let all = taken.bytes.saturating_add(bytes);
@@ -75,7 +75,8 @@ impl HeldBytes {
         Ok(())
     }
 
-    /// The same for what has to be possible on every node: what needs more than anybody may have goes alone.
+    /// Like [`Self::grow`], for work that must be possible however small the budget is. The
+    /// reservation is capped at the limit for one holder, so larger work succeeds if it runs alone.
     ///
     /// # Errors
     /// As [`Self::grow`].
@@ -84,10 +85,11 @@ impl HeldBytes {
         self.grow(bytes.min(most.saturating_sub(self.bytes)))
     }
 
-    /// Reads a body whole, and holds `copies` times each of its bytes. `None` when it has more than `bytes_max`.
+    /// Reads a whole body, and reserves `copies` times its length. Returns `None` if it is longer
+    /// than `bytes_max`.
     ///
     /// # Errors
-    /// What is wrong with it, or as [`Self::grow`].
+    /// An error of the body, or of [`Self::grow`].
     pub(crate) async fn collect(
         &mut self,
         mut body: impl Stream<Item = Result<Bytes, StoreError>> + Unpin,
@@ -124,8 +126,8 @@ impl Drop for HeldBytes {
 mod tests {
     use super::*;
 
-    /// Goal: nobody takes all, and what is given back is there again. Method: one who takes what he can get in small
-    /// pieces, by many requests; then another.
+    /// Goal: no holder gets the whole budget, and released bytes can be reserved again. Method: one
+    /// holder reserves all it can in small pieces, over many requests; then a second one does.
     #[test]
     fn whoever_holds_much_leaves_room() {
         let budget = MemoryBudget::new(1_000);

@@ -1,19 +1,19 @@
-//! Bodies of requests on their way in.
+//! Request bodies: decoding, verification (INV-GATE-1), hashing and memory limits.
 //!
 //! ```text
 //! connection --> lingering_close, idle_timeout --> request_body (aws_chunked) --> upload_body (hashes) --> store
 //! ```
 //!
-//! | module | holds |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `lingering_close` | the rest of a body whose request is answered already |
-//! | `request_body`, `aws_chunked` | the data out of its framing, verified against the signature |
-//! | `integrity_headers` | the length, Content-MD5 and checksum that a client announces |
-//! | `upload_body` | the data, compared with what was announced |
-//! | `replayable` | a small body, kept for a second attempt |
-//! | `body_hasher`, `hash_pool` | the hashes of one body, and of many bodies together |
-//! | `memory_budget` | one bound for what is held of all requests |
-//! | `waiting_room` | bodies that are read before anything is decided about their requests |
+//! | `lingering_close` | Draining a body after an early response |
+//! | `request_body`, `aws_chunked` | Removing the framing, and verifying the signed data |
+//! | `integrity_headers` | Parsing the declared length, Content-MD5 and checksum |
+//! | `upload_body` | Verifying the data against those declared values |
+//! | `replayable` | Keeping a small body for a retry |
+//! | `body_hasher`, `hash_pool` | Hashing one body, and many bodies together |
+//! | `memory_budget` | Limiting the buffered data of all requests together |
+//! | `waiting_room` | Limiting the bodies that are read before their requests are authorized |
 
 pub(crate) mod aws_chunked;
 pub(crate) mod body_hasher;

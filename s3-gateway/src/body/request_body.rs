@@ -1,12 +1,13 @@
-//! The body of a verified request without its framing. It yields the data alone, and fails when the data is not what
-//! the signature covers (INV-GATE-1).
+//! The body of a request whose signature was verified. It yields the data without its framing, and
+//! fails if the data is not what the signature covers (INV-GATE-1).
 //!
 //! ```text
-//! signature --> [`Payload`] --> [`RequestBody`] --+--> uploads: past s3s, by an extension of the request
-//!                                                 +--> XML: read whole, then s3s
+//! signature --> Payload --> RequestBody --+--> uploads: bypass s3s, in a request extension
+//!                                         +--> XML: read completely, then given to s3s
 //! ```
 //!
-//! Uploads pass s3s by because it would make a stream of bytes alone of them: their errors boxed, their trailers gone.
+//! Uploads bypass s3s because it would reduce them to a plain byte stream, with boxed errors and
+//! without trailers.
 
 use std::{
     pin::Pin,
@@ -28,14 +29,15 @@ use crate::{
     post_form::PostedFile,
 };
 
-/// The form of a body, by `x-amz-content-sha256`.
+/// How a body is framed and verified, according to `x-amz-content-sha256`.
 #[derive(Debug, Clone)]
 pub(crate) enum Payload {
-    /// As it is.
+    /// Neither framed nor signed.
     Plain,
-    /// With this SHA-256.
+    /// Not framed, and must have this SHA-256.
     Hashed([u8; 32]),
-    /// In chunks, which are signed if there is a chain, and followed by trailers if so announced.
+    /// In aws-chunked framing. The chunks are signed if there is a `chain`, and `trailers` says
+    /// whether trailers were declared.
     Chunked { chain: Option<Chain>, trailers: bool },
 }
 
@@ -50,11 +52,11 @@ enum BodyFraming {
         announced: [u8; 32],
     },
     Chunked(Box<AwsChunkedBody>),
-    /// The file of a form, which ends where the form says.
+    /// The file of a POST form, which ends at the form's boundary.
     Posted(Box<PostedFile>),
 }
 
-/// A body on its way around s3s, which would read it.
+/// The request extension in which a body bypasses s3s.
 #[derive(Clone)]
 struct DetachedBody(Arc<Mutex<Option<RequestBody>>>);
 
@@ -75,7 +77,8 @@ impl RequestBody {
         Self(BodyFraming::Posted(Box::new(file)))
     }
 
-    /// Whether its length is known only at its end, and bounded there.
+    /// Whether the body needs no declared length, because it finds its own end and enforces its own
+    /// size limit.
     pub(crate) const fn ends_by_itself(&self) -> bool {
         matches!(self.0, BodyFraming::Posted(_))
     }
@@ -89,13 +92,13 @@ impl RequestBody {
         extensions.insert(DetachedBody(Arc::new(Mutex::new(Some(self)))));
     }
 
-    /// Takes the body of an upload. A second call finds an empty one.
+    /// Takes the detached body of an upload. A second call returns an empty body.
     pub(crate) fn of<T>(request: &S3Request<T>) -> Self {
         let aside = request.extensions.get::<DetachedBody>();
         aside.and_then(|aside| aside.0.lock().take()).unwrap_or_else(Self::empty)
     }
 
-    /// A trailer that came behind the body, once the body has ended.
+    /// The value of a trailer, which is available once the body has ended.
     pub(crate) fn trailer(&self, name: &str) -> Option<&str> {
         match &self.0 {
             BodyFraming::Chunked(chunked) => chunked.trailer(name),

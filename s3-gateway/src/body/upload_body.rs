@@ -1,4 +1,5 @@
-//! A body on its way to the engine: counted, hashed and compared with what the client announced.
+//! The body that the engine reads. It is counted, hashed and compared with the values that the
+//! client declared.
 
 use std::{
     pin::Pin,

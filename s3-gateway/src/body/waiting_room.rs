@@ -1,12 +1,9 @@
-//! A room for bodies that are read whole before anything is decided about their requests. Whoever comes gets in: when the
-//! room is full, one of those leaves who hold the most places, and it is the one that has been silent for longest.
+//! Limits the number of bodies that are being read before their requests are authorized.
 //!
-//! ```text
-//! comes --> reads its body --> has read it
-//!              | others need the place
-//!              '--> has to come again
-//! ```
-//! Honest clients send such bodies at once. Whoever holds his back therefore keeps nobody out.
+//! A new body always gets a slot. If the room is full, another body is evicted and its request
+//! fails. The victim belongs to a client with the most slots, and is the one among those bodies
+//! that has received no data for the longest time. Well-behaved clients send such bodies at once,
+//! so a client that withholds its bodies cannot lock them out.
 
 use std::{
     cmp::Reverse,
@@ -22,23 +19,23 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The room.
+/// The slots, and the bodies that occupy them.
 pub(crate) struct WaitingRoom {
     places_max: usize,
     present: Mutex<HashMap<u64, Arc<Guest>>>,
-    /// Counts all that happens here, which tells what was earlier.
+    /// A logical clock, which orders entries and arrivals of data.
     next: AtomicU64,
 }
 
 struct Guest {
-    /// Whose places are counted together.
+    /// The key by which slots are counted.
     client: Arc<str>,
-    /// When something came of the body last.
+    /// The logical time at which the body last received data.
     heard: AtomicU64,
     leave: Notify,
 }
 
-/// A place in the room, given back when dropped.
+/// A slot in the room, which is released on drop.
 pub(crate) struct RoomPermit<'r> {
     room: &'r WaitingRoom,
     number: u64,
@@ -50,7 +47,7 @@ impl WaitingRoom {
         Self { places_max, present: Mutex::default(), next: AtomicU64::new(0) }
     }
 
-    /// A place for a body of `client`.
+    /// Takes a slot for a body of `client`, and evicts a body if the room is full.
     pub(crate) fn enter(&self, client: Arc<str>) -> RoomPermit<'_> {
         let number = self.next.fetch_add(1, Relaxed);
         let guest = Arc::new(Guest { client, heard: AtomicU64::new(number), leave: Notify::new() });
@@ -65,7 +62,7 @@ impl WaitingRoom {
     }
 }
 
-/// Who makes room.
+/// Chooses the body to evict.
 fn dispensable(present: &HashMap<u64, Arc<Guest>>) -> Option<u64> {
     let mut places: HashMap<&str, usize> = HashMap::new();
     for guest in present.values() {
@@ -78,11 +75,11 @@ fn dispensable(present: &HashMap<u64, Arc<Guest>>) -> Option<u64> {
 }
 
 impl RoomPermit<'_> {
-    /// Reads the body; `None` when others needed the place meanwhile.
+    /// Runs `reading`, which reads the body. Returns `None` if the body is evicted first.
     pub(crate) async fn during<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
         let mut reading = pin!(reading);
         let read = poll_fn(|context| {
-            // It is woken when something comes.
+            // The task is woken when data arrives, so each poll counts as activity.
             self.guest.heard.store(self.room.next.fetch_add(1, Relaxed), Relaxed);
             reading.as_mut().poll(context)
         });
@@ -104,8 +101,9 @@ impl Drop for RoomPermit<'_> {
 mod tests {
     use super::*;
 
-    /// Goal: whoever comes gets in, and whoever holds the most places makes room for him. Method: a full room, in which
-    /// one client has the most places, and one of these has heard something.
+    /// Goal: a new body always gets a slot, at the expense of the client with the most slots.
+    /// Method: a full room, in which one client has the most slots, and one of those has received
+    /// data.
     #[tokio::test]
     async fn who_was_silent_for_longest_makes_room() {
         let room = WaitingRoom::new(4);
