@@ -40,7 +40,7 @@ impl AbandonedCounter {
     }
 }
 
-/// The moment `idle` before `now`, in microseconds since 1970.
+/// The time that is `idle` before `now`, in microseconds since 1970.
 pub(super) fn idle_since(now: u64, idle: Duration) -> u64 {
     now.saturating_sub(u64::try_from(idle.as_micros()).unwrap_or(u64::MAX))
 }

@@ -1,5 +1,8 @@
-//! Whether the time of day can be believed. A clock that jumps ahead by years makes everything old enough to be deleted. So the cluster
-//! keeps when it was last looked; when that is long ago, it waits a day, in which somebody can set the clock.
+//! Protects lifecycle expiration against a wrong clock.
+//!
+//! If a clock jumps ahead by years, every object seems old enough to delete. The *calendar* is a
+//! cluster document with the time of the last check. If that was more than two days ago, expiration
+//! pauses for one day, which gives an operator time to correct the clock.
 
 use std::sync::Arc;
 
@@ -8,16 +11,16 @@ use holdfast_engine_api::{ObjectStore, StoreError, api::Document};
 use holdfast_types::{OperationId, seam::Clock};
 use serde::{Deserialize, Serialize};
 
-/// The cluster's document.
+/// The name of the cluster document.
 const DOCUMENT: &str = "lifecycle-calendar";
 
-/// Days without a look after which the time is doubted.
+/// A gap of more than this many days between two checks pauses expiration.
 const SILENT_DAYS: u64 = 2;
 
-/// Times the document is written while other nodes write it, too.
+/// The most attempts to write the document, which other nodes may be writing too.
 const WRITES_MAX: u32 = 8;
 
-/// Microseconds since 1970.
+/// The time of the last check and the end of the pause, in microseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Calendar {
@@ -31,12 +34,12 @@ impl Calendar {
         serde_json::from_slice(bytes).unwrap_or(Self { seen: 1, closed_until: 0 })
     }
 
-    /// The same after a look at `now`.
+    /// The calendar after a check at `now`.
     fn seen_at(self, now: u64, day: u64) -> Self {
         let has_jumped = self.seen > 0 && now > self.seen.saturating_add(SILENT_DAYS * day);
         let closed_until = match self.closed_until {
             _ if has_jumped => now + day,
-            // The clock was put back since, by more than clocks of nodes differ.
+            // The clock was set back after the pause began, by more than any skew between nodes.
             until if until > now + 2 * day => 0,
             until => until,
         };
@@ -44,10 +47,10 @@ impl Calendar {
     }
 }
 
-/// The time, if anything may be deleted for its age now. Takes note of it.
+/// Records a check in the calendar. Returns the current time, or `None` while expiration is paused.
 ///
 /// # Errors
-/// When the store does not answer.
+/// When the document cannot be read or written.
 pub(super) async fn is_open(
     store: &Arc<dyn ObjectStore>,
     clock: &dyn Clock,
@@ -63,7 +66,7 @@ pub(super) async fn is_open(
         let text = serde_json::to_vec(&seen).expect("numbers are JSON");
         match store.replace_document(DOCUMENT, id, Bytes::from(text)).await {
             Ok(true) => {}
-            // Others look at it in this moment.
+            // Another node may be checking at the same time.
             Ok(false) | Err(StoreError::Unknown { .. } | StoreError::ConditionalConflict) => {
                 continue;
             }

@@ -25,7 +25,8 @@ use super::{
 };
 use crate::{activity::Activity, identity::rules::names, inventory::UploadPages};
 
-/// The argument of a job with the time by which it decides, which the calendar has confirmed.
+/// The job argument with the time at which the rules are evaluated. The calendar has confirmed that
+/// time.
 pub(super) const DUE_AT: &str = "due_at_micros";
 
 /// The counters of a job.
@@ -33,10 +34,10 @@ pub(super) const FAILED: &str = "failed";
 const DELETED: &str = "deleted";
 const ABORTED: &str = "aborted_uploads";
 
-/// Keys whose versions are deleted at a time.
+/// The number of keys whose versions are deleted concurrently.
 const AT_ONCE: usize = 64;
 
-/// This many failures end a job, because the cause is then not in single keys.
+/// This many failures end a job, because their cause is then unlikely to be individual keys.
 const FAILED_MAX: u64 = 100;
 
 /// What a job does in its bucket.
@@ -103,7 +104,7 @@ pub(super) fn active_rules(settings: &BucketSettings) -> Option<&str> {
     settings.get(names::LIFECYCLE).filter(|_| !settings.is_paused())
 }
 
-/// Returns the error if it ends the job.
+/// Records that a key could not be deleted. Returns the error if it must end the job.
 fn record_failure(run: &mut JobRun, key: &[u8], error: StoreError) -> Result<(), StoreError> {
     match error {
         // A client is writing the key.
@@ -194,8 +195,8 @@ impl ExpiryPass<'_> {
         (deleted, None)
     }
 
-    /// Deletes a version if it is still due under the write. One that was restored since the
-    /// listing is current by then, and stays.
+    /// Deletes a version if it is still due when the write evaluates the rules again. So a version
+    /// that has become current since the listing is kept. Returns whether it was deleted.
     async fn delete(
         &self,
         store: &dyn ObjectStore,
@@ -309,7 +310,8 @@ fn event_origin() -> EventOrigin {
     EventOrigin { principal: audit::LIFECYCLE.to_owned(), ..EventOrigin::default() }
 }
 
-/// A bucket's rules are still these.
+/// The authorization hook of a lifecycle job. It allows writes only while the bucket's active rules
+/// are still this text, and supplies the notes for their events.
 struct Unchanged(String, Option<Arc<Notifier>>);
 
 #[dyn_async]

@@ -1,4 +1,4 @@
-//! What responses say of an object that a rule will delete.
+//! The response headers that say when a lifecycle rule will delete an object or abort an upload.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::{
     identity::rules::names,
 };
 
-/// The end of the year 9999, which dates do not go beyond; microseconds since 1970.
+/// The end of the year 9999 in microseconds since 1970. Headers cannot show later dates.
 const DATES_END: u64 = 253_402_300_800_000_000;
 
-/// When objects expire by their buckets' rules.
+/// Computes those headers, and caches the parsed rules of each bucket.
 pub(crate) struct Expiries {
     day: Duration,
-    /// `None` for rules that are not known here. They delete nothing either.
+    /// `None` for rules that this release cannot parse. Such rules also delete nothing.
     schedules: SettingsCache<Option<Schedule>>,
 }
 
@@ -29,7 +29,8 @@ impl Expiries {
         Self { day, schedules: SettingsCache::default() }
     }
 
-    /// The value of `x-amz-expiration`: when an object goes, and by which rule. Any text may be a rule's id, so that it is escaped.
+    /// The value of `x-amz-expiration`: when the object expires, and by which rule. The rule's ID
+    /// is percent-encoded, because it can be any text.
     pub(crate) fn header(
         &self,
         settings: &BucketSettings,
@@ -55,7 +56,7 @@ impl Expiries {
         let schedule = self.schedules.of(settings, || Schedule::read(text, self.day).ok());
         let end = (*schedule).as_ref()?.end_of_upload(&upload.key, upload.created_micros);
         let (moment, rule) = end.filter(|(moment, _)| *moment < DATES_END)?;
-        // A header cannot hold every id.
+        // An ID may contain characters that are not allowed in a header.
         let rule = utf8_percent_encode(rule, percent_encoding::CONTROLS);
         Some((timestamp(moment), rule.to_string()))
     }

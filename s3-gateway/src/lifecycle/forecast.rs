@@ -36,7 +36,8 @@ impl ExpiryForecast {
         self.0.expiring_rule(&VersionFacts::listed(current), now_micros).is_some()
     }
 
-    /// Whether the rules may have deleted such a version by `now_micros`. A marker has no `size`.
+    /// Whether the rules may have deleted such a version by `now_micros`. A delete marker has no
+    /// `size`.
     #[must_use]
     pub fn may_have_removed(
         &self,
@@ -77,7 +78,8 @@ impl ExpiryForecast {
         removed
     }
 
-    /// Expiration only adds a delete marker. A rule for noncurrent versions must follow.
+    /// Whether a current version would have been deleted permanently. Expiration only adds a delete
+    /// marker, so a rule for noncurrent versions must then be due as well.
     fn is_removed_after_expiry(&self, current: &ListedVersion, now_micros: u64) -> bool {
         let facts = VersionFacts::listed(current);
         let end = self.0.end_of(&facts).filter(|_| self.has_expired(current, now_micros));

@@ -75,7 +75,8 @@ impl RuleIndex {
     }
 
     fn longest_prefix(&self, key: &[u8]) -> Option<usize> {
-        // Every prefix of the key is also a prefix of all that sorts between it and the key.
+        // Any prefix of the key is also a prefix of every string that sorts between it and the key.
+        // So it is the last node that is not after the key, or one of that node's ancestors.
         let after = self.prefixes.partition_point(|node| node.prefix.as_bytes() <= key);
         let mut at = after.checked_sub(1)?;
         while !key.starts_with(self.prefixes[at].prefix.as_bytes()) {

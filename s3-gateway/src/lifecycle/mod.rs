@@ -1,25 +1,25 @@
-//! Lifecycle rules: what a bucket's owner wants deleted by itself once it is old enough.
+//! Lifecycle rules, which delete objects and abort uploads automatically once they are old enough.
 //!
-//! The rules are a setting of the bucket, stored as XML. What is due is a pure function of a key's
-//! versions and the time. It is evaluated twice: by the job that looks for due versions, and
-//! within the write that deletes one. So an object that was overwritten or restored meanwhile
-//! stays, and so does one that newer rules keep.
+//! The rules are a bucket setting, stored as XML. Whether a version is *due* for deletion is a pure
+//! function of the rules, its key's versions and the time. That function is evaluated twice: by the
+//! job that looks for due versions, and within the write that deletes one. So an object is kept if
+//! it was overwritten or restored meanwhile, or if the rules have changed.
 //!
-//! | module | holds |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `configuration` | the rules as XML |
-//! | `rules` | S3's checks of new rules |
-//! | `rule` | one rule's filter and actions |
-//! | `index` | the few rules that matter for an object |
-//! | `schedule` | what is due by them, and when |
-//! | `planner` | the due deletions in a listing of versions |
-//! | `expiry` | what responses say of it |
-//! | `forecast` | what replication needs to know of it |
-//! | `calendar` | whether the time of day can be believed |
-//! | `abandoned` | uploads that receive no more parts |
-//! | `audit` | audit records of deletions |
-//! | `deletion` | the bucket jobs that delete what is due |
-//! | `scheduler` | when those jobs start, and on which node |
+//! | `configuration` | Reading and writing the rules as XML |
+//! | `rules` | Validating new rules as S3 does |
+//! | `rule` | One rule's filter and actions |
+//! | `index` | Finding the few rules that matter for an object |
+//! | `schedule` | Deciding what is due, and when |
+//! | `planner` | Finding the due deletions in a listing of versions |
+//! | `expiry` | Response headers such as `x-amz-expiration` |
+//! | `forecast` | Predicting deletions, for replication |
+//! | `calendar` | Pausing expiration after a clock jump |
+//! | `abandoned` | Finding uploads that receive no more parts |
+//! | `audit` | Audit records of deletions |
+//! | `deletion` | The bucket jobs that delete what is due |
+//! | `scheduler` | Deciding when those jobs start, and on which node |
 
 mod abandoned;
 mod audit;

@@ -1,7 +1,11 @@
-//! Turns a listing of versions into the deletions that are due. Pure.
+//! Turns a listing of versions into the deletions that are due, without I/O.
 //!
-//! The listing arrives page by page, and a key may have any number of versions, so only the
-//! current version and the last one seen are kept.
+//! The listing arrives page by page, and a key may have any number of versions. The planner
+//! therefore holds only the current version and the last one seen.
+//!
+//! An *anchor* is a newer version of the same key that is not being deleted. As long as it exists,
+//! the version to delete has not been current since the listing. The deleting write then reads only
+//! the versions down to the anchor, and skips those in between.
 
 use bytes::Bytes;
 use holdfast_engine_api::api::ListedVersion;
@@ -18,8 +22,7 @@ pub(super) struct DueDeletion<'s> {
     pub(super) key: Bytes,
     /// The version to delete permanently; `None` to expire the current version.
     pub(super) version: Option<VersionId>,
-    /// A newer version near the front of the key. As long as that exists, this one has not been
-    /// current since the listing, so the write need not read the versions in between.
+    /// The anchor, and the version's neighbours as listed, because the write does not read them.
     pub(super) anchor: Option<(VersionId, Neighbours)>,
     pub(super) rule: &'s str,
 }
@@ -42,14 +45,17 @@ struct KeyProgress {
     /// The number of versions newer than `last`, and when the next newer one was created.
     newer: usize,
     successor_micros: u64,
-    /// The number of versions newer than `last`, without markers on top of another marker.
+    /// The number of versions newer than `last`, not counting delete markers that are directly on
+    /// top of another marker.
     counted: usize,
-    /// The number of versions that stay, the current one included.
+    /// The number of versions so far that are not deleted, including the current one.
     kept: usize,
-    /// The same with consecutive markers counted once, and whether the last one is a marker.
+    /// Like `kept`, with consecutive delete markers counted once.
     kept_counted: usize,
+    /// Whether the last version that was kept is a delete marker.
     is_marker_kept_last: bool,
-    /// One of those, with as many above it as any rule asks for.
+    /// The anchor for the next deletion. It moves down the kept versions until it has as many above
+    /// it as any rule's `NewerNoncurrentVersions`, so that the write can count them.
     anchor: Option<VersionId>,
 }
 
@@ -67,7 +73,8 @@ impl KeyProgress {
     }
 }
 
-/// `null` is not a fixed place among the versions, because it can be written again.
+/// `null` cannot be an anchor or have one, because writing it again changes its position among the
+/// versions.
 fn unless_null(version: &ListedVersion) -> Option<VersionId> {
     Some(version.object.version).filter(|version| !version.is_null())
 }

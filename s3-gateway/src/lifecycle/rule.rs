@@ -9,14 +9,14 @@ use super::configuration::{WrittenExpiration, WrittenRule};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Age {
     Days(u32),
-    /// From a moment on, whatever its age; microseconds since 1970.
+    /// At this time, whatever its age; in microseconds since 1970.
     From(u64),
 }
 
 /// When a noncurrent version is deleted. Both conditions must hold.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NoncurrentAge {
-    /// Days since the next newer version was created. MinIO allows rules without them.
+    /// Days since the next newer version was created. MinIO allows a rule to omit them.
     pub(super) days: Option<u32>,
     /// This many of the newest noncurrent versions are kept.
     pub(super) kept: usize,
@@ -28,7 +28,7 @@ pub(super) struct ExpiryRule {
     pub(super) id: String,
     pub(super) prefix: String,
     pub(super) tags: Vec<(String, String)>,
-    /// Only objects above and below these sizes.
+    /// Exclusive lower and upper limits for the size of an object.
     pub(super) above: Option<u64>,
     pub(super) below: Option<u64>,
     pub(super) current: Option<Age>,
@@ -43,7 +43,7 @@ pub(super) struct ExpiryRule {
     pub(super) uploads: Option<u32>,
 }
 
-/// What rules need to know of a version.
+/// The properties of a version that rules depend on.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionFacts<'a> {
     pub(super) key: &'a [u8],
@@ -112,7 +112,8 @@ impl From<WrittenRule> for ExpiryRule {
         let and = and.unwrap_or_default();
         let tags = and.tags.unwrap_or_default().into_iter().chain(tag);
         let text = |text: Option<String>| text.unwrap_or_default();
-        // A negative size is no lower bound, and as an upper bound it selects nothing.
+        // A negative size becomes 0. As a lower limit it excludes only empty objects, and as an
+        // upper limit it selects nothing.
         let size = |bytes: Option<i64>| bytes.map(|bytes| u64::try_from(bytes).unwrap_or_default());
         let expiration = rule.expiration.unwrap_or_default();
         Self {
@@ -142,7 +143,7 @@ fn age_of(expiration: WrittenExpiration) -> Option<Age> {
     Some(Age::From(u64::try_from(moment).unwrap_or_default()))
 }
 
-/// A negative number keeps everything.
+/// A negative number becomes the maximum, so that the rule deletes nothing.
 fn count(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

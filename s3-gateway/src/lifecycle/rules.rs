@@ -1,4 +1,4 @@
-//! S3's checks of new lifecycle rules.
+//! Validates new lifecycle rules as S3 does.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use crate::error::{invalid, not_implemented};
 /// S3: "up to 1,000 rules".
 const RULES_MAX: usize = 1000;
 
-/// Characters of a rule's id. S3: 255.
+/// S3's limit for the length of a rule's ID.
 const ID_CHARACTERS_MAX: usize = 255;
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 
-/// Checks new rules as S3 does, and gives those an id that have none.
+/// Validates new rules, and assigns an ID to each rule that has none.
 ///
 /// # Errors
-/// S3's error for the first fault.
+/// S3's error for the first problem.
 pub(crate) fn check(rules: &mut [WrittenRule]) -> S3Result<()> {
     if rules.is_empty() || rules.len() > RULES_MAX {
         return malformed(format!("a lifecycle configuration must have 1 to {RULES_MAX} rules"));
@@ -85,7 +85,8 @@ fn check_rule(rule: &WrittenRule) -> S3Result<()> {
     deleted.as_ref().map_or(Ok(()), |it| check_unfiltered(it.days, "Days", "DelMarkerExpiration"))
 }
 
-/// Answers what it asks for beside a prefix.
+/// Validates a filter. If it selects by tags or size, returns the name of that condition for error
+/// messages.
 fn check_filter(filter: &LifecycleRuleFilter) -> S3Result<Option<&'static str>> {
     let LifecycleRuleFilter { and, object_size_greater_than, object_size_less_than, prefix, tag } =
         filter;
@@ -93,11 +94,12 @@ fn check_filter(filter: &LifecycleRuleFilter) -> S3Result<Option<&'static str>> 
         || object_size_less_than.is_some()
         || prefix.is_some()
         || tag.is_some();
-    // Conditions side by side all count, as at Ceph.
+    // Several conditions without an `And` are accepted and all apply, as in Ceph.
     if and.is_some() && has_others {
         return malformed("a Filter with an And must have all its conditions inside the And");
     }
-    // It may come of a template that was not filled in, and would name everything.
+    // An empty `And` may come from a template that was not filled in, and would select every
+    // object.
     if and.as_ref().is_some_and(|and| *and == LifecycleRuleAndOperator::default()) {
         return malformed("an And must contain conditions");
     }
@@ -140,7 +142,7 @@ fn check_noncurrent(action: &NoncurrentVersionExpiration) -> S3Result<()> {
     match (action.noncurrent_days, action.newer_noncurrent_versions) {
         (None, None) => malformed(format!("a {NAME} must have NoncurrentDays")),
         (Some(days), None | Some(0..)) => positive(days, "NoncurrentDays", NAME),
-        // Without days it is MinIO's way to keep only some versions, whatever their age.
+        // MinIO allows omitting the days, to keep a number of versions whatever their age.
         (_, Some(kept)) => positive(kept, "NewerNoncurrentVersions", NAME),
     }
 }

@@ -1,4 +1,8 @@
-//! What is due by a bucket's lifecycle rules. Pure.
+//! Decides which versions and uploads are due under a bucket's lifecycle rules, without I/O.
+//!
+//! To *expire* a current version is to do what a DELETE without a version ID does. To *remove* a
+//! version is to delete it permanently. To *purge* a key is to remove all its versions, which only
+//! MinIO's extensions do.
 
 use std::time::Duration;
 
@@ -19,15 +23,16 @@ pub(super) struct Schedule {
     day_micros: u64,
 }
 
-/// The place of a version among those of its key.
+/// The position of a version among the versions of its key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionPlace<'a> {
     pub(super) current: VersionFacts<'a>,
     /// The number of newer versions, delete markers included; 0 for the current version.
     pub(super) newer: usize,
-    /// How many of those count for `NewerNoncurrentVersions`. A marker on top of another marker,
-    /// which MinIO would not have created, does not count. Such a marker's own value is `newer`,
-    /// so that repeated deletes do not accumulate.
+    /// How many of those count for `NewerNoncurrentVersions`. A *stacked* marker, which is a delete
+    /// marker directly on top of another, does not count, because MinIO would not have created it.
+    /// For a stacked marker itself this equals `newer`, so that repeated deletes do not accumulate
+    /// markers.
     pub(super) counted: usize,
     /// When the next newer version was created.
     pub(super) successor_micros: u64,
@@ -46,7 +51,7 @@ impl Schedule {
     ///
     /// # Errors
     /// When they contain an unknown element. A newer release may have written them, and an unknown
-    /// condition might keep what the others delete.
+    /// condition might protect objects that the known conditions select.
     pub(super) fn read(text: &str, day: Duration) -> S3Result<Self> {
         let LifecycleRules(rules) = document::read(text.as_bytes())?;
         let enabled =
@@ -61,7 +66,7 @@ impl Schedule {
         self.prefixes(|rule| rule.acts_on_objects(is_versioned))
     }
 
-    /// The same for uploads.
+    /// Like [`Self::prefixes_of_objects`], for uploads.
     pub(super) fn prefixes_of_uploads(&self) -> Vec<&str> {
         self.prefixes(|rule| rule.uploads.is_some())
     }
@@ -139,8 +144,9 @@ impl Schedule {
                     && age.days.is_none_or(|days| now >= self.midnight_after(since, days))
             }),
         };
-        // A marker with nothing under it hides nothing. A filter by tag or size would keep it for
-        // ever, after the same rule has deleted the versions.
+        // A delete marker that is the oldest version hides nothing, so only the prefix is matched.
+        // A filter by tag or size would keep it forever, after the same rule has deleted the
+        // versions.
         let selects = |rule: &ExpiryRule| match version.is_marker && place.is_oldest {
             true => rule.selects_key(version.key),
             false => rule.selects(version),
@@ -149,8 +155,9 @@ impl Schedule {
         own.or_else(|| self.purging_rule(&place.current, now))
     }
 
-    /// The same for `versions[at]`, given the versions from the newest to the one after it.
-    /// With `listed`, only some of the newer versions are given.
+    /// Like [`Self::removing_rule`], for `versions[at]`. The slice runs from the newest version to
+    /// the next older one after `at`, if there is one. With `listed`, it has only some of the newer
+    /// versions, and `listed` describes the neighbours.
     pub(super) fn removing_rule_among(
         &self,
         versions: &[VersionFacts<'_>],

@@ -1,8 +1,9 @@
 //! Starts the lifecycle jobs of this node's buckets four times a day.
 //!
-//! A round also starts soon after the node does, so that a machine that runs only a few hours a day
-//! has one. A bucket goes to another node in each round, so a node that is offline delays its
-//! expiration by one round. If abandoned uploads expire, their jobs have rounds of their own.
+//! A *round* is one such pass over the buckets. One also starts soon after the node does, so that a
+//! machine that runs only a few hours a day gets one. Each round assigns a bucket to a different
+//! node, so an offline node delays a bucket's expiration by only one round. If abandoned uploads
+//! expire, their jobs have separate rounds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,10 +20,10 @@ use super::{
 };
 use crate::activity::Activity;
 
-/// The first round after midnight finds nearly everything.
+/// Ages are rounded up to midnight UTC, so the first round after it finds nearly everything.
 const ROUNDS_A_DAY: u32 = 4;
 
-/// The clock is checked at least this often, because it may be set.
+/// The clock is checked at least this often, because it may be changed.
 const CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// However short the expiry of uploads is, rounds are at least this far apart.
@@ -31,7 +32,7 @@ const PERIOD_MIN: Duration = Duration::from_secs(1);
 /// The argument of a job that names its round and the bucket's settings.
 const ROUND: &str = "round";
 
-/// Which buckets are this node's.
+/// Assigns each bucket to one node in each round.
 #[derive(Clone)]
 pub struct Turns {
     here: String,
@@ -39,7 +40,8 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Those of node `here` beside `others`, by names that all nodes have for each other.
+    /// The assignment for node `here` in a cluster with `others`. All nodes must use the same node
+    /// names.
     #[must_use]
     pub fn new(here: &str, others: &[String]) -> Self {
         let others = others.to_vec();
@@ -60,7 +62,8 @@ impl Turns {
     }
 }
 
-/// Applies the rules of buckets. Must be called within a tokio runtime.
+/// Starts the worker that applies the buckets' lifecycle rules. Must be called within a tokio
+/// runtime.
 pub fn keep(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,
@@ -108,10 +111,10 @@ struct ExpiryScheduler {
     kind: ExpiryKind,
     /// The last round for which the calendar was checked.
     checked: Option<u64>,
-    /// The round that comes next, and its time.
+    /// The round that is waiting to start, and the time that the calendar confirmed for it.
     next: Option<(u64, u64)>,
     running: Option<JoinHandle<Result<(), StoreError>>>,
-    /// Why the last scan that ended has failed.
+    /// The error of the last finished scan, if it failed.
     scan_error: Option<String>,
 }
 
@@ -133,7 +136,7 @@ impl Worker for ExpiryScheduler {
             };
             self.checked.take_if(|_| self.scan_error.is_some());
         }
-        // Also while a long round is running: the calendar is about clocks, not about work.
+        // Check even while a long round is running, or the gap would look like a clock jump.
         let calendar = self.check_calendar().await;
         if let Some((round, now)) = self.next.take_if(|_| self.running.is_none()) {
             let jobs = self.jobs.clone();
@@ -177,12 +180,14 @@ struct ExpiryRound {
     turns: Turns,
     kind: ExpiryKind,
     round: u64,
-    /// When it began. What becomes due later is for the next one, even if the clock jumps.
+    /// The time at which the round began. Anything that becomes due later is left to the next
+    /// round, even if the clock jumps.
     now: u64,
 }
 
 impl ExpiryRound {
-    /// A full store makes it fail. The space is needed, so the round is then repeated soon.
+    /// Runs the job of each assigned bucket. Most errors of a job are only logged. A full store
+    /// fails the round, so that it is retried soon, because the space is needed.
     async fn run(&self) -> Result<(), StoreError> {
         let mut outcome = Ok(());
         let buckets = bucket_names(&*self.jobs.store).await?;
