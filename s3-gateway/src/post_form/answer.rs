@@ -1,4 +1,4 @@
-//! What a browser gets when its form's file is stored.
+//! The response to a successful POST upload.
 
 use holdfast_sigv4::text;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
@@ -6,7 +6,7 @@ use quick_xml::escape::escape;
 
 use crate::post_form::fields::Fields;
 
-/// The answer that a form asks for: another page, or a status.
+/// The response that a form requests: a redirect, or a status code.
 #[derive(Debug)]
 pub struct PostAnswer {
     bucket: String,
@@ -18,7 +18,8 @@ pub struct PostAnswer {
 impl PostAnswer {
     pub(super) fn new(fields: &Fields, bucket: &str, key: &str) -> Self {
         let redirect = fields.get("success_action_redirect").or_else(|| fields.get("redirect"));
-        // "If the value is set to an invalid value, Amazon S3 returns an empty document with a 204 status code."
+        // S3: "If the value is set to an invalid value, Amazon S3 returns an empty document with a
+        // 204 status code."
         let status = match fields.get("success_action_status") {
             Some("200") => StatusCode::OK,
             Some("201") => StatusCode::CREATED,
@@ -28,7 +29,9 @@ impl PostAnswer {
         Self { bucket: bucket.to_owned(), key: key.to_owned(), redirect, status }
     }
 
-    /// Makes the form's answer of the PUT's; errors stay as they are. `form_url` is where the form was sent to: the object is below.
+    /// Converts the response of the PUT into the form's response. Errors are returned unchanged.
+    /// `form_url` is the URL that the form was posted to, and the key is appended to it for the
+    /// object's URL.
     #[must_use]
     pub fn of(&self, stored: Response<s3s::Body>, form_url: &str) -> Response<s3s::Body> {
         if !stored.status().is_success() {
@@ -56,7 +59,7 @@ impl PostAnswer {
         Response::from_parts(parts, self.xml(&object, &etag).into())
     }
 
-    /// The page's URL, which is told what was stored.
+    /// The redirect URL, with the bucket, key and ETag added to its query.
     fn with_object(&self, url: &str, etag: &str) -> String {
         let (page, fragment) = url.find('#').map_or((url, ""), |at| url.split_at(at));
         let joint = if page.contains('?') { '&' } else { '?' };
@@ -76,7 +79,7 @@ impl PostAnswer {
     }
 }
 
-/// Whether a browser can be sent there. S3 does without the redirect otherwise.
+/// Whether `url` is an absolute HTTP or HTTPS URL. As in S3, any other redirect is ignored.
 fn is_page(url: &str) -> bool {
     let read = url.parse::<Uri>().ok();
     read.is_some_and(|url| {

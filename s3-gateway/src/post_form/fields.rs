@@ -13,18 +13,18 @@ use crate::{
     },
 };
 
-/// Stands for the name of the file, in any field.
+/// In any field, this is replaced by the name of the uploaded file.
 const FILE_NAME: &str = "${filename}";
 
-/// Names in lower case, each once, with their values. There are at most some hundred, for together with their heads they have
-/// [`FIELDS_BYTES_MAX`].
+/// Unique lower-case names, with their values. A linear search is enough, because
+/// [`FIELDS_BYTES_MAX`] leaves room for only a few hundred fields.
 #[derive(Debug, Default)]
 pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
     /// Reads everything before the file's first byte.
     pub(super) async fn read(body: &mut FormBody) -> S3Result<Self> {
-        // What stands before the first boundary means nothing (RFC 2046, 5.1.1).
+        // Anything before the first boundary is ignored (RFC 2046, 5.1.1).
         body.read(End::Part).await?;
         let mut fields = Self::default();
         while body.has_more().await? {
@@ -46,7 +46,7 @@ impl Fields {
         self.iter().find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
-    /// The value of a field that the form cannot do without. Its name is written as S3's messages have it.
+    /// The value of a required field. `name` is capitalized as in S3's error messages.
     pub(super) fn required(&self, name: &'static str) -> S3Result<&str> {
         self.get(&name.to_ascii_lowercase()).ok_or_else(|| {
             let message = format!(
@@ -60,7 +60,8 @@ impl Fields {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Two values of one name could be taken for each other: one for what a policy allows, one for what is done.
+    /// Refuses a duplicate name, because the policy could be checked against one value while the
+    /// upload uses the other.
     fn add(&mut self, name: String, value: String) -> S3Result<()> {
         if self.get(&name).is_some() {
             return Err(invalid(
@@ -84,7 +85,7 @@ impl Fields {
     }
 }
 
-/// The error for a field that is wrong.
+/// The error for an invalid field.
 pub(super) fn argument(message: impl Into<String>, name: &str) -> S3Error {
     with_elements(invalid("InvalidArgument", message), &[("ArgumentName", name)])
 }

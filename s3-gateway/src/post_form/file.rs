@@ -15,10 +15,10 @@ use crate::{
     post_form::form_body::{End, FormBody},
 };
 
-/// The bytes between the head of the form's last part and the boundary behind it. As with every body, the stream ends without an
-/// error only when the file is whole (INV-GATE-1): the boundary has come, and the length is allowed. What follows is not read.
+/// Streams the data of a form's `file` part, whose length is not known in advance.
 ///
-/// Nobody knows the length before.
+/// The stream ends without an error only if the file is complete (INV-GATE-1): the boundary after
+/// it has arrived, and its length is in the allowed range. The rest of the form is not read.
 pub struct PostedFile {
     body: FormBody,
     sizes: RangeInclusive<u64>,
@@ -29,7 +29,7 @@ pub struct PostedFile {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileProgress {
     Data,
-    /// Behind the boundary, of which two bytes are still to come.
+    /// After the boundary, waiting for the CRLF or `--` that must follow it.
     Boundary,
     Ended,
 }
@@ -39,7 +39,7 @@ impl PostedFile {
         Self { body, sizes, seen: 0, progress: FileProgress::Data }
     }
 
-    /// Bytes beyond the most that are allowed end the file at once.
+    /// Counts the bytes, and fails as soon as the file exceeds its maximum size.
     fn take_in(&mut self, bytes: Bytes) -> Result<Bytes, StoreError> {
         self.seen += bytes.len() as u64;
         let most = self.sizes.end();

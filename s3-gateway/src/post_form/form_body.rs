@@ -1,11 +1,12 @@
-//! The parts of a form as they come (RFC 2046, 5.1.1; RFC 7578).
+//! A streaming parser for the parts of a form (RFC 2046, 5.1.1; RFC 7578). The *head* of a part is
+//! its header lines.
 //!
 //! ```text
 //! --boundary CRLF  head CRLF CRLF data  CRLF--boundary CRLF  head ...  CRLF--boundary--
 //! ```
 //!
-//! Written here because the parsers for `multipart/form-data` that there are read ahead as much as a client sends, and put no
-//! bound on a part's head. This one holds one piece of the body.
+//! Existing parsers for `multipart/form-data` read ahead as much as a client sends, and do not
+//! limit the size of a head. This one buffers only one piece of the body.
 
 use std::{
     future::poll_fn,
@@ -28,16 +29,16 @@ use crate::{
     },
 };
 
-/// What is read up to.
+/// The delimiter up to which to read.
 #[derive(Clone, Copy)]
 pub(super) enum End {
-    /// The empty line behind a part's head.
+    /// The empty line after a part's head.
     Head,
-    /// The boundary behind a part's data.
+    /// The boundary after a part's data.
     Part,
 }
 
-/// The texts at which parts are cut.
+/// The searchers for the two delimiters.
 struct Ends {
     head: Finder<'static>,
     part: Finder<'static>,
@@ -52,26 +53,26 @@ impl Ends {
     }
 }
 
-/// The body of a request, cut into parts.
+/// A request body that is split into parts as it is read.
 pub(super) struct FormBody {
     inner: s3s::Body,
     splitter: Splitter,
     ends: Ends,
-    /// Bytes that may still come before the file does.
+    /// How many more bytes are allowed before the file starts.
     left: usize,
 }
 
 impl FormBody {
     pub(super) fn new(inner: s3s::Body, boundary: &str) -> Self {
         let mut splitter = Splitter::default();
-        // The first boundary has no line before it.
+        // Supply the CRLF that the first boundary lacks, so that all boundaries look the same.
         splitter.push(Bytes::from_static(b"\r\n"));
         let head = Finder::new(b"\r\n\r\n");
         let part = Finder::new(&format!("\r\n--{boundary}")).into_owned();
         Self { inner, splitter, ends: Ends { head, part }, left: FIELDS_BYTES_MAX }
     }
 
-    /// Everything up to `end`, of what stands before the file.
+    /// Reads everything up to `end`, and charges it to the limit for the data before the file.
     pub(super) async fn read(&mut self, end: End) -> S3Result<Vec<u8>> {
         let mut read = Vec::new();
         loop {
@@ -85,12 +86,12 @@ impl FormBody {
         }
     }
 
-    /// Whether another part follows behind a boundary.
+    /// Whether another part follows the boundary that was just read.
     pub(super) async fn has_more(&mut self) -> S3Result<bool> {
         poll_fn(|context| self.poll_more(context)).await.map_err(s3_error)
     }
 
-    /// The next bytes before `end`; `None` behind it.
+    /// The next bytes before `end`, or `None` when the delimiter has been reached and consumed.
     pub(super) fn poll_data(
         &mut self,
         end: End,
@@ -105,8 +106,9 @@ impl FormBody {
         }
     }
 
-    /// As [`Self::has_more`]. Data must not hold the boundary (RFC 2046), so that anything else behind it is an error: to end the
-    /// file there could be to cut it.
+    /// Like [`Self::has_more`]. Anything but CRLF or `--` after a boundary is an error. The
+    /// boundary may then be part of the data, which RFC 2046 forbids, and ending the file there
+    /// could truncate it.
     pub(super) fn poll_more(
         &mut self,
         context: &mut Context<'_>,

@@ -1,22 +1,22 @@
 //! Uploads by HTML forms: `POST /bucket` with `multipart/form-data` (S3 API, "POST Object").
 //!
-//! A site signs a policy that says what its visitors may upload, and until when. The form brings the policy, the fields that it
-//! speaks of, and the file at its end. What comes out is a PUT, which the gateway serves as any other, with the same checks of who
-//! may do what.
+//! A website signs a policy that says what its visitors may upload, and until when. The form
+//! contains the policy, the fields that the policy restricts, and finally the file. This module
+//! converts the form into a PUT, which the gateway serves and authorizes like any other.
 //!
 //! ```text
-//! body --> PostForm::read: the fields --> PostForm::signer: whose secret? --> PostForm::verify: signature, policy
-//!      --> PostedObject: key, headers, file --> served as a PUT --> PostAnswer::of: its response for a browser
+//! body --> PostForm::read (fields) --> PostForm::signer --> PostForm::verify (signature, policy)
+//!      --> PostedObject (key, headers, file) --> served as a PUT --> PostAnswer::of (response)
 //! ```
 //!
-//! | module | holds |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `form_body`, `splitter`, `part_head` | the parts of a form as they come |
-//! | `fields` | what stands before the file |
-//! | `signature`, `policy` | who signed, and what that allows |
-//! | `put_headers` | the headers that the fields stand for |
-//! | `file` | the file while it comes |
-//! | `answer` | the page, status or XML that the form asks for |
+//! | `form_body`, `splitter`, `part_head` | Parsing `multipart/form-data` as it arrives |
+//! | `fields` | The fields before the file |
+//! | `signature`, `policy` | Verifying the signature, and the conditions of the policy |
+//! | `put_headers` | Converting fields into the headers of the PUT |
+//! | `file` | Streaming the file |
+//! | `answer` | The redirect, status or XML that the form requests |
 
 mod answer;
 mod fields;
@@ -46,19 +46,22 @@ use crate::{
     idle_timeout::IDLE_MAX,
 };
 
-/// Everything before the file's first byte. S3: "The form data and boundaries (excluding the content of the file) cannot exceed 20 KB."
+/// The limit for everything before the file's first byte. S3: "The form data and boundaries
+/// (excluding the content of the file) cannot exceed 20 KB."
 const FIELDS_BYTES_MAX: usize = 20 << 10;
 
-/// The memory that a form takes until its file is read: the fields as they came, by name, and with the file's name in them; and the
-/// piece of the body in which the file begins, a frame of HTTP/2 at most.
+/// The memory that a form needs until its file is read. The fields are held three times: as
+/// received, parsed, and with `${filename}` replaced. The piece of the body in which the file
+/// begins adds at most one HTTP/2 frame.
 pub(crate) const HELD_BYTES: usize = 3 * FIELDS_BYTES_MAX + CHUNK_BYTES;
 
-/// Characters of a boundary (RFC 2046, 5.1.1).
+/// The maximum length of a boundary (RFC 2046, 5.1.1).
 const BOUNDARY_MAX: usize = 70;
 
 const MALFORMED: &str = "The body of your POST request is not well-formed multipart/form-data.";
 
-/// Whether a request brings a form. Its signature, if any, is among the fields, and not where requests have theirs.
+/// Whether a request is a POST form. A form has its signature, if any, in its fields instead of the
+/// headers or the query.
 #[must_use]
 pub(crate) fn is_form(method: &Method, headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
@@ -66,42 +69,43 @@ pub(crate) fn is_form(method: &Method, headers: &HeaderMap) -> bool {
     *method == Method::POST && kind.trim_ascii().eq_ignore_ascii_case(b"multipart/form-data")
 }
 
-/// A form whose fields have come. Nothing in it is known to be true.
+/// A form whose fields have been read, but not verified.
 pub(crate) struct PostForm {
     fields: Fields,
     signature: Option<PolicySignature>,
     body: FormBody,
 }
 
-/// Who says to have signed a form.
+/// The credentials that a form claims to be signed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer<'f> {
-    /// Whose secret is to verify it.
+    /// The access key whose secret must verify the signature.
     pub access_key: &'f str,
-    /// Comes with keys that are given out for a time, and has to be verified, too.
+    /// The token of temporary credentials, which must be verified too.
     pub session_token: Option<&'f str>,
 }
 
-/// An upload as its policy allows it: a PUT of this key with these headers and this body.
+/// A verified form, as the key, headers and body of a PUT.
 pub(crate) struct PostedObject {
-    /// Who signed the form; `None` when nobody did. Then the upload is an anonymous one.
+    /// The form's signer; `None` for an anonymous upload.
     pub signed: Option<SignedForm>,
-    /// The key: a text, whatever it looks like.
+    /// The object key. It is literal text, and is not decoded like a URL path.
     pub key: String,
-    /// The headers of the PUT. Those of the form's own request are not signed, and give no rights.
+    /// The headers of the PUT, built from the fields. The headers of the POST itself are not
+    /// signed, and grant no permissions.
     pub headers: HeaderMap,
     /// The body.
     pub file: PostedFile,
-    /// What the browser gets when the object is stored.
+    /// The response to send once the object is stored.
     pub answer: PostAnswer,
 }
 
 impl PostForm {
-    /// Reads the fields of a request with these headers, and nothing of the file. Strangers may send forms, so that the caller
-    /// reserves [`HELD_BYTES`] before.
+    /// Reads the fields of a form, up to the start of its file. The caller must reserve
+    /// [`HELD_BYTES`] first, because anonymous clients can send forms.
     ///
     /// # Errors
-    /// When the body is no such form, says too much before its file, or does not come in time.
+    /// When the form is malformed, its fields are too large, or they do not arrive in time.
     pub async fn read(headers: &HeaderMap, body: s3s::Body) -> S3Result<Self> {
         let mut body = FormBody::new(body, &boundary(headers)?);
         let reading = tokio::time::timeout(IDLE_MAX, Fields::read(&mut body)).await;
@@ -114,7 +118,7 @@ impl PostForm {
         Ok(Self { fields, signature, body })
     }
 
-    /// Whose secret [`Self::verify`] needs; `None` when nobody signed.
+    /// The credentials whose secret [`Self::verify`] needs; `None` if the form is not signed.
     #[must_use]
     pub fn signer(&self) -> Option<Signer<'_>> {
         let token = self.fields.get("x-amz-security-token").filter(|token| !token.is_empty());
@@ -123,11 +127,13 @@ impl PostForm {
             .map(|signature| Signer { access_key: &signature.access_key, session_token: token })
     }
 
-    /// Checks at `now`, in seconds since 1970, that the signer's `secret` signed the form's policy, and that it allows this upload
-    /// to the bucket that the request is addressed to. `secret` is `None` when nobody has the access key.
+    /// Checks that the form's policy was signed with `secret`, and that it allows this upload to
+    /// `bucket` at `now`, in seconds since 1970. `secret` is `None` if the access key does not
+    /// exist. An unsigned form has no policy to check.
     ///
     /// # Errors
-    /// Why the upload is not allowed, or what in the form cannot be obeyed.
+    /// When the signature is wrong, the policy does not allow the upload, or a field is invalid or
+    /// not supported.
     pub fn verify(self, secret: Option<&str>, bucket: &str, now: i64) -> S3Result<PostedObject> {
         let Self { fields, signature, body } = self;
         let mut sizes = policy::SIZES;

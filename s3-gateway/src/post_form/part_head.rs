@@ -1,18 +1,18 @@
-//! The head of a form's part: the name of its field, and of its file (RFC 7578, 4.2).
+//! Parses the head of a form's part, which has its field name and file name (RFC 7578, 4.2).
 
 use holdfast_sigv4::text;
 use s3s::S3Result;
 
 use crate::post_form::malformed;
 
-/// Encodings that change nothing.
+/// The transfer encodings that leave the data unchanged.
 const PLAIN: [&str; 3] = ["7bit", "8bit", "binary"];
 
-/// What a head says. Field names are in lower case: S3 does not tell `Key` from `key`.
+/// The names in a head. The field name is in lower case, because S3 ignores its case.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PartHead {
     pub(super) field: String,
-    /// Without folders; empty when there is none.
+    /// The file name without directories; empty if there is none.
     pub(super) file_name: String,
 }
 
@@ -44,8 +44,8 @@ impl PartHead {
     }
 }
 
-/// The parameters behind the first word of a header, `name=value` or `name="value"`, names in lower case. `None` when a quote
-/// does not end.
+/// Parses the parameters after a header's first `;`, written as `name=value` or `name="value"`.
+/// Returns the names in lower case, or `None` if a quote is not closed.
 pub(super) fn parameters(header: &str) -> Option<Vec<(String, String)>> {
     let mut found = Vec::new();
     let mut rest = header.split_once(';').map_or("", |(_, parameters)| parameters);
@@ -64,8 +64,8 @@ pub(super) fn parameters(header: &str) -> Option<Vec<(String, String)>> {
     Some(found)
 }
 
-/// The text up to the next quote, and what is behind it. Only quotes are escaped: some browsers send folders, whose backslashes
-/// mean themselves.
+/// Splits at the closing quote, and returns the unescaped text and the rest. A backslash escapes
+/// only a quote, because some browsers send paths with literal backslashes.
 fn unquoted(quoted: &str) -> Option<(String, &str)> {
     let mut from = 0;
     loop {
@@ -77,13 +77,14 @@ fn unquoted(quoted: &str) -> Option<(String, &str)> {
     }
 }
 
-/// `UTF-8''a%20b` (RFC 8187), by which some libraries write names that are not ASCII.
+/// Decodes the form `UTF-8''a%20b` (RFC 8187), which some libraries use for non-ASCII names.
 fn decoded(coded: &str) -> String {
     let text = coded.rsplit('\'').next().unwrap_or_default();
     String::from_utf8_lossy(&text::decode_path(text)).into_owned()
 }
 
-/// Nobody encodes parts any more (RFC 7578, 4.7). To store the code instead of the file would be wrong.
+/// Refuses transfer encodings, which are deprecated (RFC 7578, 4.7). Ignoring one would store the
+/// encoded text instead of the file.
 fn check_encoding(encoding: &str) -> S3Result<()> {
     if PLAIN.iter().any(|plain| encoding.eq_ignore_ascii_case(plain)) {
         return Ok(());

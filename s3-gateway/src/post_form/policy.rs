@@ -1,4 +1,5 @@
-//! What a form's policy allows (S3 API, "POST policy"). Every condition is enforced, and every field must have one.
+//! Parses and enforces a form's policy (S3 API, "POST policy"). Every condition must hold, and
+//! every field must have a condition, except for those in [`FREE`] and [`FREE_GROUPS`].
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -14,22 +15,23 @@ use crate::{
     post_form::fields::Fields,
 };
 
-/// Files when no policy says otherwise. S3: "up to 5 GB".
+/// The allowed file sizes, which a policy can only narrow. S3: "up to 5 GB".
 pub(super) const SIZES: RangeInclusive<u64> = 0..=PART_BYTES_MAX;
 
-/// Fields without a condition: those that prove the policy, for it cannot name them.
+/// Fields that need no condition: the policy itself, and those that authenticate it.
 const FREE: [&str; 4] = ["awsaccesskeyid", "policy", "signature", "x-amz-signature"];
 
-/// Beginnings of fields without a condition: those that mean nothing, and checksums, which can only have the file refused.
+/// Prefixes of fields that need no condition: ignored fields, and checksums, which can only cause
+/// the file to be refused.
 const FREE_GROUPS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 
-/// A policy. It holds for whoever has a form with it, until its time.
+/// A parsed policy. Anyone who has the signed form can use it until it expires.
 #[derive(Debug)]
 pub(super) struct FormPolicy {
     /// Seconds since 1970.
     expires: i64,
     conditions: Vec<FormCondition>,
-    /// What the file may be long.
+    /// The allowed file sizes in bytes.
     pub(super) sizes: RangeInclusive<u64>,
 }
 
@@ -47,13 +49,13 @@ enum FormOperator {
     StartsWith,
 }
 
-/// One element of a policy's list.
+/// One element of a policy's `conditions`.
 enum FormRule {
     Field(FormCondition),
     Sizes(RangeInclusive<u64>),
 }
 
-/// A policy's JSON. What is unknown in it may be meant to forbid something.
+/// A policy's JSON. Unknown members are refused, because they may be meant as restrictions.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FormPolicyDocument {
@@ -91,8 +93,9 @@ impl FormPolicy {
         Ok(Self { expires: expires.unix_timestamp(), conditions, sizes })
     }
 
-    /// Checks at `now`, in seconds since 1970, that the policy allows a form to be sent to this bucket. What a form says of its
-    /// bucket does not count.
+    /// Checks that the policy allows these fields at `now`, in seconds since 1970. Conditions on
+    /// the bucket are compared with `bucket`, to which the form was sent, and not with the form's
+    /// own `bucket` field.
     pub(super) fn check(&self, fields: &Fields, bucket: &str, now: i64) -> S3Result<()> {
         let refused = |why: String| {
             Err(denied("AccessDenied", Some(&format!("Invalid according to Policy: {why}")), &[]))
@@ -102,7 +105,8 @@ impl FormPolicy {
         }
         let value = |field: &str| match field {
             "bucket" => bucket,
-            // An empty value and none are the same to S3's clients: what they leave out may have a condition.
+            // A missing field counts as empty, because S3's clients may omit a field that has a
+            // condition.
             _ => fields.get(field).unwrap_or_default(),
         };
         let failed =
@@ -128,7 +132,8 @@ impl FormCondition {
     fn holds(&self, value: &str) -> bool {
         match self.operator {
             FormOperator::Eq => value == self.value,
-            // "Content-Type values for a starts-with condition that include commas are interpreted as lists."
+            // S3: "Content-Type values for a starts-with condition that include commas are
+            // interpreted as lists."
             FormOperator::StartsWith if self.field == "content-type" => {
                 value.split(',').all(|one| one.trim_start().starts_with(&self.value))
             }
@@ -179,12 +184,12 @@ impl FormRule {
     }
 }
 
-/// Some libraries write numbers as texts.
+/// Accepts a string too, because some libraries write numbers as strings.
 fn size(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// S3 has policies write `\$` for a dollar sign, which JSON does not know.
+/// Replaces `\$` with `$`. S3's policies use that escape, but it is not valid JSON.
 fn without_escaped_dollars(json: &str) -> String {
     let (mut plain, mut is_escaped) = (String::with_capacity(json.len()), false);
     for character in json.chars() {

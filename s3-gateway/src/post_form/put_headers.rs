@@ -1,6 +1,7 @@
-//! The headers that a PUT with a form's fields would have.
+//! Converts a form's fields into the headers of the equivalent PUT.
 //!
-//! Fields become headers by a list. Without one a form could say `x-amz-copy-source`, and read what it may not.
+//! Only fields on an allow list become headers. Otherwise a form could set `x-amz-copy-source`, and
+//! read an object without permission.
 
 use holdfast_sigv4::text;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -15,7 +16,7 @@ use crate::{
     post_form::fields::{Fields, argument},
 };
 
-/// Fields that are called as their headers.
+/// Fields that become the header of the same name.
 const HEADERS: [&str; 16] = [
     "cache-control",
     "content-disposition",
@@ -35,13 +36,13 @@ const HEADERS: [&str; 16] = [
     "x-amz-website-redirect-location",
 ];
 
-/// Beginnings of such fields.
+/// Prefixes of more such fields.
 const GROUPS: [&str; 4] =
     ["x-amz-checksum-", "x-amz-grant-", METADATA, "x-amz-server-side-encryption"];
 
 const METADATA: &str = "x-amz-meta-";
 
-/// Fields of the form itself that are called like headers.
+/// The `x-amz-` fields that authenticate the form, and do not become headers.
 const OF_THE_FORM: [&str; 5] = [
     "x-amz-algorithm",
     "x-amz-credential",
@@ -50,8 +51,8 @@ const OF_THE_FORM: [&str; 5] = [
     "x-amz-signature",
 ];
 
-/// The headers. Their values are checked where those of a PUT are, the 2 KB of metadata among them. Fields that mean nothing to S3
-/// are left out, as S3 does.
+/// Builds the headers. The PUT validates their values later, including the 2 KB limit for metadata.
+/// As in S3, fields that have no meaning for S3 are ignored.
 pub(super) fn of(fields: &Fields) -> S3Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     for (field, value) in fields.iter() {
@@ -64,7 +65,7 @@ pub(super) fn of(fields: &Fields) -> S3Result<HeaderMap> {
             }
             _ => continue,
         };
-        // An input that its user left empty asks for nothing.
+        // An input that the user left empty counts as absent, unless it is metadata.
         if value.is_empty() && !name.starts_with(METADATA) {
             continue;
         }
@@ -82,13 +83,14 @@ fn is_header(field: &str) -> bool {
     HEADERS.contains(&field) || GROUPS.iter().any(|group| field.starts_with(group))
 }
 
-/// Whether a field asks for something that is not known here. Nobody may believe that it was done.
+/// Whether a field outside the allow list requests an S3 or MinIO feature. It is refused, so that
+/// the client does not believe that it took effect (INV-GATE-3).
 fn is_of_a_store(field: &str) -> bool {
     let begins = field.starts_with("x-amz-") || field.starts_with("x-minio-");
     begins && !OF_THE_FORM.contains(&field)
 }
 
-/// Forms have tags as XML, headers as a query.
+/// Converts the XML of the `tagging` field into the query string that `x-amz-tagging` takes.
 fn tags(xml: &str) -> S3Result<String> {
     if xml.is_empty() {
         return Ok(String::new());

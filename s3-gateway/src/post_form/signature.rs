@@ -1,7 +1,7 @@
-//! Who signed a form's policy (S3 API, "Browser-based uploads using POST").
+//! Verifies the signature of a form's policy (S3 API, "Browser-based uploads using POST").
 //!
-//! What is signed is the policy as it was sent, in base64. Besides version 4 there is version 2: boto3 signs so unless it is told
-//! otherwise, and so do many applications.
+//! The signed text is the policy as it was sent, in Base64. Signature Version 2 is supported as
+//! well as Version 4, because boto3 uses it by default, and so do many applications.
 
 use holdfast_sigv4::{ALGORITHM, Claim, ClaimFlaw, SigningKey, date, version_2};
 use s3s::S3Result;
@@ -11,18 +11,18 @@ use crate::{
     post_form::fields::{Fields, argument},
 };
 
-/// Who signed a form, and how.
+/// The verified signer of a form, and the properties of the signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedForm {
     /// The signer's access key.
     pub access_key: String,
     /// `AWS4-HMAC-SHA256`, or `AWS` for version 2 (`s3:signatureversion`).
     pub version: &'static str,
-    /// Seconds since 1970 (`s3:signatureAge`). Version 2 has no time.
+    /// The signing time in seconds since 1970, for `s3:signatureAge`. Version 2 has none.
     pub signed_at: Option<i64>,
 }
 
-/// What a form says of its signature. Nothing of it is known to be true.
+/// The signature fields of a form, not yet verified.
 pub(super) struct PolicySignature {
     pub(super) access_key: String,
     scheme: SignatureVersion,
@@ -30,14 +30,14 @@ pub(super) struct PolicySignature {
 }
 
 enum SignatureVersion {
-    /// HMAC-SHA1 under the secret itself.
+    /// HMAC-SHA1 with the secret itself as the key.
     Version2,
-    /// HMAC-SHA256 under a key of this day and region. The time is in seconds since 1970.
+    /// HMAC-SHA256 with a key derived for this day and region. The time is in seconds since 1970.
     Version4 { day: String, region: String, signed_at: i64 },
 }
 
 impl PolicySignature {
-    /// Reads the claim; `None` when the form is nobody's.
+    /// Parses the signature fields; `None` if the form is anonymous.
     pub(super) fn read(fields: &Fields) -> S3Result<Option<Self>> {
         let has = |names: &[&str]| names.iter().any(|name| fields.get(name).is_some());
         if has(&["x-amz-algorithm", "x-amz-credential", "x-amz-signature"]) {
@@ -78,7 +78,7 @@ impl PolicySignature {
         Ok(Self { access_key, scheme, signature: signature.to_owned() })
     }
 
-    /// Checks that who has `secret` signed the policy. Takes as long for a nearly right signature as for any other.
+    /// Checks that `policy` was signed with `secret`. The comparison takes constant time.
     pub(super) fn verify(&self, policy: &str, secret: Option<&str>) -> S3Result<()> {
         let named = ("AWSAccessKeyId", self.access_key.as_str());
         let Some(secret) = secret else {
@@ -97,7 +97,7 @@ impl PolicySignature {
         Err(denied("SignatureDoesNotMatch", None, &[named, ("StringToSign", policy), signature]))
     }
 
-    /// As policies ask for it, when it is known to be true.
+    /// Converts a verified signature into the values that policy conditions use.
     pub(super) fn signed(self) -> SignedForm {
         let (version, signed_at) = match self.scheme {
             SignatureVersion::Version2 => ("AWS", None),

@@ -1,35 +1,39 @@
-//! Cuts a body that comes in pieces at a text that may lie across them. What lies between is not copied.
+//! Splits a body that arrives in pieces at a delimiter, which may span several pieces. Only bytes
+//! that may belong to a delimiter are copied.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use memchr::memmem::Finder;
 
-/// What comes next in a body.
+/// The result of one step of the search.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FormEvent {
-    /// Bytes before the text that is sought.
+    /// Bytes before the delimiter.
     Data(Bytes),
-    /// The text. The next step begins behind it.
+    /// The delimiter. The next step begins after it.
     Found,
-    /// Nothing before another piece comes.
+    /// The search needs another piece of the body.
     Starved,
 }
 
-/// The bytes that came and were not given out: at most one piece of the body, and the beginning of the text.
+/// The bytes that were received but not yet returned: at most one piece of the body, and a partial
+/// delimiter.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
-    /// The end of earlier pieces, as long as it may be the beginning of the text.
+    /// The end of earlier pieces, as long as it may be the start of the delimiter.
     begun: BytesMut,
     piece: Bytes,
 }
 
 impl Splitter {
-    /// Takes the next piece, when the last step was [`FormEvent::Starved`].
+    /// Adds the next piece. The previous one must be used up, as it is after
+    /// [`FormEvent::Starved`].
     pub(super) fn push(&mut self, piece: Bytes) {
         debug_assert!(self.piece.is_empty(), "one piece after the other");
         self.piece = piece;
     }
 
-    /// The next step on the way to `sought`. Another text may be sought only after [`FormEvent::Found`].
+    /// Takes one step towards the delimiter `sought`. The delimiter may change only after
+    /// [`FormEvent::Found`].
     pub(super) fn next(&mut self, sought: &Finder<'_>) -> FormEvent {
         let text = sought.needle();
         if !self.begun.is_empty() {
@@ -49,13 +53,14 @@ impl Splitter {
         }
     }
 
-    /// The next `count` bytes, whatever they are, or nothing before they have come.
+    /// Takes the next `count` bytes without searching them; `None` until they have all arrived.
     pub(super) fn take(&mut self, count: usize) -> Option<Bytes> {
         self.fill(count);
         (self.begun.len() == count).then(|| self.begun.split().freeze())
     }
 
-    /// With as many bytes as a text that has begun still lacks. Should they be others, then a text that begins later lacks more.
+    /// Continues a partial match with just the bytes that it lacks. If they do not match, no
+    /// delimiter can be complete yet, because one that starts later lacks even more bytes.
     fn go_on(&mut self, text: &[u8]) -> FormEvent {
         self.fill(text.len());
         if self.begun == text {
@@ -72,7 +77,7 @@ impl Splitter {
     }
 }
 
-/// How many bytes at the end of `bytes` are the beginning of `text`, but not all of it.
+/// The length of the longest suffix of `bytes` that is a proper prefix of `text`.
 fn begun(text: &[u8], bytes: &[u8]) -> usize {
     let longest = (text.len() - 1).min(bytes.len());
     let ends = (1..=longest).rev().find(|count| text.starts_with(&bytes[bytes.len() - count..]));

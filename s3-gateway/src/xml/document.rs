@@ -1,4 +1,5 @@
-//! XML outside of requests: settings as they are kept, and the files of archives.
+//! Reads and writes XML documents outside s3s's request handling, such as stored settings and the
+//! files of `mc`'s archives.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -15,10 +16,10 @@ use crate::error::{invalid, s3_error};
 #[derive(Clone)]
 pub(crate) struct RawXml(pub(crate) Bytes);
 
-/// Writes what an operation takes or answers.
+/// Serializes the input or output of an operation.
 ///
 /// # Errors
-/// When it cannot be said in XML, which is a defect.
+/// When serialization fails, which is a bug.
 pub(crate) fn write(value: &impl Serialize) -> S3Result<String> {
     let mut text = Vec::new();
     let mut serializer = Serializer::new(&mut text);
@@ -27,10 +28,10 @@ pub(crate) fn write(value: &impl Serialize) -> S3Result<String> {
     String::from_utf8(text).map_err(|error| defect(&error))
 }
 
-/// Reads XML as the body of its operation.
+/// Parses a document with the same checks as a request body.
 ///
 /// # Errors
-/// What the operation would answer: nothing in it is passed over.
+/// The error that a request would get. Unknown elements are refused, not ignored.
 pub(crate) fn read<T: for<'xml> Deserialize<'xml>>(text: &[u8]) -> S3Result<T> {
     schema::check(text).map_err(s3_error)?;
     let mut deserializer = Deserializer::new(text);

@@ -1,7 +1,8 @@
-//! [`ListXml`]: the objects of a list as XML.
+//! [`ListXml`]: the objects of a listing as XML.
 //!
-//! s3s writes an element with a string for each field, which costs more than finding the object did. The gateway
-//! therefore writes the objects of a page here in one go, and puts them into the response that s3s made without them.
+//! s3s allocates a string for each field of each object, which costs more than finding the object.
+//! The gateway therefore writes all objects of a page into one string, and inserts it into the
+//! response that s3s built without them.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -14,10 +15,10 @@ use s3s::dto::Owner;
 
 use crate::convert::{KeyText, checksum_type, escape_xml};
 
-/// The XML of one object, roughly, without its key.
+/// The approximate length of one object's XML, without its key.
 const ROW_BYTES: usize = 256;
 
-/// The elements of a list's objects, on their way into the answer.
+/// The XML of a listing's objects. It travels as a response extension until [`Self::put_into`].
 #[derive(Clone)]
 pub(crate) struct ListXml(String);
 
@@ -62,8 +63,8 @@ impl ListXml {
         Self(rows)
     }
 
-    /// Inserts the elements into the list that s3s wrote without them. They come last, for no reader depends on their
-    /// order among the others.
+    /// Inserts the elements before the closing tag of the response that s3s wrote. No client
+    /// depends on their position among the other elements.
     pub(crate) fn put_into(self, answer: &mut Response<s3s::Body>) {
         let Some(body) = answer.body_mut().take_bytes() else { return };
         let end = body.iter().rposition(|byte| *byte == b'<').unwrap_or(body.len());
@@ -125,7 +126,7 @@ fn write_object(
     write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)
 }
 
-/// The elements that a delete marker has, too.
+/// Writes the elements that objects and delete markers have in common.
 fn write_entry(
     out: &mut String,
     object: &ListedObject,
@@ -139,12 +140,12 @@ fn write_entry(
     write!(out, "</Key><LastModified>{modified}</LastModified>{owner}")
 }
 
-/// An extension of MinIO: headers, metadata and tags as elements, which its clients search.
+/// Writes the headers, metadata and tags. This is an extension of MinIO, whose clients search them.
 fn write_attributes(out: &mut String, attributes: &ObjectAttributes) {
     let headers = attributes.headers.iter().map(|(name, value)| (name.clone(), value));
     let user = attributes.user.iter().map(|(name, value)| (user_header(name), value));
     let mut all: Vec<(String, &String)> = headers.chain(user).collect();
-    // Metadata may have names that no element can have.
+    // Skip metadata whose name is not valid as an element name.
     let is_element =
         |name: &str| name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     all.retain(|(name, _)| is_element(name));
@@ -159,7 +160,7 @@ fn write_attributes(out: &mut String, attributes: &ObjectAttributes) {
     }
 }
 
-/// The header of user metadata as Go writes it: each word begins with a capital.
+/// The header name for user metadata in Go's canonical form, in which each word is capitalized.
 fn user_header(name: &str) -> String {
     let capital = |word: &str| {
         let mut letters = word.chars();

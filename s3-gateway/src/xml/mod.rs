@@ -1,12 +1,13 @@
 //! XML in requests and responses, where s3s verifies too little or is too slow.
 //!
-//! | module | holds |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `document` | XML that is kept, or stands in archives |
-//! | `request_xml` | XML bodies of requests, read whole and verified |
-//! | `replication` | replication rules |
-//! | `schema` | the elements that operations take |
-//! | `list_xml` | the objects of a list, which s3s is slow to write |
+//! | `bucket_tags` | The tags in the body of CreateBucket |
+//! | `document` | Stored settings, and the files of archives |
+//! | `request_xml` | Reading and verifying the XML body of a request |
+//! | `replication` | Replication rules |
+//! | `schema` | The elements that each operation accepts |
+//! | `list_xml` | The objects of a listing, which s3s is slow to write |
 
 pub(crate) mod bucket_tags;
 pub(crate) mod document;

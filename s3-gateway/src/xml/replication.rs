@@ -8,7 +8,7 @@ use s3s::{S3Error, S3Result};
 
 use crate::error::{invalid, not_implemented};
 
-/// What s3s is given in place of a request's body.
+/// A valid body that s3s parses instead of the request's real one.
 pub(crate) const PLACEHOLDER: &[u8] = b"<ReplicationConfiguration><Role></Role><Rule>\
     <Status>Disabled</Status><Destination><Bucket></Bucket></Destination></Rule>\
     </ReplicationConfiguration>";
@@ -85,7 +85,7 @@ fn has_one_root(xml: &str) -> bool {
     }
 }
 
-/// Refuses whatever would be ignored (INV-GATE-3).
+/// Refuses elements and text that would otherwise be ignored (INV-GATE-3).
 fn check_elements(element: &XmlElement) -> S3Result<()> {
     let parent = element.name.as_str();
     let known = children_of(parent);

@@ -1,5 +1,5 @@
-//! Reads the XML of DeleteObjects, CompleteMultipartUpload and similar requests, and compares it with what was
-//! announced, before s3s makes an operation's input of it.
+//! Reads the XML body of DeleteObjects, CompleteMultipartUpload and similar requests, and verifies
+//! its declared length and digests before s3s parses it.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -14,16 +14,19 @@ use crate::{
     xml::schema,
 };
 
-/// The longest XML: DeleteObjects with 1,000 keys of 1,024 bytes, each byte written as an entity of six.
+/// The size limit. It fits DeleteObjects with 1,000 keys of 1,024 bytes, each byte written as an
+/// entity of six characters.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 
-/// The XML is held this many times: as it came, as s3s reads it, and as the operation's input.
+/// The number of copies in memory: as received, in s3s's buffer, and as the operation's input.
 const COPIES: usize = 3;
 
-/// Reads the XML. `held` has the memory for it, and is kept until the request is answered.
+/// Reads and verifies the XML. Its memory is charged to `held`, which the caller must keep until
+/// the response.
 ///
 /// # Errors
-/// What is wrong with it, that it asks for more than its operation does, or that there is no memory for it.
+/// When the body is too long, fails verification, has unsupported elements, or exceeds the memory
+/// budget.
 pub(crate) async fn read(
     incoming: RequestBody,
     announced: IntegrityHeaders,

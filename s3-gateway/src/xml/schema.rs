@@ -1,10 +1,12 @@
-//! The elements of the XML that operations take. s3s ignores others, and what they ask for: it would compare nothing of
-//! a part that is named with `<ChecksumSHA512>`. S3 validates the XML against its schema.
+//! Allow lists for the XML elements of each operation (INV-GATE-3).
+//!
+//! S3 validates XML against its schema, but s3s silently ignores unknown elements. For example, it
+//! would drop a part's `<ChecksumSHA512>`, which would then never be compared.
 
 use holdfast_engine_api::StoreError;
 use quick_xml::{Reader, events::Event};
 
-/// The names in the XML of one root.
+/// The elements that may appear, at any depth, under one root element.
 struct Schema {
     root: &'static [u8],
     elements: &'static [&'static [u8]],
@@ -70,7 +72,7 @@ const SCHEMAS: &[Schema] = &[
             b"Expiration",
             b"ExpiredObjectAllVersions",
             b"ExpiredObjectDeleteMarker",
-            // When MinIO's rules changed, which its archives tell.
+            // MinIO's archives record here when the rules last changed.
             b"ExpiryUpdatedAt",
             b"Filter",
             b"ID",
@@ -160,7 +162,8 @@ const SCHEMAS: &[Schema] = &[
     },
 ];
 
-/// Elements that hold integers. s3s reads them up to the first character that is no digit: `1,000` days would be one.
+/// Elements that contain integers. s3s stops at the first character that is not a digit, so it
+/// would read `1,000` days as one day.
 const NUMBERS: &[&[u8]] = &[
     b"Days",
     b"DaysAfterInitiation",
@@ -174,7 +177,8 @@ const NUMBERS: &[&[u8]] = &[
     b"Years",
 ];
 
-/// Elements that hold others. s3s passes over their text: `<Filter>tmp/</Filter>` would name everything.
+/// Elements that contain only other elements. s3s ignores text in them, so `<Filter>tmp/</Filter>`
+/// would select every object.
 const HOLDERS: &[&[u8]] = &[
     b"AbortIncompleteMultipartUpload",
     b"AccessControlList",
@@ -203,7 +207,7 @@ const HOLDERS: &[&[u8]] = &[
     b"TopicConfiguration",
 ];
 
-/// What may stand at a place.
+/// The content that is allowed at the current position.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Inside {
     Elements,
@@ -220,7 +224,7 @@ impl Inside {
         }
     }
 
-    /// Refuses text that would be passed over.
+    /// Refuses text that s3s would ignore or misread.
     fn check(self, text: &[u8]) -> Result<(), StoreError> {
         let shown = String::from_utf8_lossy(text);
         match self {
@@ -235,8 +239,8 @@ impl Inside {
     }
 }
 
-/// Refuses elements, and texts, that the operation of `xml` would ignore (INV-GATE-3). s3s refuses malformed XML and other
-/// roots by itself.
+/// Refuses elements and text that the operation of `xml` would ignore (INV-GATE-3). Malformed XML
+/// and unknown roots pass, because s3s refuses them itself.
 pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
     let mut reader = Reader::from_reader(xml);
     let mut known: Option<&Schema> = None;
@@ -264,7 +268,7 @@ pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
                     "CDATA is not supported; send plain text, escaped with &lt; and &amp;";
                 return Err(malformed(message));
             }
-            // Whatever had an element in it holds elements.
+            // The parser is back in the parent, which evidently contains elements.
             Ok(Event::End(_)) => {
                 inside = Inside::Elements;
                 continue;
@@ -286,7 +290,7 @@ pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
     }
 }
 
-/// Whether XML has nothing but its root.
+/// Whether a document has nothing but its root element.
 pub(crate) fn is_empty(xml: &[u8]) -> bool {
     let (mut reader, mut elements) = (Reader::from_reader(xml), 0);
     loop {
