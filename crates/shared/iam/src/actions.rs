@@ -1,7 +1,7 @@
 //! The actions that policies can name.
 //!
-//! Requests are judged by these names. What has no row here is refused to everybody, root included: a new operation
-//! begins with a row, and one that was forgotten is found by the first who tries it.
+//! An action that is not in the table is denied to everybody, including root. A new operation must
+//! therefore be added here first, and an omission shows as soon as the operation is tried.
 //!
 //! The table also lists actions that Holdfast does not serve, so that it accepts the policies that
 //! AWS and MinIO accept and still catches a misspelt name. Sources: AWS's service authorization
@@ -14,7 +14,7 @@ use crate::pattern::{Pattern, Signs};
 /// What precedes a key's name in the resource of a request.
 pub const KEY_ARN_PREFIX: &str = "arn:minio:kms:::";
 
-/// What an action is done to.
+/// The kind of resource that an action applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResourceKind {
     /// `arn:aws:s3:::bucket/key`
@@ -23,18 +23,18 @@ pub enum ResourceKind {
     Bucket,
     /// S3 as a whole: `arn:aws:s3:::*`
     Service,
-    /// Keys of the key management: `arn:minio:kms:::name`. Statements may leave them out.
+    /// A KMS key: `arn:minio:kms:::name`. A statement may omit the resource.
     Key,
     /// The cluster and its users. Statements name no resource for it.
     Cluster,
 }
 
-/// A row of the table.
+/// One known action.
 #[derive(Debug)]
 pub struct Action {
-    /// `s3:GetObject`
+    /// The full name, such as `s3:GetObject`.
     pub name: String,
-    /// What it is done to.
+    /// The kind of resource that the action applies to.
     pub scope: ResourceKind,
     lower: String,
     number: usize,
@@ -166,7 +166,7 @@ const TABLE: [(&str, ResourceKind, &str); 6] = [
     ),
 ];
 
-/// In order of their names, whatever the case.
+/// Sorted by name, ignoring case.
 static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
     let rows = TABLE.iter().flat_map(|&(service, scope, names)| {
         names.split_whitespace().map(move |name| {
@@ -187,7 +187,7 @@ pub fn all() -> &'static [Action] {
     &ACTIONS
 }
 
-/// The action of a name, in any case.
+/// Finds an action by name, ignoring case.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Action> {
     let lower = name.to_ascii_lowercase();
@@ -195,7 +195,7 @@ pub fn find(name: &str) -> Option<&'static Action> {
     Some(&ACTIONS[at])
 }
 
-/// The actions that a policy means by `s3:Get*`.
+/// The actions that match a pattern such as `s3:Get*`.
 pub(crate) fn meant_by(text: &str) -> impl Iterator<Item = &'static Action> + use<> {
     let lower = text.to_ascii_lowercase();
     let prefix = lower.split(['*', '?']).next().unwrap_or_default();
@@ -214,12 +214,13 @@ pub(crate) fn needs_search(text: &str) -> bool {
     text.strip_suffix('*').unwrap_or(text).contains(['*', '?'])
 }
 
-/// Whether a service has actions here.
+/// Whether the table has actions of this service.
 pub(crate) fn has_service(name: &str) -> bool {
     TABLE.iter().any(|(known, ..)| known.eq_ignore_ascii_case(name))
 }
 
-/// Whether a text names actions of a service that is not here, as `cloudfront:CreateInvalidation` does. Nobody asks for them.
+/// Whether `text` names actions of a service that is not in the table, such as
+/// `cloudfront:CreateInvalidation`. No request needs such an action.
 pub(crate) fn are_elsewhere(text: &str) -> bool {
     let Some((service, name)) = text.split_once(':') else { return false };
     let has_only = |text: &str, signs: &[char]| {
@@ -228,7 +229,7 @@ pub(crate) fn are_elsewhere(text: &str) -> bool {
     !has_service(service) && has_only(service, &['-']) && has_only(name, &['*', '?'])
 }
 
-/// Some of the actions.
+/// A set of actions, with one bit for each.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ActionSet([u64; ActionSet::WORDS]);
 
@@ -244,7 +245,7 @@ impl ActionSet {
         self.0[action.number / 64] >> (action.number % 64) & 1 == 1
     }
 
-    /// All others.
+    /// The complement of the set.
     pub fn others(self) -> Self {
         Self(self.0.map(|word| !word))
     }

@@ -1,20 +1,21 @@
-//! What is asked: may this one do that to this, given what is known of the request?
+//! The input of a decision: the principal, action, resource and condition keys of a request.
 
-/// Who asks.
+/// The identity that makes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal<'a> {
-    /// Who has the keys that the servers were started with.
+    /// The root user, whose credentials are in the nodes' settings, or a key or session of root.
     Root,
-    /// A user, also by an access key or a session of theirs.
+    /// A user, or one of that user's access keys or sessions.
     User(&'a str),
-    /// Nobody signed the request.
+    /// The request is unsigned.
     Anonymous,
 }
 
-/// What is known of a request, by condition key in (ASCII) lower case: `aws:sourceip`, `s3:prefix`,
-/// `s3:existingobjecttag/team`. Asked only when a policy needs it.
+/// Supplies the values of a request's condition keys when a policy needs them. Keys are passed in
+/// ASCII lower case: `aws:sourceip`, `s3:prefix`, `s3:existingobjecttag/team`.
 pub trait ConditionFacts {
-    /// All values of a key; `None` when the request has none. Tags whose names differ only in case answer together.
+    /// All values of a key; `None` if the request has none. The values of tags whose keys differ
+    /// only in case are returned together.
     fn values(&self, key: &str) -> Option<Vec<String>>;
 
     /// The API operation, such as `HeadBucket`, where several operations share an action.
@@ -28,22 +29,23 @@ pub trait ConditionFacts {
     }
 }
 
-/// One question. A copy asks two, a bulk delete one for each key.
+/// One permission check. A copy needs two, and a bulk delete needs one for each key.
 #[derive(Clone, Copy)]
 pub struct Ask<'a> {
-    /// Who.
+    /// The identity that makes the request.
     pub principal: Principal<'a>,
-    /// What, by a name of [`crate::actions`]: `s3:GetObject`.
+    /// The name of one of the [`crate::actions`], such as `s3:GetObject`.
     pub action: &'a str,
-    /// To what: `arn:aws:s3:::bucket/key`, `arn:aws:s3:::bucket`, or `arn:aws:s3:::*` for S3 as a whole. Actions of
-    /// `admin:` and `sts:` have no resource, and what is written here does not count.
+    /// `arn:aws:s3:::bucket/key`, `arn:aws:s3:::bucket`, or `arn:aws:s3:::*` for S3 as a whole.
+    /// Ignored for `admin:` and `sts:` actions, which have no resource.
     pub resource: &'a str,
-    /// Under which circumstances.
+    /// The values of the request's condition keys.
     pub facts: &'a dyn ConditionFacts,
 }
 
 impl Ask<'_> {
-    /// The values of a condition key. What the request does not say of who asks, the principal itself does.
+    /// The values of a condition key. If `facts` has none, keys that describe the caller are
+    /// derived from the principal.
     pub(crate) fn values(&self, key: &str) -> Option<Vec<String>> {
         let known = self.facts.values(key).filter(|values| !values.is_empty());
         known.or_else(|| self.principal.fact(key).map(|value| vec![value]))

@@ -1,4 +1,4 @@
-//! Policies that are there from the start, with the names and rights that MinIO's have, and one for tenants.
+//! The built-in policies: MinIO's five, with the same names and permissions, and one for tenants.
 
 use std::sync::LazyLock;
 
@@ -69,7 +69,8 @@ const TEXTS: [(&str, &str); 6] = [
   ]
 }"#,
     ),
-    // For those who share a cluster, and must not see each other. What is in no bucket is root's.
+    // For tenants, who share a cluster and must not see each other's buckets. Requests without a
+    // bucket count as root's resources, so the condition excludes them.
     (
         "ownbuckets",
         r#"{
@@ -97,7 +98,7 @@ static POLICIES: LazyLock<Vec<(&str, Policy)>> = LazyLock::new(|| {
     TEXTS.into_iter().map(read).collect()
 });
 
-/// Names and documents of the policies that each cluster has.
+/// The names and documents of the built-in policies.
 #[must_use]
 pub fn canned() -> &'static [(&'static str, Policy)] {
     &POLICIES

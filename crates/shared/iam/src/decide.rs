@@ -1,12 +1,15 @@
-//! The decision.
+//! Evaluates the policies that apply to a request.
 //!
-//! 1. A Deny that applies refuses, in whichever policy it is.
-//! 2. Each of the limits must allow.
-//! 3. One Allow suffices, by an identity's policy or the bucket's. Root needs none.
+//! 1. A matching Deny in any policy denies the request.
+//! 2. Every *limit* must allow the request. A limit is the policy of the session or access key that
+//!    signed it.
+//! 3. One matching Allow is then enough, in an identity policy or in the bucket policy. Root needs
+//!    no Allow.
 //! 4. A decision that exceeds its [`Budget`] is a denial.
 //!
-//! Root has no policies of his own. A bucket's may refuse him, but never the look at that policy, its replacement and
-//! its removal: "the root user can always use this operation" (S3 API, PutBucketPolicy), or nobody could mend it.
+//! Root has no identity policies. A bucket policy can deny root any action except reading,
+//! replacing and deleting that policy, because otherwise nobody could fix it. AWS does the same:
+//! "the root user can always use this operation" (S3 API, PutBucketPolicy).
 
 use std::fmt;
 
@@ -17,55 +20,56 @@ use crate::{
     policy::{Policy, PolicyQuestion, Statement},
 };
 
-/// By which an owner mends a bucket's policy.
+/// The actions that root needs to fix a bucket policy. The bucket policy cannot deny them to root.
 const REPAIRS: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 
-/// A policy and what it is called when a decision is explained: `policy readwrite`, `bucket policy`.
+/// A policy with the name that explanations use for it, such as `bucket policy`.
 #[derive(Debug, Clone, Copy)]
 pub struct ExplainedPolicy<'a> {
-    /// What reasons call it.
+    /// The name that appears in a [`Reason`].
     pub name: &'a str,
     /// The document.
     pub policy: &'a Policy,
 }
 
-/// All that has a say.
+/// All policies that apply to a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Policies<'a> {
-    /// Of the user and of the groups that he is in.
+    /// The policies of the user and of the user's groups.
     pub identity: &'a [ExplainedPolicy<'a>],
-    /// Of the session and of the access key: each must allow as well.
+    /// The policy of the session or access key. Each of these must also allow the request.
     pub limits: &'a [ExplainedPolicy<'a>],
-    /// Of the bucket that is asked for.
+    /// The policy of the bucket that the request addresses.
     pub bucket: Option<ExplainedPolicy<'a>>,
 }
 
-/// What came out, and why.
+/// The result of an evaluation, with its reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyDecision {
-    /// What came out.
+    /// Whether the request is allowed.
     pub effect: Effect,
-    /// Who says so; `None` when no policy does: for root, who needs none, and for what nothing allows.
+    /// The policy that decided. `None` if root needed no Allow, or if no policy allows the request.
     pub by: Option<Reason>,
 }
 
-/// What can come out.
+/// Whether a request is allowed, denied explicitly or denied implicitly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Go on.
+    /// The request may proceed.
     Allowed,
-    /// A statement denies it.
+    /// A statement denies the request, or the evaluation exceeded its budget.
     Denied,
-    /// Nothing allows it, or a limit does not.
+    /// Implicit denial: no policy allows the request, or one of the limits does not allow it.
     Unmentioned,
 }
 
-/// A policy, and its statement if it has one for this. Reads as a sentence.
+/// The policy and statement behind a decision. `Display` formats it as a sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
-    /// What the policy is called.
+    /// The policy's name.
     pub policy: String,
-    /// `statement 2 "Uploads"`; `None` when a limit has none that allows.
+    /// Such as `statement 2 "Uploads"`. `None` if a limit has no matching Allow, or if the
+    /// evaluation exceeded its budget.
     pub statement: Option<String>,
     kind: ReasonKind,
 }
@@ -188,7 +192,7 @@ mod tests {
         }
     }
 
-    /// Ten policies as people write them: a folder of somebody's own, a bucket to read, and no way without TLS.
+    /// A typical policy: a prefix for each user, a shared bucket to read, and a Deny without TLS.
     fn usual(number: usize) -> Policy {
         let text = format!(
             r#"{{"Version": "2012-10-17", "Statement": [

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ask::{Ask, Principal};
 
-/// Whose rules a policy is evaluated by.
+/// The rules by which a policy is evaluated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dialect {

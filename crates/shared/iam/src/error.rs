@@ -1,66 +1,66 @@
-//! What is wrong with a document.
+//! Errors in policy documents.
 
-/// Why a document is no policy: S3's message, which clients know, then where the fault is and what would be right.
+/// Why a policy document is invalid. The message starts with S3's text, which clients know, and
+/// then says where the error is and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{flaw} ({detail})")]
 pub struct PolicyError {
-    /// What S3 calls it.
+    /// The kind of error, which selects S3's message.
     pub flaw: PolicyFlaw,
-    /// Where and what, in our words.
+    /// Holdfast's own description of the error and its location.
     pub detail: String,
 }
 
 /// S3's messages for `MalformedPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyFlaw {
-    /// More bytes than a document of its kind may have.
+    /// The document exceeds the size limit for its kind.
     #[error("Policy exceeds the maximum allowed document size.")]
     Size,
-    /// Not JSON, or not of a policy's shape.
+    /// The document is not JSON, or does not have the structure of a policy.
     #[error("Invalid policy syntax.")]
     Syntax,
-    /// A document of another version of the language.
+    /// The version of the policy language is unknown.
     #[error("The policy must contain a valid version string")]
     Version,
-    /// An element that must be there.
+    /// A required element is missing.
     #[error("Missing required field {0}")]
     Missing(&'static str),
-    /// Nobody who could be asked for.
+    /// The `Principal` or `NotPrincipal` element is invalid.
     #[error("Invalid principal in policy")]
     Principal,
     /// An action that does not exist.
     #[error("Policy has invalid action")]
     Action,
-    /// A resource that is none, or lies in another bucket.
+    /// A resource is malformed, or is in another bucket.
     #[error("Policy has invalid resource")]
     Resource,
-    /// An action on objects with a bucket for a resource, or the other way round.
+    /// An object action has only buckets as resources, or a bucket action has only objects.
     #[error("Action does not apply to any resource(s) in statement")]
     Misfit,
     /// An operator that does not exist.
     #[error("Invalid Condition type")]
     Operator,
-    /// A condition key that does not exist.
+    /// A condition key is unknown or unsupported, or is compared with an AWS account number.
     #[error("Policy has an invalid condition key")]
     ConditionKey,
 }
 
 impl PolicyError {
-    /// A flaw and what it is about.
     pub(crate) fn new(flaw: PolicyFlaw, detail: impl Into<String>) -> Self {
         Self { flaw, detail: detail.into() }
     }
 
-    /// The same, found at `place`.
+    /// Prefixes the detail with the location of the error in the document.
     pub(crate) fn at(self, place: &str) -> Self {
         let between = if self.detail.is_empty() { "" } else { ": " };
         Self { flaw: self.flaw, detail: format!("{place}{between}{}", self.detail) }
     }
 }
 
-/// `; did you mean "..."?`, when a known name is near enough to be what somebody meant.
+/// Returns `; did you mean "..."?` if a known name is similar to `name`, and otherwise nothing.
 pub(crate) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
-    // No name is longer. Measuring a text of a document's length against all of them would take seconds.
+    // No known name is longer, and computing edit distances for a huge text would take seconds.
     const NAME_BYTES_MAX: usize = 100;
     if name.len() > NAME_BYTES_MAX {
         return String::new();

@@ -1,7 +1,7 @@
-//! JSON as policies have it.
+//! The JSON representation of policy documents.
 //!
-//! An object that names a member twice is refused: one reader takes the first, another the last, and a policy must not
-//! depend on who reads it.
+//! An object with a duplicate member name is rejected. Some parsers take the first value and others
+//! the last, and the meaning of a policy must not depend on the parser.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -13,7 +13,8 @@ use serde::{
 /// Members by name.
 pub(crate) type JsonMembers = BTreeMap<String, Json>;
 
-/// A value. Numbers and truth values are texts: `10` and `"10"` mean the same in a policy.
+/// A JSON value. Numbers and booleans become text, because `10` and `"10"` mean the same in a
+/// policy.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Json {
     Null,
@@ -23,7 +24,7 @@ pub(crate) enum Json {
 }
 
 impl Json {
-    /// One text, or a list of them. `None` for anything else.
+    /// The strings of a single string or of a list of strings. `None` for anything else.
     pub fn texts(&self) -> Option<Vec<&str>> {
         match self {
             Self::Text(text) => Some(vec![text]),

@@ -1,6 +1,7 @@
-//! The condition keys that policies can ask for, which are those of variables, too.
+//! The condition keys that policies can use, both in conditions and as variables.
 //!
-//! Sources: IAM's global condition keys, the condition keys of Amazon S3, and what MinIO documents besides.
+//! Sources: IAM's global condition keys, the condition keys of Amazon S3, and MinIO's
+//! documentation.
 
 use std::{collections::HashSet, sync::LazyLock};
 
@@ -9,7 +10,7 @@ use crate::{
     error::{PolicyError, PolicyFlaw, hint},
 };
 
-/// Keys that requests have here, each those that it is about. `KEY` stands for that of a tag.
+/// The keys that Holdfast sets for the requests they apply to. `KEY` stands for any tag key.
 const HERE: &str = "
     aws:CurrentTime aws:EpochTime aws:groups aws:MultiFactorAuthPresent aws:PrincipalAccount
     aws:PrincipalArn aws:PrincipalIsAWSService aws:PrincipalType aws:Referer aws:RequestedRegion
@@ -37,8 +38,8 @@ const HERE: &str = "
 
     sts:DurationSeconds svc:DurationSeconds";
 
-/// Keys that no request has here. A new policy that asks for one would hold a Deny that is void, or an Allow that is dead, and
-/// nobody would notice. One that was stored means what it means for a request without the key.
+/// AWS's keys that Holdfast never sets. A new policy must not use them, because its Deny or Allow
+/// could silently have no effect. A stored policy is evaluated as for a request without the key.
 const ELSEWHERE: &str = "
     aws:AssumedRoot aws:CalledVia aws:CalledViaFirst aws:CalledViaLast aws:ChatbotSourceArn
     aws:Ec2InstanceSourcePrivateIPv4 aws:Ec2InstanceSourceVpc aws:FederatedProvider
@@ -55,21 +56,21 @@ const ELSEWHERE: &str = "
     s3:JobSuspendedCause s3:LocationConstraint
     s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion";
 
-/// The key among those above that MinIO accepts.
+/// The one key of `ELSEWHERE` that new policies in MinIO's dialect may use.
 const OF_MINIO: &str = "s3:locationconstraint";
 
-/// All that are known, in lower case.
+/// The keys of `HERE` and `ELSEWHERE`, in lower case.
 static KNOWN: LazyLock<HashSet<String>> = LazyLock::new(|| {
     let known = all().chain(ELSEWHERE.split_whitespace());
     known.map(str::to_ascii_lowercase).collect()
 });
 
-/// The keys that new policies can ask for, and requests answer.
+/// The keys that Holdfast sets, and that new policies can therefore use.
 pub fn all() -> impl Iterator<Item = &'static str> {
     HERE.split_whitespace()
 }
 
-/// Refuses a key that nobody knows. Case does not count.
+/// Rejects an unknown key. The comparison ignores case.
 pub(crate) fn check(key: &str) -> Result<(), PolicyError> {
     if KNOWN.contains(&name_of(key)) {
         return Ok(());
@@ -81,7 +82,7 @@ pub(crate) fn check(key: &str) -> Result<(), PolicyError> {
     ))
 }
 
-/// Refuses a key that no request has here, too.
+/// Like [`check`], for a new policy: also rejects the keys that Holdfast never sets.
 pub(crate) fn check_new(key: &str, dialect: Dialect) -> Result<(), PolicyError> {
     let name = name_of(key);
     if dialect == Dialect::Minio && name == OF_MINIO {
@@ -99,7 +100,7 @@ pub(crate) fn check_new(key: &str, dialect: Dialect) -> Result<(), PolicyError> 
     }
 }
 
-/// A key as the tables have it, in lower case.
+/// The form in which `KNOWN` lists a key: in lower case, with `key` in place of a tag key.
 fn name_of(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     match lower.split_once('/') {

@@ -1,27 +1,30 @@
-//! Who may do what: policies in AWS's language, read, judged and explained.
+//! Access control: parses policies in AWS's policy language, evaluates them, and explains each
+//! decision. [`directory`] has the users and keys that policies are attached to.
 //!
-//! Owns the meaning of policy documents. Knows no request, no clock and no store: what a policy asks for comes through
-//! [`ConditionFacts`]. Sources: the IAM User Guide ("Policy evaluation logic", "Condition operators"), the S3 User Guide ("The
-//! meaning of public"), the S3 API, and MinIO's documentation for what it adds.
+//! The crate does no I/O and has no clock. The values of a request's condition keys come through
+//! [`ConditionFacts`]. Sources: the IAM User Guide ("Policy evaluation logic", "Condition
+//! operators"), the S3 User Guide ("The meaning of public"), the S3 API, and MinIO's documentation
+//! for its extensions.
 //!
 //! ```text
-//! text -- Policy::parse, Policy::stored --> Policy --.
-//! request --> Ask (principal, action, resource, Facts) --> decide --> Decision (effect, reason)
+//! text --> Policy::parse or Policy::stored --> Policy ----.
+//!                                                         v
+//! request --> Ask (principal, action, resource, facts) --> decide --> PolicyDecision
 //! ```
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! |---|---|
-//! | `policy` | documents and their statements |
-//! | `condition` | operators, and the values that they compare |
-//! | `pattern` | wildcards and variables |
-//! | `decide` | the order in which policies are heard |
-//! | `dialect` | where MinIO reads a policy differently from AWS |
-//! | `context` | condition keys and variables as one policy sees them |
-//! | `budget` | limits on the work of a request's decisions |
-//! | [`actions`] | the actions that can be named, and what each is done to |
-//! | [`keys`] | the condition keys that can be asked for |
-//! | `canned` | policies that are there from the start |
-//! | [`directory`] | users, groups, access keys and sessions |
+//! | `policy` | Policy documents and their statements |
+//! | `condition` | Condition operators, and the values that they compare |
+//! | `pattern` | Wildcards and policy variables |
+//! | `decide` | The order in which policies are evaluated |
+//! | `dialect` | The differences between MinIO's and AWS's reading of a policy |
+//! | `context` | Condition keys and variables as one policy sees them |
+//! | `budget` | Limits on the work of a request's decisions |
+//! | [`actions`] | The known actions, and the kind of resource of each |
+//! | [`keys`] | The known condition keys |
+//! | `canned` | Built-in policies |
+//! | [`directory`] | Users, groups, access keys and sessions |
 
 pub mod actions;
 mod ask;

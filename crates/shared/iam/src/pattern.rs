@@ -1,41 +1,43 @@
-//! Texts of policies that stand for others: `*` for any text, `?` for one character, `${aws:username}` for a fact of the
-//! request.
+//! Patterns in policies: `*` matches any text, `?` matches one character, and a variable such as
+//! `${aws:username}` is replaced by a value from the request.
 //!
-//! A pattern is kept as the runs between its stars. Each run is looked for once, from where the one before ended: the
-//! leftmost place leaves most room for the rest, so nothing is ever tried again. What a variable stands for is compared
-//! as it is: a user who calls himself `*` gets no further than his own folder.
+//! A pattern is stored as a list of *runs*, which are the pieces between its stars. Matching
+//! searches for each run once, starting where the previous run ended. The leftmost occurrence
+//! leaves the most text for the remaining runs, so no backtracking is needed.
+//!
+//! The value of a variable is compared literally, so a user named `*` gets only their own prefix.
 
 use std::{borrow::Cow, slice};
 
 use crate::{budget::StepMeter, context::PolicyContext};
 
-/// Steps for looking at one part of a pattern.
+/// The cost of processing one part of a pattern, in steps of the [`StepMeter`].
 const PART_STEPS: usize = 6;
 
 /// Bytes that one step compares at a known position. A search takes a step for each byte.
 const BYTES_PER_STEP: usize = 16;
 
-/// `arn:aws:s3:::`, a bucket's name and a key, rounded up.
+/// The length of `arn:aws:s3:::`, the longest bucket name and the longest key, rounded up.
 const ARN_BYTES_MAX: usize = 1_200;
 
-/// What signs mean in a text.
+/// Which characters have a special meaning in a pattern.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Signs {
-    /// Whether `*` and `?` stand for others.
+    /// Whether `*` and `?` are wildcards.
     pub wild: bool,
     /// Whether `${...}` is a variable. It is in version 2012-10-17 of the language.
     pub variables: bool,
 }
 
-/// A text of a policy, ready to be compared.
+/// A parsed pattern.
 #[derive(Debug, Clone)]
 pub(crate) struct Pattern {
-    /// At least one. Only the first and the last may be empty.
+    /// There is at least one run. Only the first and the last may be empty.
     runs: Vec<PatternRun>,
     has_variables: bool,
 }
 
-/// What stands between two stars: texts never side by side, none of them empty.
+/// The piece between two stars. Its `Text` parts are never empty and never adjacent.
 type PatternRun = Vec<PatternPart>;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -53,7 +55,7 @@ impl Pattern {
             if signs.variables
                 && let Some(inside) = rest.strip_prefix("${")
             {
-                // Without its end it is no name that anybody knows.
+                // Without a closing brace, the whole rest becomes the name of an unknown variable.
                 let (name, after) = inside.split_once('}').unwrap_or((rest, ""));
                 pattern.push_variable(name);
                 rest = after;
@@ -89,7 +91,7 @@ impl Pattern {
         filled.is_some_and(|filled| filled.matches(text, meter)) || meter.is_exhausted()
     }
 
-    /// The same for a pattern without variables and a short, trusted text.
+    /// Like [`Self::covers`], for a pattern without variables and a short, trusted text.
     pub(crate) fn covers_plain(&self, text: &str) -> bool {
         self.matches(text, &StepMeter::unlimited())
     }
@@ -125,7 +127,7 @@ impl Pattern {
         self.runs.len() > 1
     }
 
-    /// The text of a pattern that stands for one alone, whatever is asked.
+    /// The literal text, if the pattern has no wildcards and no variables.
     pub fn fixed(&self) -> Option<&str> {
         match &self.runs[..] {
             [run] => match &run[..] {
@@ -152,7 +154,7 @@ impl Pattern {
         (text.len() <= ARN_BYTES_MAX).then_some(text)
     }
 
-    /// Keys of the variables.
+    /// The condition keys that the variables refer to.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.runs.iter().flatten().filter_map(|part| match part {
             PatternPart::Variable { key, .. } => Some(key.as_str()),
@@ -200,14 +202,15 @@ impl Pattern {
         self.runs.last_mut().expect("there is at least one run")
     }
 
-    /// Two stars side by side are one.
+    /// Starts a new run. Adjacent stars count as one.
     fn push_star(&mut self) {
         if self.runs.len() == 1 || !self.run().is_empty() {
             self.runs.push(PatternRun::new());
         }
     }
 
-    /// `*`, `?` and `$` stand for themselves; others for a key, which may have a default: `aws:username, 'nobody'`.
+    /// Adds the contents of a `${...}`. `*`, `?` and `$` are escapes for those characters. Anything
+    /// else is a condition key with an optional default: `aws:username, 'nobody'`.
     fn push_variable(&mut self, name: &str) {
         if let "*" | "?" | "$" = name {
             return push_text(self.run(), name);
@@ -215,7 +218,7 @@ impl Pattern {
         let (key, default) = name.split_once(',').map_or((name, None), |(key, default)| {
             let default =
                 default.trim().strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
-            // Without its quotes it is no default, and the whole is no name that anybody knows.
+            // A default needs quotes. Without them, the whole text is treated as an unknown key.
             if default.is_some() { (key, default) } else { (name, None) }
         });
         let (key, default) = (key.trim().to_ascii_lowercase(), default.map(str::to_owned));
@@ -224,7 +227,7 @@ impl Pattern {
     }
 }
 
-/// Adds a text to a run, to the text before it if there is one.
+/// Appends `text` to a run, merging it with the last part if that is text too.
 fn push_text(run: &mut PatternRun, text: &str) {
     match run.last_mut() {
         Some(PatternPart::Text(before)) => before.push_str(text),
@@ -233,7 +236,7 @@ fn push_text(run: &mut PatternRun, text: &str) {
     }
 }
 
-/// The rest of a text that starts with `run`.
+/// The rest of `text` after `run`, if `text` starts with `run`.
 fn after<'t>(run: &[PatternPart], text: &'t str, meter: &StepMeter) -> Option<&'t str> {
     let mut rest = text;
     for part in run {

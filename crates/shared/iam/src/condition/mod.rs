@@ -1,7 +1,8 @@
-//! `Condition` elements: what must be so for a statement to count.
+//! `Condition` elements, which a request must meet for a statement to apply.
 //!
-//! An operator has three parts: `ForAnyValue:`, `StringNotLike`, `IfExists`. The middle one compares one value of the
-//! request with those of the policy. The others say what several values mean, or none.
+//! An operator has up to three parts, as in `ForAnyValue:StringNotLikeIfExists`. The middle part
+//! compares one value of the request with the values in the policy. The prefix decides how several
+//! values are treated, and the suffix how a missing key is treated.
 
 mod operator;
 mod values;
@@ -22,7 +23,7 @@ pub(crate) struct Condition {
 }
 
 impl Condition {
-    /// Reads one of a policy. `variables`: whether its version has them.
+    /// Reads a condition. `variables` is whether the policy's version supports variables.
     pub fn new(
         operator: &str,
         key: &str,
@@ -38,7 +39,8 @@ impl Condition {
         Ok(Self { key: key.to_ascii_lowercase(), operator, values })
     }
 
-    /// An account's number where users' names are expected, which no request has here.
+    /// Finds an AWS account number that is compared with an account key. Such a value is a mistake,
+    /// because these keys contain user names in Holdfast.
     pub(crate) fn account_number(&self) -> Option<&str> {
         let is_account = matches!(
             self.key.as_str(),
@@ -47,7 +49,7 @@ impl Condition {
         self.values.fixed().find(|text| is_account && is_account_number(text))
     }
 
-    /// The keys that it asks for, those of variables too.
+    /// The condition keys that the condition uses, including those of its variables.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.key.as_str()).chain(self.values.variables())
     }
@@ -81,7 +83,7 @@ impl Condition {
     }
 }
 
-/// Texts of a policy without the numbers of accounts in names of users: there is one account here, and it has none.
+/// Removes the account numbers from IAM ARNs, because Holdfast's principal ARNs have none.
 fn accountless(values: &Json) -> Option<Json> {
     let without = |text: &str| match text.splitn(6, ':').collect::<Vec<_>>()[..] {
         ["arn", partition, "iam", region, account, name] if is_account_number(account) => {

@@ -1,27 +1,29 @@
-//! Names of operators.
+//! Parses the names of condition operators.
 
 use std::cmp::Ordering;
 
 use crate::error::{PolicyError, PolicyFlaw, hint};
 
-/// How an operator looks at the values of a request.
+/// How an operator combines the comparisons of a request's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Operator {
     pub quantity: Quantity,
-    /// `...Not...`: true for what the values of the policy are not.
+    /// `...Not...`: a value passes if it matches none of the policy's values.
     pub is_negated: bool,
     /// `...IfExists`: true for a request without the key.
     pub if_exists: bool,
 }
 
-/// How many values of a request must be right.
+/// How many of a request's values must pass, in AWS's dialect. `Condition::is_met` has MinIO's
+/// differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Quantity {
-    /// There should be one. Of several one must be right, or with a negation all.
+    /// No prefix: one value is expected. If there are several, one must pass, or all of them for a
+    /// negated operator.
     One,
-    /// `ForAllValues:`, also true when there are none.
+    /// `ForAllValues:`, which is also true if there are no values.
     All,
-    /// `ForAnyValue:`, never true when there are none.
+    /// `ForAnyValue:`, which is false if there are no values.
     Any,
 }
 
@@ -39,10 +41,10 @@ pub(crate) enum ValueTest {
     Absent,
 }
 
-/// Which orders of the request's value and the policy's are right.
+/// Whether the ordering of the request's value relative to the policy's value passes.
 pub(crate) type OrderTest = fn(Ordering) -> bool;
 
-/// Names, whether they are negations, and what they compare.
+/// Each operator's name, whether it is negated, and how it compares.
 const OPERATORS: [(&str, bool, ValueTest); 27] = [
     ("StringEquals", false, ValueTest::Text { wild: false }),
     ("StringNotEquals", true, ValueTest::Text { wild: false }),
@@ -74,7 +76,7 @@ const OPERATORS: [(&str, bool, ValueTest); 27] = [
 ];
 
 impl Operator {
-    /// Reads a name as a policy has it.
+    /// Parses an operator's name, including its prefix and suffix.
     pub fn new(name: &str) -> Result<(Self, ValueTest), PolicyError> {
         let (quantity, rest) = match name.split_once(':') {
             Some(("ForAllValues", rest)) => (Quantity::All, rest),
@@ -85,7 +87,7 @@ impl Operator {
             rest.strip_suffix("IfExists").map_or((rest, false), |rest| (rest, true));
         let row = OPERATORS.iter().find(|(known, ..)| *known == rest);
         let is_plain = quantity == Quantity::One && !if_exists;
-        // "Null" asks whether the key is there, and leaves nothing for the others to ask.
+        // `Null` tests only whether the key is present, so it takes no prefix or suffix.
         let row = row.filter(|(.., form)| is_plain || !matches!(form, ValueTest::Absent));
         let Some(&(_, is_negated, form)) = row else {
             let nearest = hint(rest, OPERATORS.iter().map(|(known, ..)| *known));

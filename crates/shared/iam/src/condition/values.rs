@@ -1,4 +1,4 @@
-//! What a condition compares with: texts, numbers, dates, addresses.
+//! The values that a condition compares with: strings, ARNs, numbers, dates, bytes and networks.
 
 use std::{fmt, net::IpAddr};
 
@@ -14,12 +14,12 @@ use crate::{
     pattern::{Pattern, Signs},
 };
 
-/// The values of a policy, any of which will do.
+/// The values of one condition. A request's value has to match only one of them.
 #[derive(Debug, Clone)]
 pub(crate) enum ConditionValues {
     Texts(Vec<Pattern>),
     TextsOfAnyCase(Vec<Pattern>),
-    /// By field. What stands between colons is compared by itself, so no star reaches into the next field.
+    /// Each field of an ARN is compared separately, so that a `*` cannot match across fields.
     Arns(Vec<[Pattern; ARN_FIELDS]>),
     Numbers(OrderTest, Vec<f64>),
     /// Nanoseconds since 1970.
@@ -35,7 +35,7 @@ const ARN_FIELDS: usize = 6;
 /// Steps for parsing one value of a request.
 const PARSE_STEPS: usize = 64;
 
-/// Which field of an ARN is the account's number.
+/// The index of the account field in an ARN.
 const ACCOUNT: usize = 4;
 
 impl ConditionValues {
@@ -73,7 +73,7 @@ impl ConditionValues {
         })
     }
 
-    /// Whether a value of a request is one of these.
+    /// Whether a request's value matches one of these values.
     pub fn cover(&self, value: &str, context: PolicyContext<'_>) -> bool {
         let steps = match self {
             Self::Texts(_) | Self::Absent(_) => 0,
@@ -109,7 +109,7 @@ impl ConditionValues {
         }
     }
 
-    /// The texts that stand for themselves alone.
+    /// The strings that have no wildcards and no variables.
     pub fn fixed(&self) -> impl Iterator<Item = &str> {
         let all = match self {
             Self::Texts(all) | Self::TextsOfAnyCase(all) => &all[..],
@@ -118,7 +118,7 @@ impl ConditionValues {
         all.iter().filter_map(Pattern::fixed)
     }
 
-    /// Keys of the variables.
+    /// The condition keys that the variables refer to.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         let patterns: Vec<&Pattern> = match self {
             Self::Texts(all) | Self::TextsOfAnyCase(all) => all.iter().collect(),
@@ -140,7 +140,7 @@ impl ConditionValues {
     }
 }
 
-/// Addresses that begin alike.
+/// A range of IP addresses in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IpNetwork {
     pub(crate) start: IpAddr,
@@ -163,7 +163,8 @@ impl IpNetwork {
         Some(Self { start, prefix_bits })
     }
 
-    /// Whether an address is one of them. Sockets that take both kinds show those of version 4 as `::ffff:10.0.0.1`.
+    /// Whether the network contains `address`. IPv4-mapped addresses such as `::ffff:10.0.0.1`,
+    /// which dual-stack sockets report, count as IPv4.
     #[must_use]
     pub fn has(&self, address: IpAddr) -> bool {
         match (self.start, address.to_canonical()) {
@@ -186,7 +187,7 @@ impl fmt::Display for IpNetwork {
     }
 }
 
-/// A text whose variables are known ones.
+/// Parses a pattern, and rejects variables with unknown keys.
 pub(crate) fn pattern(text: &str, signs: Signs) -> Result<Pattern, PolicyError> {
     let pattern = Pattern::new(text, signs);
     pattern
@@ -200,7 +201,7 @@ fn wrong(detail: impl Into<String>) -> PolicyError {
     PolicyError::new(PolicyFlaw::Syntax, detail)
 }
 
-/// Reads each text, or says what it should have been.
+/// Parses each text with `read`. `what` describes the expected form for the error message.
 fn each<T>(
     texts: &[&str],
     what: &str,
@@ -210,7 +211,7 @@ fn each<T>(
     texts.iter().map(read).collect()
 }
 
-/// Whether the order of a value and one of the policy's is right.
+/// Whether `value` has the required order relative to at least one value of `all`.
 fn has<T: PartialOrd>(order: OrderTest, value: &T, all: &[T]) -> bool {
     all.iter().any(|own| value.partial_cmp(own).is_some_and(order))
 }
@@ -223,7 +224,8 @@ fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// The forms of W3C's note on dates, from `2030` to `2030-01-31T12:00:00.5+01:00`, or seconds since 1970.
+/// Parses seconds since 1970, or a format of the W3C note on dates, from `2030` to
+/// `2030-01-31T12:00:00.5+01:00`. Returns nanoseconds since 1970.
 fn date(text: &str) -> Option<i128> {
     let is_year = text.len() == 4;
     if let Some(seconds) = text.parse::<i64>().ok().filter(|_| !is_year) {
@@ -243,7 +245,7 @@ fn date(text: &str) -> Option<i128> {
     Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos())
 }
 
-/// The six fields of an ARN, each a pattern. The last one holds all further colons.
+/// Parses the six fields of an ARN into patterns. The last field includes any further colons.
 fn arn(text: &str, variables: bool) -> Result<[Pattern; ARN_FIELDS], PolicyError> {
     let is_all = text == "*";
     let fields: Vec<&str> = text.splitn(ARN_FIELDS, ':').collect();
@@ -257,7 +259,8 @@ fn arn(text: &str, variables: bool) -> Result<[Pattern; ARN_FIELDS], PolicyError
 }
 
 fn is_arn(values: &[&str], fields: &[Pattern; ARN_FIELDS], context: PolicyContext<'_>) -> bool {
-    // There is one account here, and it has no number. Policies from elsewhere give it theirs.
+    // Holdfast's ARNs have no account number, while policies written for AWS have one. An empty
+    // account field therefore matches any pattern.
     let fits = |(at, (value, field)): (usize, (&&str, &Pattern))| {
         (at == ACCOUNT && value.is_empty()) || field.covers(value, context)
     };

@@ -1,4 +1,5 @@
-//! Changes carried out. Each function looks first and writes then, so that one that fails has written nothing.
+//! Applies changes to the directory. Each function validates before it writes, so a change that
+//! fails has modified nothing.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -13,11 +14,11 @@ use crate::{Dialect, Policy, PolicyKind};
 
 type Result<T = Changed> = std::result::Result<T, ChangeError>;
 
-/// A directory that is changed at a certain time.
+/// A directory that is being changed, and the time of the change.
 pub(super) struct DirectoryEdit<'a> {
     pub(super) directory: &'a mut Directory,
     pub(super) now: u64,
-    /// Whether policies have held elsewhere: what this release does not know in them is no mistake then.
+    /// Whether policies are imported from another cluster, and are therefore read leniently.
     pub(super) takes_stored: bool,
     /// The dialect of the policies in the next change.
     pub(super) dialect: Dialect,
@@ -53,7 +54,8 @@ impl DirectoryEdit<'_> {
             Change::Detach { holder, policies } => self.attach(holder, &policies, |h, n| h - n),
             Change::SetPolicies { holder, policies } => {
                 match self.attach(holder, &policies, |_, named| named.clone()) {
-                    // Perhaps by an order a moment ago, that has not reached all gateways yet.
+                    // The same change may have been made a moment ago and not have reached all
+                    // gateways yet, so the response must still wait for them.
                     Err(ChangeError::AlreadyApplied { .. }) => Ok(taking(true)),
                     changed => changed,
                 }
@@ -78,7 +80,7 @@ impl DirectoryEdit<'_> {
         }
         let takes_rights = secret.is_some() || is_enabled == Some(false);
         if secret.is_some() {
-            // Whoever knew the old one may have opened some.
+            // Anyone who knew the old secret may have created sessions with it.
             self.end_sessions(Parent::user(&name), self.now)?;
         }
         self.edit_user(&name, |user| {
@@ -177,7 +179,8 @@ impl DirectoryEdit<'_> {
             check_name(&name)?;
         }
         let policy = self.parse(text)?;
-        // Sessions of federated users may name a policy before it is there.
+        // Sessions of federated users may name a policy before it exists, so a new Deny can remove
+        // permissions.
         let takes_rights = !is_new || may_deny(&policy);
         let policy = NamedPolicy {
             policy,
@@ -198,11 +201,11 @@ impl DirectoryEdit<'_> {
             return Err(ChangeError::PolicyInUse { policy, holder });
         }
         self.directory.policies.remove(&*policy);
-        // Sessions of federated users name policies, too.
+        // Sessions of federated users may still name the policy.
         Ok(taking(true))
     }
 
-    /// Gives a holder the policies that `wanted` makes of those he has and those that are named.
+    /// Sets the policies of `holder` to `wanted(current, named)`.
     fn attach(
         &mut self,
         holder: Holder,
@@ -307,7 +310,7 @@ impl DirectoryEdit<'_> {
     }
 }
 
-/// Looking and writing, in small.
+/// Helpers for lookups, validation and single edits.
 impl DirectoryEdit<'_> {
     fn accounts(&mut self) -> &mut HashMap<Arc<str>, Account> {
         Arc::make_mut(&mut self.directory.accounts)
@@ -383,12 +386,13 @@ impl DirectoryEdit<'_> {
     }
 }
 
-/// Whether a policy may refuse something: who gets it can then do less than before. The word may be spelt with escapes.
+/// Whether a policy might contain a Deny, so that attaching it could remove permissions. Any
+/// backslash counts, because the word could be written with JSON escapes.
 fn may_deny(policy: &Policy) -> bool {
     policy.text().contains("Deny") || policy.text().contains('\\')
 }
 
-/// A change that does no more than that.
+/// The result of a change that attaches and detaches no policies.
 fn taking(takes_rights: bool) -> Changed {
     Changed { takes_rights, policies: Vec::new() }
 }

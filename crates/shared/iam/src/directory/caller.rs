@@ -1,4 +1,4 @@
-//! Who signed a request, and with what policies.
+//! Identifies the signer of a request, and the policies that apply to them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,24 +10,25 @@ use super::{
 };
 use crate::{ExplainedPolicy, Policy, Principal};
 
-/// Somebody who may sign now.
+/// A user, access key or session that may currently sign requests.
 ///
-/// Root is none: nodes know him without the directory. A child of root may do whatever [`Self::limit`] allows.
+/// Root's own key never gives a `DirectoryCaller`, because nodes know root without the directory. A
+/// key or session of root may do whatever [`Self::limit`] allows.
 #[derive(Clone, Copy)]
 pub struct DirectoryCaller<'a> {
-    /// Who is responsible: the user, or whose the key or session is.
+    /// The user's name, or the name of the owner of the key or session.
     pub user: &'a str,
-    /// What the request is signed with.
+    /// The secret key that the request must be signed with.
     pub secret: &'a str,
-    /// By what he signs.
+    /// The kind of credentials.
     pub kind: CallerKind,
     /// Whether the key or session is root's.
     pub is_root_child: bool,
-    /// What the user may do, by himself and by his groups. Nothing is listed for root.
+    /// The policies of the user and of the user's groups. Empty for root.
     pub policies: Rights<'a>,
-    /// What the key or session is limited to: it must allow a request as well.
+    /// The policy of the key or session, which must also allow a request.
     pub limit: Option<&'a Policy>,
-    /// Whether what he signs with ends by itself.
+    /// Whether the credentials have an expiry time.
     pub expires: bool,
     /// Whether the user comes from LDAP or OpenID Connect.
     pub is_external: bool,
@@ -61,19 +62,19 @@ impl ProviderClaims<'_> {
     }
 }
 
-/// What somebody signs with.
+/// The kind of credentials that a request is signed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerKind {
     /// A user's own secret key.
     User,
-    /// A further access key.
+    /// A service account.
     AccessKey,
-    /// A temporary key.
+    /// Temporary credentials.
     Session,
 }
 
 impl<'a> DirectoryCaller<'a> {
-    /// As whom [`crate::decide`] knows him.
+    /// The principal to pass to [`crate::decide`].
     #[must_use]
     pub const fn principal(&self) -> Principal<'a> {
         if self.is_root_child { Principal::Root } else { Principal::User(self.user) }
@@ -89,8 +90,8 @@ impl<'a> DirectoryCaller<'a> {
         self.limit.map(|policy| ExplainedPolicy { name, policy })
     }
 
-    /// An OpenID session with the policies and claims of its own token, if the user's record has
-    /// others. Both must allow a request.
+    /// Returns this caller with the policies and claims from the token of its OpenID session, if
+    /// they differ from the user's record. Both callers must then be allowed to make the request.
     #[must_use]
     pub fn by_own_token(&self, session: Option<&'a Session>) -> Option<Self> {
         let session = session.filter(|session| session.parent.is_openid())?;
@@ -104,7 +105,8 @@ impl<'a> DirectoryCaller<'a> {
         (!is_same).then_some(Self { policies, claims, ..*self })
     }
 
-    /// Whether he may make and change access keys of his own. Whoever is limited, in time or in rights, could make himself one that is not.
+    /// Whether the caller may create and change their own access keys. Credentials that expire or
+    /// have a limiting policy may not, because they could create a key without that limit.
     #[must_use]
     pub const fn may_change_keys(&self) -> bool {
         // A session is the only way for an external user to sign in.
@@ -112,7 +114,7 @@ impl<'a> DirectoryCaller<'a> {
         self.limit.is_none() && (is_sign_in || !self.expires)
     }
 
-    /// Whether he may open sessions: users alone do (STS API, AssumeRole).
+    /// Whether the caller may create sessions. Only a user's own key may (STS API, AssumeRole).
     #[must_use]
     pub const fn may_open_sessions(&self) -> bool {
         matches!(self.kind, CallerKind::User)
@@ -125,13 +127,13 @@ impl fmt::Debug for DirectoryCaller<'_> {
     }
 }
 
-/// The policies that say what somebody may do. They are looked up when they are listed: nothing is kept that a change
-/// could forget.
+/// The identity policies of a caller. They are looked up in the directory on each iteration, so
+/// there is no cache that a change could leave stale.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
     directory: &'a Directory,
     user: Option<&'a User>,
-    /// Those that a session names.
+    /// The policies that a session token names.
     named: &'a [String],
     /// The name and the record of an external user.
     external: Option<(&'a str, &'a ExternalUser)>,
@@ -142,7 +144,8 @@ impl<'a> Rights<'a> {
         ProviderClaims { record: self.external.map(|(_, user)| user), session }
     }
 
-    /// One by one, as [`crate::decide`] takes them. One that the user has from two sides comes twice.
+    /// The policies in the form that [`crate::decide`] takes. A policy that is attached in two ways
+    /// appears twice.
     pub fn iter(self) -> impl Iterator<Item = ExplainedPolicy<'a>> {
         let Self { directory, user, named, external } = self;
         let groups = user.into_iter().flat_map(|user| &user.groups);
@@ -166,11 +169,11 @@ impl fmt::Debug for Rights<'_> {
 }
 
 impl Directory {
-    /// Who an access key is now. `None`: nobody has it, it is disabled or has expired, or whose it is is gone or
-    /// disabled. Root's own key is nobody's here.
+    /// Looks up the caller that signs with `access_key`. `None` if the key is unknown, disabled or
+    /// expired, or if its owner was removed or disabled. Also `None` for root's own key.
     #[must_use]
     pub fn caller(&self, access_key: &str, now_micros: u64) -> Option<DirectoryCaller<'_>> {
-        // Root may have been renamed to what a user was called before.
+        // Root may have been renamed to the name of an existing user.
         if self.is_root(access_key) {
             return None;
         }
@@ -207,7 +210,8 @@ impl Directory {
         (key.is_enabled && !has_expired).then_some(child)
     }
 
-    /// Who signs by a session now. `None`: it has expired, was ended, or whose it is is gone or disabled.
+    /// Looks up the caller that signs with `session`. `None` if the session has expired or was
+    /// revoked, or if its owner was removed or disabled.
     #[must_use]
     pub fn session<'a>(
         &'a self,
@@ -234,8 +238,9 @@ impl Directory {
         })
     }
 
-    /// A session follows the newest token of its client. Earlier releases stored no record of it.
-    /// See also [`DirectoryCaller::by_own_token`].
+    /// A session takes its permissions from the newest token of its OpenID client. If the directory
+    /// has no record of that token, as for sessions from older releases, the session uses its own
+    /// policies. See also [`DirectoryCaller::by_own_token`].
     fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<Rights<'a>> {
         let name = self.name_of(&session.parent);
         let record = match session.claims.get(ExternalUser::CLIENT_CLAIM) {
@@ -249,7 +254,7 @@ impl Directory {
         (!self.external.is_disabled(name)).then_some(rights)
     }
 
-    /// What a user may do by himself and by his groups, whether he may sign or not.
+    /// The policies of a user and of the user's groups, even if the user is disabled.
     #[must_use]
     pub fn policies_of<'a>(&'a self, user: &'a User) -> Rights<'a> {
         Rights { user: Some(user), ..self.no_rights() }
@@ -259,7 +264,7 @@ impl Directory {
         Rights { directory: self, user: None, named: &[], external: None }
     }
 
-    /// What children of `parent` may do; `None` when he is gone or disabled.
+    /// The policies for the keys and sessions of `parent`. `None` if it was removed or disabled.
     #[must_use]
     pub fn rights_of<'a>(&'a self, parent: &'a Parent) -> Option<Rights<'a>> {
         match parent {
@@ -276,7 +281,7 @@ impl Directory {
         }
     }
 
-    /// When whose a session is was made; 0 for those who are not in the directory.
+    /// When `parent` was created; 0 unless it is an existing local user.
     pub(super) fn created(&self, parent: &Parent) -> u64 {
         match parent {
             Parent::User(name) => self.user(name).map_or(0, |user| user.created_micros),
@@ -284,7 +289,7 @@ impl Directory {
         }
     }
 
-    /// Since when sessions hold.
+    /// The time before which the sessions of `parent` are revoked.
     pub(super) fn sessions_since(&self, parent: &Parent) -> u64 {
         self.sessions_since.get(parent).copied().unwrap_or_default()
     }

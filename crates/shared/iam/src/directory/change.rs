@@ -1,4 +1,4 @@
-//! What can be changed, and why it may not be.
+//! The changes that can be made to the directory, and their errors.
 
 use super::{
     records::{Holder, Parent},
@@ -6,165 +6,167 @@ use super::{
 };
 use crate::PolicyError;
 
-/// One change. It is carried out whole or not at all.
+/// One change, which is applied atomically.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Makes a user, or changes him; what is `None` stays. A new one needs a secret, and is enabled.
+    /// Creates or updates a user. `None` keeps the current value. A new user needs a secret, and is
+    /// enabled by default.
     PutUser {
-        /// His name, and his access key.
+        /// The user's name, which is also their access key.
         user: String,
-        /// His secret key.
+        /// The user's secret key.
         secret: Option<Secret>,
-        /// Whether he may sign.
+        /// Whether the user may sign requests.
         is_enabled: Option<bool>,
     },
-    /// Lets a user sign, or keeps him and his keys from it.
+    /// Enables or disables a user, together with the user's keys and sessions.
     EnableUser {
-        /// His name.
+        /// The user's name.
         user: String,
-        /// Whether he may sign.
+        /// Whether the user may sign requests.
         is_enabled: bool,
     },
-    /// Removes a user with his keys, memberships and sessions.
+    /// Removes a user with their keys, group memberships and sessions.
     RemoveUser {
-        /// His name.
+        /// The user's name.
         user: String,
     },
-    /// Ends the sessions that were issued before a time. Clocks of nodes differ: to end all, name a time that no clock
-    /// has reached. Sessions issued from now on hold all the same.
+    /// Revokes the sessions that were issued before a time. Clocks differ between nodes, so to
+    /// revoke all sessions, pass a time that no clock has reached yet. Sessions that are issued
+    /// after this change are valid even before that time.
     EndSessions {
-        /// Whose they are.
+        /// The owner of the sessions.
         parent: Parent,
-        /// The time.
+        /// Sessions issued before this time are revoked.
         before_micros: u64,
     },
-    /// Brings users into a group, which is made if there is none.
+    /// Adds users to a group, and creates the group if it does not exist.
     AddMembers {
         /// The group's name.
         group: String,
-        /// Their names.
+        /// The users' names.
         users: Vec<String>,
     },
-    /// Takes users out of a group. The group stays.
+    /// Removes users from a group. The group remains even if it becomes empty.
     RemoveMembers {
         /// The group's name.
         group: String,
-        /// Their names.
+        /// The users' names.
         users: Vec<String>,
     },
-    /// Gives a group's members its policies, or takes them away.
+    /// Enables or disables a group.
     EnableGroup {
         /// The group's name.
         group: String,
-        /// Whether members have its policies.
+        /// Whether the members get the group's policies.
         is_enabled: bool,
     },
-    /// Removes a group that nobody is in.
+    /// Removes a group, which must have no members.
     RemoveGroup {
-        /// Its name.
+        /// The group's name.
         group: String,
     },
-    /// Makes a policy, or replaces it for all who have it.
+    /// Creates a policy, or replaces it everywhere that it is attached.
     PutPolicy {
-        /// Its name.
+        /// The policy's name.
         policy: String,
         /// The document.
         text: String,
     },
-    /// Removes a policy that nobody has.
+    /// Removes a policy, which must not be attached anywhere.
     RemovePolicy {
-        /// Its name.
+        /// The policy's name.
         policy: String,
     },
-    /// Attaches policies. Those that are attached already are passed over.
+    /// Attaches policies. Those that are already attached are skipped.
     Attach {
-        /// To whom.
+        /// The user or group.
         holder: Holder,
-        /// Their names.
+        /// The policies' names.
         policies: Vec<String>,
     },
-    /// Detaches policies. Those that are not attached are passed over.
+    /// Detaches policies. Those that are not attached are skipped.
     Detach {
-        /// From whom.
+        /// The user or group.
         holder: Holder,
-        /// Their names.
+        /// The policies' names.
         policies: Vec<String>,
     },
     /// Attaches these policies, and detaches all others.
     SetPolicies {
-        /// Whose.
+        /// The user or group.
         holder: Holder,
-        /// Their names.
+        /// The policies' names.
         policies: Vec<String>,
     },
-    /// Makes an access key.
+    /// Creates an access key.
     AddKey(NewKey),
     /// Changes an access key.
     UpdateKey {
-        /// Which.
+        /// The key to change.
         access_key: String,
-        /// How.
+        /// The new values.
         update: KeyUpdate,
     },
     /// Removes an access key.
     RemoveKey {
-        /// Which.
+        /// The key to remove.
         access_key: String,
     },
 }
 
-/// An access key to be made.
+/// An access key (service account) to create.
 #[derive(Clone, Debug)]
 pub struct NewKey {
-    /// Whose it will be.
+    /// The owner.
     pub parent: Parent,
     /// The key.
     pub access_key: String,
     /// Its secret key.
     pub secret: Secret,
-    /// What it is limited to; `None`: it may do what its parent may.
+    /// A policy that limits the key. With `None`, the key has all of its parent's permissions.
     pub policy: Option<String>,
-    /// For people; may be empty.
+    /// A display name, which may be empty.
     pub name: String,
-    /// For people; may be empty.
+    /// A description, which may be empty.
     pub description: String,
-    /// When it ends; 0: never.
+    /// When the key expires; 0 for never.
     pub expires_micros: u64,
-    /// Whether it may sign.
+    /// Whether the key may sign requests.
     pub is_enabled: bool,
 }
 
-/// What becomes of an access key; what is `None` stays.
+/// New values for an access key. `None` keeps the current value.
 #[derive(Clone, Debug, Default)]
 pub struct KeyUpdate {
-    /// Another secret key.
+    /// A new secret key.
     pub secret: Option<Secret>,
-    /// What it is limited to from now on; an empty text: nothing.
+    /// A new policy that limits the key. An empty string removes the policy.
     pub policy: Option<String>,
-    /// Another name for people.
+    /// A new display name.
     pub name: Option<String>,
-    /// Another description.
+    /// A new description.
     pub description: Option<String>,
-    /// When it ends; 0: never.
+    /// When the key expires; 0 for never.
     pub expires_micros: Option<u64>,
-    /// Whether it may sign.
+    /// Whether the key may sign requests.
     pub is_enabled: Option<bool>,
 }
 
 /// What a change did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
-    /// Whether somebody may do less than before. The change is answered when no gateway goes by the old directory any
-    /// more.
+    /// Whether somebody may have lost permissions. The response to such a change must wait until no
+    /// gateway uses the old directory.
     pub takes_rights: bool,
     /// Policies that were attached or detached.
     pub policies: Vec<String>,
 }
 
-/// Why nothing was changed.
+/// Why a change was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Nobody has this name.
+    /// No user has this name.
     #[error("user `{user}` does not exist")]
     NoSuchUser {
         /// The name.
@@ -182,16 +184,16 @@ pub enum ChangeError {
         /// The name.
         policy: String,
     },
-    /// No access key is this one; users' own are none.
+    /// No service account has this access key. A user's own key does not count.
     #[error("access key `{access_key}` does not exist")]
     NoSuchKey {
         /// The key.
         access_key: String,
     },
-    /// Policies are attached, or not attached, as they should be.
+    /// The policies are already attached or detached as requested.
     #[error("the policies of {holder} are already as requested; nothing changed")]
     AlreadyApplied {
-        /// Whose.
+        /// The user or group.
         holder: Holder,
     },
     /// The group has members.
@@ -199,24 +201,24 @@ pub enum ChangeError {
     GroupNotEmpty {
         /// The group.
         group: String,
-        /// How many.
+        /// The number of members.
         members: usize,
     },
-    /// Somebody has the policy.
+    /// The policy is still attached.
     #[error("remove policy `{policy}`: it is attached to {holder}; detach it first")]
     PolicyInUse {
         /// The policy.
         policy: String,
-        /// One who has it.
+        /// One of the users or groups that it is attached to.
         holder: Holder,
     },
-    /// The policy is there from the start.
+    /// The policy is built in.
     #[error("change policy `{policy}`: it is built in; create a policy with another name")]
     PolicyBuiltIn {
         /// The policy.
         policy: String,
     },
-    /// Not to be a user name or an access key.
+    /// The text is not a valid user name or access key.
     #[error("invalid user name or access key `{access_key}`: {why}")]
     InvalidAccessKey {
         /// The key.
@@ -224,13 +226,13 @@ pub enum ChangeError {
         /// What is wrong.
         why: &'static str,
     },
-    /// Not to be a secret key.
+    /// The text is not a valid secret key.
     #[error("invalid secret key: {why}")]
     InvalidSecretKey {
         /// What is wrong.
         why: &'static str,
     },
-    /// Not to be the name of a group or a policy, nor the name or description of a key.
+    /// The text is not a valid name of a group, policy or key, or not a valid key description.
     #[error("invalid name `{name}`: {why}")]
     InvalidName {
         /// The name.
@@ -244,19 +246,19 @@ pub enum ChangeError {
         /// The name.
         access_key: String,
     },
-    /// Root has the name.
+    /// The name is one of root's access keys.
     #[error("`{access_key}` is the root user's access key; choose another name")]
     IsRoot {
         /// The name.
         access_key: String,
     },
-    /// The document is no policy.
+    /// The document is not a valid policy.
     #[error("invalid policy: {cause}")]
     MalformedPolicy {
         /// What is wrong.
         cause: PolicyError,
     },
-    /// The key would have ended before it began.
+    /// The key's expiry time is in the past.
     #[error("set expiry of access key `{access_key}`: the time is in the past; choose a later one")]
     HasExpired {
         /// The key.
@@ -274,13 +276,13 @@ pub enum ChangeError {
         /// Its client ID.
         client: String,
     },
-    /// One user's keys take too much.
+    /// One user's access keys would exceed their size limit.
     #[error("user `{user}` has too many access keys; remove unused ones")]
     TooManyKeys {
         /// The user.
         user: String,
     },
-    /// All takes too much.
+    /// The directory would exceed its size limit.
     #[error("the user directory is full; remove unused users, access keys or policies")]
     Full,
 }

@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 2048;
 pub struct DistinguishedName(String);
 
 impl DistinguishedName {
-    /// Parses a DN of at least two components. No local name is one, because none has a comma.
+    /// Parses a DN of at least two components. A local name never parses, because it has no comma.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let components = components(text).filter(|all| all.len() >= 2)?;
@@ -24,7 +24,7 @@ impl DistinguishedName {
         &self.0
     }
 
-    /// The same for all spellings of this DN. An LDAP user has this name in the cluster.
+    /// A form that is equal for all spellings of this DN. It is an LDAP user's name in the cluster.
     #[must_use]
     pub fn key(&self) -> String {
         fold_case(&self.0)
@@ -44,7 +44,8 @@ impl fmt::Display for DistinguishedName {
     }
 }
 
-/// Lower case, except for signs such as the kelvin sign, which a server may tell from the letter.
+/// Converts to lower case. Characters such as the kelvin sign are kept, because an LDAP server may
+/// distinguish them from the letter that they would become.
 pub(super) fn fold_case(text: &str) -> String {
     let fold = |c: char| c.to_lowercase().find(|lower| lower.to_uppercase().eq([c])).unwrap_or(c);
     text.chars().map(fold).collect()

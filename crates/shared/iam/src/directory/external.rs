@@ -1,7 +1,11 @@
 //! Users of LDAP and OpenID Connect, and the policies of LDAP users and groups.
 //!
-//! Requests are authorized from these records, so they never wait for an identity provider.
-//! Sessions and access keys both follow the record of their user.
+//! Requests are authorized from these records, so they never wait for an identity provider. Both
+//! sessions and access keys *follow* the record of their user, which means that they take their
+//! current permissions from it.
+//!
+//! A *namesake* is an LDAP entry that has the DN of a known user but a different ID, for example
+//! because the entry was deleted and created again.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -52,7 +56,7 @@ impl PartialEq for ExternalGroup {
     }
 }
 
-/// The last that an identity provider said about a user.
+/// The most recent information from an identity provider about a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalUser {
     /// False while the LDAP server lacks or locks the user. Their credentials are refused then.
@@ -196,7 +200,7 @@ pub struct LdapPolicies {
 
 #[derive(Clone)]
 pub(super) struct ExternalRecord {
-    /// What the user's access keys follow.
+    /// The information that the user's access keys follow.
     pub(super) user: Arc<ExternalUser>,
     /// The newest token of each other OpenID client, for that client's sessions.
     pub(super) other_clients: Vec<Arc<ExternalUser>>,
@@ -318,7 +322,7 @@ impl ExternalUsers {
         users.chain(self.group_policies.values().map(|it| (Holder::Group(it.dn.to_string()), it)))
     }
 
-    /// Sets what the user's access keys follow, and keeps the rest of the record.
+    /// Sets the information that the user's access keys follow, and keeps the rest of the record.
     pub(super) fn put(&mut self, name: &str, user: ExternalUser, sessions_end_micros: u64) {
         let user = self.share_groups(user);
         let record = self.records.entry(name.into()).or_insert_with(|| ExternalRecord {

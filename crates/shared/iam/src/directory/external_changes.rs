@@ -75,7 +75,7 @@ pub(super) fn enable(
 }
 
 /// Removes a user's keys, sessions and attached policies. A disabled user stays disabled, because
-/// their provider may still accept them.
+/// their provider may still accept them, unless a namesake has taken their DN.
 pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<(), ChangeError> {
     if directory.external.user(name).is_none() && !has_belongings(directory, name) {
         return Err(ChangeError::NoSuchUser { user: name.to_owned() });

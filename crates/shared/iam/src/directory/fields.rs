@@ -1,4 +1,4 @@
-//! Fields that the stored directory and tokens of sessions share.
+//! Encoding of the fields that the stored directory and session tokens have in common.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) fn write_all<T>(
     all.for_each(|one| write(out, one));
 }
 
-/// Reads a count and as many fields. Nothing is set aside for a count that promises more than there is.
+/// Reads a count and that many items. It does not preallocate, because the count may be wrong.
 pub(super) fn read_all<'a, T, C: FromIterator<T>>(
     from: &mut Reader<'a>,
     mut read: impl FnMut(&mut Reader<'a>) -> Result<T>,

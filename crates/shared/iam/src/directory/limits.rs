@@ -1,17 +1,18 @@
-//! Bounds of the directory, with their reasons, and what names must look like.
+//! The size limits of the directory, and the rules for names.
 
-/// Bytes of a stored directory. Each change writes all of it, and each gateway reads it again: 200,000 users and keys
-/// have room, and are read in less than a second.
+/// The size limit of the stored directory. Every change rewrites all of it, and every gateway then
+/// rereads it. 200,000 users and keys fit, and are read in less than a second.
 pub const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes that the access keys of one user take: users make keys for themselves, and none may leave the others without
-/// room. Enough for 20,000 keys without policies of their own.
+/// The size limit for all access keys of one user. Users create their own keys, and must not be
+/// able to fill the directory. It is enough for 20,000 keys without policies of their own.
 pub const KEYS_OF_A_USER_BYTES_MAX: usize = DOCUMENT_BYTES_MAX / 8;
 
-/// Characters of user names and access keys, which travel in each signature.
+/// The length of user names and access keys, which are sent in every signature.
 pub(crate) const ACCESS_KEY_CHARS: std::ops::RangeInclusive<usize> = 3..=128;
 
-/// Signatures separate their fields by these, and a key that reads as a path has opened other stores.
+/// Signatures use these characters as separators. In addition, access keys that look like paths
+/// have caused security holes in other object stores.
 pub(super) const NOT_IN_ACCESS_KEYS: [char; 3] = ['=', ',', '/'];
 
 /// Characters of secret keys. Shorter ones can be guessed from one signature.
@@ -20,7 +21,7 @@ pub(crate) const SECRET_KEY_CHARS: std::ops::RangeInclusive<usize> = 8..=128;
 /// Characters of the names of groups and policies.
 pub(crate) const NAME_CHARS: std::ops::RangeInclusive<usize> = 1..=128;
 
-/// Characters of an access key's name for people, as MinIO's clients allow.
+/// The length of an access key's display name, as MinIO's clients allow.
 pub(crate) const KEY_NAME_CHARS_MAX: usize = 32;
 
 /// Bytes of an access key's description, as MinIO's clients allow.
@@ -36,22 +37,26 @@ pub const TOKEN_CHARS_MAX: usize = 12 << 10;
 /// Bytes of a session's policies and claims before compression. Every request parses them.
 pub const SESSION_BYTES_MAX: usize = 128 << 10;
 
-/// How long a session may last: 15 minutes to a year, as clients of MinIO ask for.
+/// The duration of a session: 15 minutes to a year, which is the range that MinIO's clients
+/// request.
 pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=31_536_000;
 
-/// The lifetime of an OpenID user's access key, 90 days. Providers do not report who has left.
+/// The longest lifetime of an OpenID user's access key, 90 days. It is limited because providers do
+/// not report when a user is removed.
 pub const OPENID_KEY_MICROS_MAX: u64 = 90 * 86_400 * 1_000_000;
 
 /// How far the clock of a client can be ahead when its signatures are still accepted.
 pub(super) const CLOCK_SKEW_MICROS: u64 = 900_000_000;
 
-/// What access keys of sessions begin with, and no stored one. Programs that look for leaked keys know `ASIA`.
+/// The prefix of sessions' access keys, which stored keys must not have. Secret scanners recognise
+/// `ASIA`.
 pub(crate) const SESSION_KEY_PREFIX: &str = "ASIAHF";
 
-/// What AWS calls the owner of an account. People would take a user of this name for him; one of an earlier release stays.
+/// AWS's name for the owner of an account. It is reserved because a user with this name would be
+/// mistaken for the root user. An existing user with this name is kept.
 const ROOT: &str = "root";
 
-/// What is wrong with a new user name or access key.
+/// Validates a new user name or access key.
 pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
     if !ACCESS_KEY_CHARS.contains(&name.chars().count()) {
         return Err("it must have 3 to 128 characters");
@@ -70,13 +75,13 @@ pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// What is wrong with a new secret key.
+/// Validates a new secret key.
 pub(super) fn check_secret_key(secret: &str) -> Result<(), &'static str> {
     let is_right = SECRET_KEY_CHARS.contains(&secret.chars().count());
     if is_right { Ok(()) } else { Err("it must have 8 to 128 characters") }
 }
 
-/// What is wrong with the name of a new group or policy. Clients send several, separated by commas.
+/// Validates the name of a new group or policy. Clients send lists of names separated by commas.
 pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
     if !NAME_CHARS.contains(&name.chars().count()) {
         return Err("it must have 1 to 128 characters");
@@ -89,7 +94,7 @@ pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// What is wrong with what people call an access key.
+/// Validates the display name and description of an access key.
 pub(super) fn check_labels(name: &str, description: &str) -> Result<(), &'static str> {
     if name.chars().count() > KEY_NAME_CHARS_MAX {
         return Err("the name of an access key can have at most 32 characters");

@@ -1,32 +1,39 @@
-//! Who may sign requests, and with what policies: users, groups, named policies, access keys and sessions of a cluster.
+//! The user directory: a cluster's users, groups, named policies, access keys and sessions.
 //!
-//! Owns one document, which is read whole, changed by [`Directory::change`], and written whole. Knows no clock, no
-//! chance and no store: times and random bytes come in as values. Never decides whether a request is allowed: it names
-//! the [`DirectoryCaller`] and his policies.
+//! The directory is one cluster document, which is read whole, changed by [`Directory::change`],
+//! and written whole. Times and random bytes are passed in, and the module does no I/O. It does not
+//! authorize requests. It only identifies the [`DirectoryCaller`] and the caller's policies.
+//!
+//! - A user's name is also the access key with which the user signs.
+//! - An [`AccessKey`] is a service account: an additional key that belongs to a user or to root.
+//! - A *session* is a set of temporary credentials (STS).
+//! - The *parent* of an access key or a session is its owner.
+//! - An *external* or *federated* user comes from LDAP or OpenID Connect.
 //!
 //! ```text
-//! stored bytes -- read --> Directory -- clone, change --> Directory -- to_bytes --> stored bytes
-//!                           |  `- caller(access key)    -> Caller
-//!                           `- session(opened token)    -> Caller
+//! stored bytes -- read --> Directory -- change --> Directory -- to_bytes --> stored bytes
+//!                           |  `- caller(access key)    --> DirectoryCaller
+//!                           `- session(decrypted token) --> DirectoryCaller
 //! ```
 //!
-//! Root is no user. Each node knows him by its own settings, and looks at them before it asks the directory, which knows
-//! his names only to keep others from taking them, and to show whose his further keys are.
+//! Root is not stored in the directory. Each node takes root's credentials from its own settings
+//! and checks them first. The directory knows root's access keys only to reserve those names, and
+//! to show who owns root's service accounts.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`records`] | users, groups, policies and keys as others may read them |
-//! | `external`, `dn` | users of LDAP and OpenID Connect, and the names of LDAP entries |
-//! | `external_changes`, `external_stored` | how their records change, and their stored form |
-//! | [`caller`] | who signed, and with what policies |
-//! | [`change`] | what can be changed, and why it may not be |
-//! | `apply`, `room` | the changes carried out, within bounds |
-//! | `views` | lists and look-ups for administrators |
-//! | [`sealing`] | secrets, and the keys of the cluster secret |
-//! | `stored`, `fields` | the stored form, docs/internals/format/directory.md |
-//! | [`sessions`] | temporary keys, which are stored nowhere |
-//! | [`exchange`] | the files in which MinIO exports all this |
-//! | [`limits`] | bounds, and what names must look like |
+//! | [`records`] | The records of users, groups, policies and keys |
+//! | `external`, `dn` | External users, and the names of LDAP entries |
+//! | `external_changes`, `external_stored` | Changing and storing the records of external users |
+//! | [`caller`] | The signer of a request, and their policies |
+//! | [`change`] | The possible changes and their errors |
+//! | `apply`, `room` | Applying changes, and checking the size limits |
+//! | `views` | Lists and lookups for administrators |
+//! | [`sealing`] | Secrets, and the keys that encrypt them |
+//! | `stored`, `fields` | The stored form: docs/internals/format/directory.md |
+//! | [`sessions`] | Temporary credentials, which are not stored |
+//! | [`exchange`] | Export and import in MinIO's format |
+//! | [`limits`] | Size limits, and the rules for names |
 
 mod apply;
 pub mod caller;
@@ -65,14 +72,14 @@ use crate::Dialect;
 /// Users, groups, policies and access keys of a cluster.
 #[derive(Clone)]
 pub struct Directory {
-    /// Root's access keys: the current one, then those that are accepted while he is renamed.
+    /// Root's access keys: the current one, then any that are still accepted during a rename.
     roots: Vec<String>,
-    /// By access key, so that no two have the same. Copied when a copy of the directory is changed.
+    /// Users and service accounts share one map, so that access keys are unique. Copied on write.
     accounts: Arc<HashMap<Arc<str>, Account>>,
     groups: BTreeMap<Arc<str>, Arc<Group>>,
-    /// Those that are built in, too. Each request looks up all that its user has.
+    /// Includes the built-in policies. Every request looks up all policies of its user here.
     policies: HashMap<Arc<str>, NamedPolicy>,
-    /// Sessions that were issued before these times have ended.
+    /// For each parent, the time before which its sessions are revoked.
     sessions_since: BTreeMap<Parent, u64>,
     external: Arc<ExternalUsers>,
 }
@@ -85,7 +92,7 @@ enum Account {
 }
 
 impl Directory {
-    /// A directory without users, for a cluster whose root has these access keys, the current one first.
+    /// Creates a directory without users. `roots` are root's access keys, the current one first.
     #[must_use]
     pub fn new(roots: &[&str]) -> Self {
         let built_in = crate::canned().iter().map(|(name, policy)| {
@@ -107,7 +114,8 @@ impl Directory {
     /// Reads what [`Self::to_bytes`] wrote; `roots` as in [`Self::new`].
     ///
     /// # Errors
-    /// [`DirectoryError`] says whether the bytes are damaged, of a newer release, or of another cluster secret.
+    /// [`DirectoryError`] if the bytes are corrupt, were written by a newer release, or were
+    /// encrypted with another cluster secret.
     pub fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<Self, DirectoryError> {
         stored::read(bytes, stored::SecretOrigin::Stored(keys), roots)
     }
@@ -125,7 +133,7 @@ impl Directory {
         stored::read(bytes, stored::SecretOrigin::New(create), roots)
     }
 
-    /// The stored form. `random` fills what it is given with bytes that nobody can guess.
+    /// Returns the stored form. `random` must fill its buffer with unpredictable bytes.
     pub fn to_bytes(&self, keys: &SealingKeys, random: &mut dyn FnMut(&mut [u8])) -> Vec<u8> {
         stored::write(self, keys, random)
     }
@@ -137,15 +145,15 @@ impl Directory {
         stored::records(self)
     }
 
-    /// Carries out a change whole, or not at all.
+    /// Applies a change atomically.
     ///
     /// # Errors
-    /// [`ChangeError`] says why not.
+    /// [`ChangeError`] says why the change was refused.
     pub fn change(&mut self, change: Change, now_micros: u64) -> Result<Changed, ChangeError> {
         self.change_as(Dialect::Aws, change, now_micros)
     }
 
-    /// The same for a change whose policy documents are in `dialect`.
+    /// Like [`Self::change`], for a change whose policy documents are in `dialect`.
     ///
     /// # Errors
     /// [`ChangeError`] says why the change was refused.
@@ -155,7 +163,8 @@ impl Directory {
         change: Change,
         now_micros: u64,
     ) -> Result<Changed, ChangeError> {
-        // Users edit their own keys, which must not be a way around the limit.
+        // A change that removes permissions may exceed the size limit. Key updates are excluded,
+        // because users edit their own keys and could grow the directory that way.
         let edits_key = matches!(change, Change::UpdateKey { .. });
         let mut next = self.clone();
         let mut edit = apply::DirectoryEdit {
@@ -166,7 +175,7 @@ impl Directory {
         };
         let changed = edit.apply(change)?;
         if changed.takes_rights {
-            // No session is left that was issued so long ago.
+            // Drop the revocations that are older than the longest possible session.
             let oldest = now_micros.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
             next.sessions_since.retain(|_, since| *since >= oldest);
         }
@@ -175,11 +184,11 @@ impl Directory {
         Ok(changed)
     }
 
-    /// Takes in what another cluster exported, entry by entry, and tells what became of each. What is here stays as it
-    /// is.
+    /// Imports another cluster's export, and reports the outcome of each entry. Existing entries
+    /// are not replaced.
     ///
     /// # Errors
-    /// [`ChangeError`] when all of it together has no room; nothing is taken in then.
+    /// [`ChangeError`] if the result would exceed a size limit. Nothing is imported then.
     pub fn import(
         &mut self,
         import: &Import,
@@ -188,8 +197,8 @@ impl Directory {
         self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, None)))
     }
 
-    /// As [`Self::import`], for an import that is repeated: what its earlier passes have brought
-    /// follows the changes in the other cluster.
+    /// Like [`Self::import`], for a repeated import. Entries from earlier passes are updated to
+    /// match the other cluster.
     ///
     /// # Errors
     /// As [`Self::import`].
@@ -227,15 +236,17 @@ impl Directory {
         Ok(())
     }
 
-    /// Makes an OpenID user's access keys follow the client of `session`. A stored token of that
-    /// client is at least as new as the session, and stays.
+    /// Makes an OpenID user's access keys take their permissions from the OpenID client of
+    /// `session`. If a token of that client is already stored, it is used, because it is at least
+    /// as new as the session.
     pub fn set_client_of_keys(&mut self, name: &str, session: &ExternalUser) {
         let newest = self.external.of_client(name, session.client()).unwrap_or(session).clone();
         Arc::make_mut(&mut self.external).put(name, newest, 0);
     }
 
-    /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user
-    /// who has brought a different, later token there has no policies until the next sign-in.
+    /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user who
+    /// signed in at the standby with a later token that grants something else has no policies until
+    /// the next sign-in.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
     }
@@ -250,7 +261,7 @@ impl Directory {
     /// Whether an OpenID user's sessions were ended after the provider issued a token.
     #[must_use]
     pub fn is_token_revoked(&self, name: &str, token_micros: u64) -> bool {
-        // The stored time is ahead of the command's by the allowance for clocks.
+        // The stored time is later than the actual revocation by the allowance for clock skew.
         let since = self.sessions_since(&Parent::Federated(name.into()));
         token_micros + limits::CLOCK_SKEW_MICROS <= since
     }
@@ -292,7 +303,7 @@ impl Directory {
         room::check(self)
     }
 
-    /// Whose keys `name` asks for: root's when it is one of his access keys.
+    /// The parent that `name` refers to. Any of root's access keys refers to root.
     #[must_use]
     pub fn parent(&self, name: &str) -> Parent {
         if let Some(dn) = DistinguishedName::parse(name).filter(|_| !self.is_root(name)) {
@@ -300,13 +311,13 @@ impl Directory {
         }
         match name {
             root if self.is_root(root) => Parent::Root,
-            // No user's name has a slash.
+            // The name of a local user never contains a slash.
             federated if federated.contains('/') => Parent::Federated(federated.into()),
             user => Parent::user(user),
         }
     }
 
-    /// How `parent` is shown.
+    /// The display name of `parent`.
     #[must_use]
     pub fn name_of<'a>(&'a self, parent: &'a Parent) -> &'a str {
         match parent {

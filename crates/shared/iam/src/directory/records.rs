@@ -1,6 +1,6 @@
-//! What the directory holds: users, groups, named policies and access keys.
+//! The records in the directory: users, groups, named policies and access keys.
 //!
-//! Everybody may read the fields; only changes of the directory write them.
+//! The fields are public for reading. They are modified only through changes to the directory.
 
 use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
@@ -10,21 +10,21 @@ use super::{
 };
 use crate::Policy;
 
-/// Names, each once, in order.
+/// A sorted set of names.
 pub type SortedNames = BTreeSet<Arc<str>>;
 
-/// Somebody with a name and a secret key. The name is his access key.
+/// A local user. The user's name is also their access key.
 #[derive(Clone, Debug)]
 pub struct User {
-    /// Whether he may sign, and his keys with him.
+    /// Whether the user, and the user's keys and sessions, may sign requests.
     pub is_enabled: bool,
-    /// Policies attached to him.
+    /// The policies attached to the user.
     pub policies: SortedNames,
-    /// Groups that he is in.
+    /// The groups that the user belongs to.
     pub groups: SortedNames,
-    /// When he was made. Another user who later has the name is told from him by it.
+    /// When the user was created. This distinguishes them from a later user with the same name.
     pub created_micros: u64,
-    /// When he was changed last.
+    /// When the user was last changed.
     pub updated_micros: u64,
     pub(super) secret: KeptSecret,
 }
@@ -36,49 +36,49 @@ pub struct Group {
     pub is_enabled: bool,
     /// Policies attached to it.
     pub policies: SortedNames,
-    /// When it was changed last, members included.
+    /// When the group or its list of members was last changed.
     pub updated_micros: u64,
 }
 
 /// A policy that can be attached.
 #[derive(Clone, Debug)]
 pub struct NamedPolicy {
-    /// What it says.
+    /// The document.
     pub policy: Arc<Policy>,
-    /// Whether it is there from the start, and stays as it is.
+    /// Whether it is built in, and so cannot be changed.
     pub is_built_in: bool,
-    /// When it was made; 0 when it is built in.
+    /// When it was created; 0 if it is built in.
     pub created_micros: u64,
-    /// When it was replaced last.
+    /// When it was last replaced.
     pub updated_micros: u64,
 }
 
-/// A further key of somebody, which MinIO calls a service account.
+/// An additional key of a user or of root, which MinIO calls a service account.
 #[derive(Clone, Debug)]
 pub struct AccessKey {
-    /// Whose it is. It may do no more than he.
+    /// The owner. The key never has more permissions than its owner.
     pub parent: Parent,
-    /// Whether it may sign.
+    /// Whether the key may sign requests.
     pub is_enabled: bool,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// For people.
+    /// A description for people to read.
     pub description: String,
-    /// When it ends; 0: never.
+    /// When the key expires; 0 for never.
     pub expires_micros: u64,
-    /// What it is limited to; `None`: nothing.
+    /// A policy that limits the key. With `None`, the key has all of its parent's permissions.
     pub policy: Option<Arc<Policy>>,
-    /// When it was made.
+    /// When it was created.
     pub created_micros: u64,
-    /// When it was changed last.
+    /// When it was last changed.
     pub updated_micros: u64,
     pub(super) secret: KeptSecret,
 }
 
-/// Whose an access key or a session is.
+/// The owner of an access key or a session.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Parent {
-    /// Root, whatever name he has now.
+    /// The root user, under whichever name it currently has.
     Root,
     /// A user of the directory.
     User(Arc<str>),
@@ -106,7 +106,7 @@ impl Parent {
     }
 }
 
-/// Who policies are attached to.
+/// A user or group that policies are attached to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// The user with this name.
@@ -133,11 +133,12 @@ impl fmt::Display for Holder {
     }
 }
 
-/// A secret key and, once it was stored, its sealed form: a change seals no secret but the new one.
+/// A secret key, with the ciphertext that it was read from. Writing the directory reuses that
+/// ciphertext, so only new secrets have to be encrypted.
 #[derive(Clone)]
 pub(super) struct KeptSecret {
     secret: Secret,
-    /// The number of the key that sealed it, and the bytes.
+    /// The ID of the encryption key, and the ciphertext.
     sealed: Option<(u64, Vec<u8>)>,
 }
 
@@ -150,7 +151,7 @@ impl KeptSecret {
         self.secret.reveal()
     }
 
-    /// The bytes to store beside `access_key`, to which they are bound.
+    /// The ciphertext to store. It can be decrypted only together with `access_key`.
     pub(super) fn sealed(
         &self,
         access_key: &str,
@@ -163,7 +164,7 @@ impl KeptSecret {
         }
     }
 
-    /// The secret that was stored beside `access_key`.
+    /// Decrypts the stored secret of `access_key`.
     pub(super) fn open(access_key: &str, key: &SealingKey, sealed: &[u8]) -> Option<Self> {
         let secret = String::from_utf8(open(&key.stored, access_key, sealed)?).ok()?;
         Some(Self { secret: Secret::new(secret), sealed: Some((key.number, sealed.to_vec())) })

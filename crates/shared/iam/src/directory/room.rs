@@ -1,5 +1,5 @@
-//! Whether a directory stays within its bounds. All of it is looked at, once a change: a count that is kept along could
-//! go wrong.
+//! Checks the size limits of the directory. Every check measures the whole directory, because a
+//! running total could drift.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,20 +10,21 @@ use super::{
     records::{AccessKey, Parent, SortedNames, User},
 };
 
-/// The most that a stored record takes besides its texts: nonce, tag, times, lengths and flags.
-/// Every release must count alike, or one refuses all changes to a directory that another filled.
+/// The largest overhead of a stored record besides its texts: nonce, tag, times, lengths and flags.
+/// Every release must use the same value, or one could refuse changes to a directory that another
+/// has filled.
 const RECORD_BYTES: usize = 88;
 
-/// The most that a member's reference to a group takes.
+/// The largest size of a member's reference to a group.
 const MEMBERSHIP_BYTES: usize = 3;
 
-/// Refuses a directory that would be too long to store, or of which one user takes too much.
+/// Rejects a directory that is too large to store, or in which one user's keys are too large.
 pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
     if measure(directory)? > DOCUMENT_BYTES_MAX { Err(ChangeError::Full) } else { Ok(()) }
 }
 
-/// Refuses a change that grows the directory beyond its limit, unless it `may_exceed` that, and
-/// one after which a user takes too much.
+/// Rejects a change that grows the directory beyond its limit, unless `may_exceed` is set. Always
+/// rejects a change after which one user's keys are too large.
 pub(super) fn check_change(
     before: &Directory,
     after: &Directory,
@@ -42,7 +43,7 @@ fn measure(directory: &Directory) -> Result<usize, ChangeError> {
             Account::Key(key) => of_keys += name.len() + key_bytes(key),
         }
     }
-    // Most clusters have fewer keys in all than one user may have.
+    // In most clusters, all keys together are below the limit for one user.
     if of_keys > KEYS_OF_A_USER_BYTES_MAX {
         check_each_user(directory)?;
     }
@@ -59,7 +60,7 @@ fn measure(directory: &Directory) -> Result<usize, ChangeError> {
     Ok(all + of_keys)
 }
 
-/// Root has no share: his keys are the cluster's.
+/// Checks the limit on each user's keys. Root's keys belong to the cluster, and are exempt.
 fn check_each_user(directory: &Directory) -> Result<(), ChangeError> {
     let mut shares: HashMap<&str, usize> = HashMap::new();
     for (name, account) in &*directory.accounts {

@@ -1,4 +1,5 @@
-//! Secrets, and the keys under which they lie at rest and travel in sessions.
+//! Secrets, and the keys that encrypt stored secrets and session tokens. In this module, to *seal*
+//! means to encrypt with AES-256-GCM.
 
 use std::fmt;
 
@@ -10,18 +11,18 @@ use hmac::{Hmac, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
-/// Fills a buffer with random bytes that nobody can guess.
+/// Fills a buffer with unpredictable random bytes.
 pub type FillRandom<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 const NONCE_BYTES: usize = 12;
 
-/// A secret key or a token: never printed by accident.
+/// A secret key or a token. Its `Debug` output hides the value.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being printed.
+    /// Wraps a secret text.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
@@ -40,21 +41,21 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What is derived from one cluster secret.
+/// The keys that are derived from one cluster secret.
 #[derive(Clone)]
 pub struct SealingKey {
-    /// Names the key in what it sealed.
+    /// The key ID, which is stored with the encrypted data.
     pub(super) number: u64,
-    /// Seals secrets of the stored directory.
+    /// Encrypts the secrets in the stored directory.
     pub(super) stored: Aes256Gcm,
-    /// Seals tokens of sessions.
+    /// Encrypts session tokens.
     pub(super) tokens: Aes256Gcm,
-    /// Makes secret keys of sessions.
+    /// The HMAC key from which the secret keys of sessions are derived.
     pub(super) session_secrets: [u8; 32],
 }
 
 impl SealingKey {
-    /// The keys that belong to a cluster secret. Each is of use for one thing alone.
+    /// Derives the keys from a cluster secret, a separate one for each purpose.
     #[must_use]
     pub fn of_secret(cluster_secret: &[u8]) -> Self {
         let derive = |label: &str| mac(cluster_secret, &["holdfast identity 1: ", label]);
@@ -74,13 +75,13 @@ impl fmt::Debug for SealingKey {
     }
 }
 
-/// The keys of this cluster. When its secret is changed, the old one is an `earlier` one until the directory was written
-/// anew and no session of its time is left.
+/// The cluster's keys. After a rotation of the cluster secret, the old key is needed in `earlier`
+/// until the directory has been rewritten and the sessions issued with it have expired.
 #[derive(Clone, Debug)]
 pub struct SealingKeys {
-    /// Seals, and opens.
+    /// Encrypts and decrypts.
     pub current: SealingKey,
-    /// Open what they sealed.
+    /// The keys of previous cluster secrets, which only decrypt.
     pub earlier: Vec<SealingKey>,
 }
 
@@ -91,7 +92,8 @@ impl SealingKeys {
         Self { current: SealingKey::of_secret(cluster_secret), earlier: Vec::new() }
     }
 
-    /// Encrypts a value that is stored outside the directory. `context` names its place.
+    /// Encrypts a value that is stored outside the directory. `context` names where it is stored,
+    /// and must be the same for decryption.
     #[must_use]
     pub fn seal_value(&self, context: &str, plain: &[u8], random: FillRandom<'_>) -> Vec<u8> {
         seal(&self.current.stored, context, plain, random)
@@ -104,13 +106,13 @@ impl SealingKeys {
         keys.find_map(|(at, key)| Some((open(&key.stored, context, sealed)?, at == 0)))
     }
 
-    /// The key that has this number.
+    /// The key with this ID.
     pub(super) fn find(&self, number: u64) -> Option<&SealingKey> {
         std::iter::once(&self.current).chain(&self.earlier).find(|key| key.number == number)
     }
 }
 
-/// Seals `plain` for whoever shows the same `context`: a nonce, then the ciphertext with its tag.
+/// Encrypts `plain` with `context` as associated data. Returns the nonce, ciphertext and tag.
 pub(super) fn seal(
     key: &Aes256Gcm,
     context: &str,
@@ -124,13 +126,13 @@ pub(super) fn seal(
     [&nonce[..], &sealed].concat()
 }
 
-/// What was sealed; `None` when it was not, or otherwise.
+/// Reverses [`seal`]. `None` if the key or context differs, or the bytes were modified.
 pub(super) fn open(key: &Aes256Gcm, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
     let (nonce, sealed) = sealed.split_first_chunk::<NONCE_BYTES>()?;
     key.decrypt(&(*nonce).into(), Payload { msg: sealed, aad: context.as_bytes() }).ok()
 }
 
-/// HMAC-SHA256 of `parts`, which follow each other.
+/// HMAC-SHA256 of the concatenation of `parts`.
 pub(super) fn mac<T: AsRef<[u8]>>(key: &[u8], parts: &[T]) -> [u8; 32] {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     parts.iter().for_each(|part| mac.update(part.as_ref()));

@@ -1,12 +1,16 @@
-//! Temporary keys. They are stored nowhere: the token that comes with each request says all about its session, sealed.
+//! Sessions (temporary credentials). They are not stored: the encrypted token that comes with each
+//! request describes its session completely.
 //!
 //! ```text
-//! token, base64url: version 1 byte | number of the key 8 | nonce 12 | content, sealed for the access key | tag 16
-//! secret key:       HMAC of these bytes under a key of its own
+//! token (base64url): version (1 byte) | key ID (8) | nonce (12) | encrypted content | tag (16)
+//! secret key:        HMAC of the token's bytes, under a separate key
 //! ```
 //!
-//! A session ends when it expires, with whose it is, and by [`super::Change::EndSessions`]. The last two are the
-//! directory's to know: [`super::Directory::session`] asks at each request, and alone gives out the secret.
+//! The access key is the associated data of the encryption, so a token works only with its own key.
+//!
+//! A session ends when it expires, when its parent is removed, or through
+//! [`super::Change::EndSessions`]. Only the directory knows about the last two. So every request
+//! goes through [`super::Directory::session`], which is the only way to get a token's secret key.
 
 use std::{collections::BTreeMap, io::Read as _};
 
@@ -37,88 +41,89 @@ const DEFLATED: u8 = 2;
 /// accept no longer tokens, and no compressed ones.
 const PLAIN_BYTES_MAX: usize = 4096 / 4 * 3 - (1 + 8 + 12 + 16);
 
-/// Random characters of an access key: 70 bits.
+/// The number of random characters in a session's access key, which gives 70 bits.
 const KEY_CHARS: usize = 14;
 
-/// Bytes of the MAC in a secret key, which then has 40 characters, as those of AWS.
+/// The bytes of the HMAC that form the secret key. They encode to 40 characters, as at AWS.
 const SECRET_BYTES: usize = 30;
 
-/// What a session is to be.
+/// The parameters of a new session.
 #[derive(Clone, Debug)]
 pub struct SessionRequest {
-    /// Whose it is. Keys and sessions have none.
+    /// The owner. An access key or another session cannot be the owner.
     pub parent: Parent,
-    /// What it is limited to; `None`: it may do what its parent may.
+    /// A policy that limits the session. With `None`, it has all of its parent's permissions.
     pub policy: Option<String>,
-    /// What a federated user may do, by names of policies. Of others the directory knows it, and these do not count.
+    /// The names of an OpenID user's policies. Ignored for other parents, whose policies are in the
+    /// directory.
     pub policies: Vec<String>,
-    /// What is known of who opened it, by condition key.
+    /// The identity provider's claims about the user, by condition key.
     pub claims: BTreeMap<String, String>,
-    /// Now.
+    /// The current time.
     pub issued_micros: u64,
-    /// When it ends.
+    /// When the session expires.
     pub expires_micros: u64,
 }
 
-/// The keys of a session.
+/// The credentials of a session.
 #[derive(Clone, Debug)]
 pub struct SessionKeys {
     /// Begins with [`limits::SESSION_KEY_PREFIX`].
     pub access_key: String,
-    /// Signs requests.
+    /// The secret key that signs requests.
     pub secret: Secret,
-    /// Goes with each request.
+    /// The session token, which is sent with each request.
     pub token: Secret,
 }
 
-/// A session as its token tells it. Whether it still holds, [`Directory::session`] says.
+/// The contents of a session token. [`Directory::session`] checks whether it is still valid.
 #[derive(Debug)]
 pub struct Session {
-    /// Whose it is.
+    /// The owner.
     pub parent: Parent,
-    /// What it is limited to.
+    /// The policy that limits the session.
     pub policy: Option<Policy>,
     /// Names of the policies of a federated user.
     pub policies: Vec<String>,
-    /// What is known of who opened it, by condition key.
+    /// The identity provider's claims about the user, by condition key.
     pub claims: BTreeMap<String, String>,
     /// When it was issued.
     pub issued_micros: u64,
-    /// When it ends.
+    /// When it expires.
     pub expires_micros: u64,
-    /// When the parent was made: another one of the same name is not he.
+    /// When the parent was created, which distinguishes it from a later user with the same name.
     pub(super) parent_created_micros: u64,
     pub(super) secret: Secret,
 }
 
-/// Why there is no session.
+/// Why a session cannot be issued, or its token cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// The token was not made here, was changed, or is of another access key.
+    /// The token was not issued by this cluster, was modified, or belongs to another access key.
     #[error("the session token was not issued by this cluster for this access key")]
     Invalid,
-    /// Its time is over.
+    /// The session has expired.
     #[error("the session token has expired; request new temporary credentials")]
     Expired,
-    /// Nobody has this name, or he may not sign.
+    /// The user does not exist or is disabled.
     #[error("user `{user}` does not exist or is disabled")]
     NoSuchUser {
         /// The name.
         user: String,
     },
-    /// A user of the directory could have the name, and policies of buckets would take one for the other.
+    /// A local user could have this federated user's name, and bucket policies would confuse them.
     #[error("`{name}` could be the name of a local user; a federated user's name is PROVIDER/NAME")]
     AmbiguousName {
         /// The name.
         name: String,
     },
-    /// Too short or too long.
+    /// The requested duration is too short or too long.
     #[error("a session must last between 15 minutes and 365 days")]
     Duration,
-    /// The document is no policy.
+    /// The document is not a valid policy.
     #[error("invalid session policy: {0}")]
     MalformedPolicy(#[from] PolicyError),
-    /// More than requests can carry.
+    /// The policy and claims exceed the size limits of a token.
     #[error(
         "the session policy and claims do not fit into a session token; keep the policy within \
          2048 characters, or have the identity provider send fewer groups"
@@ -128,10 +133,10 @@ pub enum SessionError {
 
 type Result<T> = std::result::Result<T, SessionError>;
 
-/// Opens a session.
+/// Issues a session.
 ///
 /// # Errors
-/// [`SessionError`] when it may not be.
+/// [`SessionError`] if the parent, duration or policy is invalid, or the token would be too large.
 pub fn issue(
     directory: &Directory,
     keys: &SealingKeys,
@@ -198,7 +203,7 @@ fn check(directory: &Directory, request: &SessionRequest) -> Result<()> {
     Ok(())
 }
 
-/// Characters that every signature and URL takes as they are.
+/// Generates an access key from characters that need no escaping in signatures and URLs.
 fn access_key(random: FillRandom<'_>) -> String {
     const CHARS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let mut bytes = [0; KEY_CHARS];
@@ -211,7 +216,7 @@ fn secret(key: &SealingKey, token: &[u8]) -> Secret {
     Secret::new(URL_SAFE_NO_PAD.encode(&mac(&key.session_secrets, &[token])[..SECRET_BYTES]))
 }
 
-/// The number of the key, and what it sealed.
+/// Splits a token into the ID of its encryption key and the encrypted part.
 fn head(token: &[u8]) -> Option<(u64, &[u8])> {
     let [PLAIN | DEFLATED, rest @ ..] = token else { return None };
     let (number, sealed) = rest.split_first_chunk()?;
@@ -233,7 +238,8 @@ fn inflate(deflated: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn write(directory: &Directory, request: &SessionRequest, policy: Option<&Policy>) -> Vec<u8> {
-    // The clock of whoever ended the last sessions may have been ahead of this one.
+    // The last revocation may have a time that is ahead of this node's clock, and must not revoke
+    // the new session.
     let issued = request.issued_micros.max(directory.sessions_since(&request.parent));
     let mut out = Writer::new();
     write_parent(&mut out, &request.parent);
@@ -262,7 +268,7 @@ fn read(content: &[u8], secret: Secret) -> std::result::Result<Session, CodecErr
     Ok(session)
 }
 
-/// A policy that cannot be read is an error: it must not become none.
+/// An unreadable policy is an error, because dropping it would remove the session's limit.
 fn read_policy(from: &mut Reader<'_>) -> std::result::Result<Option<Policy>, CodecError> {
     let text = read_text(from)?;
     let policy = (!text.is_empty()).then(|| Policy::stored(text));

@@ -25,32 +25,33 @@ const SECOND_VERSION: u8 = 2;
 const FIRST_VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 16;
 
-/// Why stored bytes were not read.
+/// Why a stored directory could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
-    /// Not a directory at all.
+    /// The bytes are not a user directory.
     #[error("read users: the stored document is not a user directory")]
     Foreign,
-    /// Bytes have changed since they were written, or are missing.
+    /// The checksum does not match, so the bytes are corrupt or truncated.
     #[error("read users: the checksum does not match; the stored user directory is corrupt")]
     Damaged,
-    /// Another release wrote it. Reading what one knows of it would lose the rest with the next change.
+    /// A newer release wrote it. If only the known parts were read, the next change would lose the
+    /// rest.
     #[error(
         "read users: a newer release stored them in format {version}, but this release reads \
          format {VERSION}; upgrade this node"
     )]
     Newer {
-        /// The form's version.
+        /// The format version.
         version: u8,
     },
-    /// None of the keys sealed it.
+    /// It was encrypted with a key that this node does not have.
     #[error(
         "read users: they were encrypted with a different cluster secret; set \
          HOLDFAST_CLUSTER_SECRET_OLD to the previous secret, or run `adminctl user reset` if it \
          is lost"
     )]
     OtherSecret,
-    /// As it was written, and yet not what the format says.
+    /// The checksum matches, but the content violates the format.
     #[error("read users: {0}")]
     Malformed(String),
 }
@@ -66,7 +67,7 @@ type Result<T> = std::result::Result<T, DirectoryError>;
 /// Writes `directory` with the current key.
 pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRandom<'_>) -> Vec<u8> {
     let key = &keys.current;
-    // What most users and keys take.
+    // Most users and keys need less than 192 bytes each.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
     out.raw(MAGIC);
     let has_external = !directory.external.is_empty();
@@ -207,7 +208,7 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     let end = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or(DirectoryError::Foreign)?;
     let (content, checksum) = bytes.split_at(end);
     let content_behind = content.strip_prefix(MAGIC).ok_or(DirectoryError::Foreign)?;
-    // All versions have it, so that damage is not taken for a newer one.
+    // Every version has the checksum, so corruption is not mistaken for a newer version.
     if xxh3_128(content).to_be_bytes() != checksum {
         return Err(DirectoryError::Damaged);
     }
@@ -253,12 +254,13 @@ struct Reading<'a> {
     from: Reader<'a>,
     open_secret: OpenSecret<'a>,
     directory: Directory,
-    /// Policies of keys by their text: many have the same.
+    /// The parsed policies of access keys, by their text, because many keys have the same policy.
     parsed: HashMap<&'a str, Arc<Policy>>,
 }
 
 impl<'a> Reading<'a> {
-    /// Reads a count and as many records. Nothing is set aside for a count that promises more than there is.
+    /// Reads a count and that many records. It does not preallocate, because the count may be
+    /// wrong.
     fn each(&mut self, read: impl Fn(&mut Self) -> Result<()>) -> Result<()> {
         let count = self.from.varint()?;
         (0..count).try_for_each(|_| read(self))
@@ -272,7 +274,7 @@ impl<'a> Reading<'a> {
             created_micros: self.from.varint()?,
             updated_micros: self.from.varint()?,
         };
-        // A later release may have built in what an earlier one let somebody make: his own goes on to hold.
+        // If a newer release has a built-in policy with the same name, the stored one replaces it.
         self.directory.policies.insert(name.into(), named);
         Ok(())
     }
@@ -352,7 +354,7 @@ impl<'a> Reading<'a> {
         Ok(read_flag(&mut self.from)?)
     }
 
-    /// Names of what was read before.
+    /// Reads a list of names, which must refer to records that have already been read.
     fn names(
         &mut self,
         known: impl Fn(&Directory, &str) -> Option<Arc<str>>,
@@ -411,7 +413,7 @@ fn parse(text: &str) -> Result<Policy> {
     Policy::stored(text).map_err(|error| malformed(error.to_string()))
 }
 
-/// The name as `map` has it, so that it is in memory once.
+/// Returns the key of a map entry, so that all references share one copy of the name.
 fn known<T>((name, _): (&Arc<str>, &T)) -> Arc<str> {
     name.clone()
 }

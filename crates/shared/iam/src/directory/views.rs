@@ -1,4 +1,4 @@
-//! Lists and look-ups for administrators. Lists are in the order of names.
+//! Lists and lookups for administrators. Lists are sorted by name.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,7 +17,7 @@ impl Directory {
         }
     }
 
-    /// The access key, unless it is a user's own.
+    /// The service account with this access key.
     #[must_use]
     pub fn key(&self, access_key: &str) -> Option<&AccessKey> {
         match self.accounts.get(access_key)? {
@@ -57,13 +57,13 @@ impl Directory {
         sorted(users)
     }
 
-    /// All access keys but users' own.
+    /// All service accounts.
     #[must_use]
     pub fn keys(&self) -> Vec<(&str, &AccessKey)> {
         sorted(self.unsorted_keys())
     }
 
-    /// The access keys that somebody has besides his own.
+    /// The service accounts of `parent`.
     #[must_use]
     pub fn keys_of(&self, parent: &Parent) -> Vec<(&str, &AccessKey)> {
         sorted(self.unsorted_keys().filter(|(_, key)| key.parent == *parent))

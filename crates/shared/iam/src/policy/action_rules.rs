@@ -1,4 +1,4 @@
-//! Requests that another action than their own can allow or deny.
+//! Requests that can be allowed or denied through an action other than their own.
 //!
 //! Sources: `cmd/auth-handler.go` and the handlers in minio/minio.
 

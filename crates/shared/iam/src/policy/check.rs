@@ -1,5 +1,5 @@
-//! What a statement must be besides readable, for a client to store it: one that can never count is a mistake that
-//! nobody would notice.
+//! Further validation of the statements that a client wants to store. A statement that can never
+//! apply is rejected, because it is a mistake that would otherwise go unnoticed.
 
 use super::{
     PolicyKind,
@@ -37,7 +37,7 @@ pub(super) fn check_wildcard_count(statements: &[Json]) -> Result<(), PolicyErro
     Err(PolicyError::new(PolicyFlaw::Action, detail))
 }
 
-/// Looks at actions and resources, and at whether they belong together.
+/// Validates the actions and resources of a statement, and that they fit each other.
 pub(super) fn check(
     kind: PolicyKind<'_>,
     action: &Element,
@@ -64,8 +64,8 @@ pub(super) fn check(
         let checked = pattern.variables().try_for_each(|key| keys::check_new(key, dialect));
         checked.map_err(|error| error.at(text))?;
     }
-    // What is left when some are taken away is nothing that one names by mistake. MinIO has no
-    // such check, and its `BUCKET/*` fits the actions of buckets.
+    // `NotAction` and `NotResource` cover too much for a mismatch to be a sign of a mistake. MinIO
+    // has no such check, and its `BUCKET/*` also matches bucket actions.
     if action.is_negated || resource.is_negated || dialect == Dialect::Minio {
         Ok(())
     } else {
@@ -73,7 +73,7 @@ pub(super) fn check(
     }
 }
 
-/// Refuses conditions on what no request has.
+/// Rejects conditions on keys that Holdfast never sets, and on AWS account numbers.
 pub(super) fn check_conditions(
     conditions: &[Condition],
     dialect: Dialect,
@@ -91,7 +91,8 @@ pub(super) fn check_conditions(
     })
 }
 
-/// A user's policy may name actions of other services: AWS's own do. They allow nothing here.
+/// Rejects unknown actions. An identity policy may name actions of other services, as AWS's managed
+/// policies do, but they allow nothing here.
 fn check_action(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
     if kind == PolicyKind::Identity && actions::are_elsewhere(text) {
         return Ok(());
@@ -116,7 +117,7 @@ fn is_control_resource(arn: &str) -> bool {
 fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
     let detail = match kind {
         PolicyKind::Bucket(bucket) => {
-            // One that covers other buckets as well counts for this one.
+            // A wildcard that also matches other buckets is accepted.
             let name = text.strip_prefix("arn:aws:s3:::").map(|rest| rest.split('/').next());
             let covers = |name: &str| {
                 Pattern::new(name, Signs { wild: true, variables: false }).covers_plain(bucket)
@@ -147,9 +148,11 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
     Err(PolicyError::new(PolicyFlaw::Resource, detail))
 }
 
-/// Refuses what is done to buckets on objects alone. The other way round, a bucket's policy may name an action of objects
-/// for the bucket, which allows nothing: tests of S3's clients rest on that. In an identity's one action that fits is
-/// enough, as in IAM.
+/// Rejects actions that fit none of the statement's resources.
+///
+/// A bucket policy must not apply a bucket action to objects only. It may apply an object action to
+/// the bucket only, which allows nothing, because the tests of S3 clients rely on that. In an
+/// identity policy, one action that fits is enough, as in IAM.
 fn check_fit(
     kind: PolicyKind<'_>,
     action: &Element,

@@ -1,16 +1,19 @@
-//! Policy documents: read, checked, and asked.
+//! Parses and validates policy documents, and finds the statements that apply to a request.
 //!
-//! | module | holds |
+//! A document from a client is read *strictly*: anything that is not understood is an error. A
+//! stored or imported document is read *leniently*, because it is already in force.
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | `reading` | what strict and lenient reading have in common |
-//! | `check` | what clients may not store though it can be read |
-//! | `statement` | one statement, and whether it applies |
-//! | `targets` | the actions and resources of a statement |
-//! | `action_rules` | requests that another action than their own can decide |
-//! | `stored` | how the dialect is stored with the document |
-//! | `principals` | whom a bucket's policy names |
-//! | `names` | the buckets, prefixes and keys that a policy mentions |
-//! | `public` | what S3 calls public |
+//! | `reading` | Helpers for both strict and lenient reading |
+//! | `check` | Further validation of new policies |
+//! | `statement` | One statement, and whether it applies |
+//! | `targets` | The actions and resources of a statement |
+//! | `action_rules` | Requests that can be allowed or denied through another action |
+//! | `stored` | How the dialect is stored with the document |
+//! | `principals` | The principals of a bucket policy |
+//! | `names` | The buckets, prefixes and keys that a policy mentions |
+//! | `public` | Whether a bucket policy is public by S3's definition |
 
 mod action_rules;
 mod check;
@@ -34,22 +37,23 @@ use stored::PolicyRevision;
 pub(crate) use statement::Statement;
 pub(crate) use targets::PolicyQuestion;
 
-/// Bytes of a bucket's policy, as at S3.
+/// The size limit of a bucket policy, which is the same as in S3.
 pub const BUCKET_POLICY_BYTES_MAX: usize = 20 << 10;
 
-/// Bytes of any other policy, and of what was stored. Each request of a user may be compared with all of them.
+/// The size limit of an identity policy, and of any stored policy. Every request of a user may have
+/// to be compared with the whole document.
 pub const IDENTITY_POLICY_BYTES_MAX: usize = 256 << 10;
 
-/// What a document is for.
+/// What a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PolicyKind<'a> {
-    /// For users, groups, access keys or sessions: it concerns whom it is attached to.
+    /// A user, group, access key or session. The policy has no principals of its own.
     Identity,
-    /// For the bucket of this name: it names principals, and resources in that bucket.
+    /// The bucket with this name. The policy names principals, and resources in that bucket.
     Bucket(&'a str),
 }
 
-/// A policy document, checked. Keeps the text as it came.
+/// A parsed policy, together with its original text.
 #[derive(Debug, Clone)]
 pub struct Policy {
     text: String,
@@ -63,15 +67,16 @@ fn document_in(text: &str) -> &str {
 }
 
 impl Policy {
-    /// Reads what a client wants to store, and refuses whatever might not mean what it seems to.
+    /// Strictly reads a document in AWS's dialect that a client wants to store. Rejects anything
+    /// that might not have the effect that its author intended.
     ///
     /// # Errors
-    /// What is wrong, where, and the nearest name that is known.
+    /// Describes the error and its location, and suggests a similar known name if there is one.
     pub fn parse(text: &str, kind: PolicyKind<'_>) -> Result<Self, PolicyError> {
         Self::parse_as(Dialect::Aws, text, kind)
     }
 
-    /// The same for a document in either dialect. A byte order mark is dropped.
+    /// Like [`Self::parse`], for a document in either dialect. A byte order mark is dropped.
     ///
     /// # Errors
     /// As for [`Self::parse`].
@@ -110,11 +115,12 @@ impl Policy {
         Self::read_new(dialect, text, None)
     }
 
-    /// Reads what was stored, by any release or by MinIO. What it does not understand, such as a condition of a later
-    /// release, is never met in an Allow and always in a Deny.
+    /// Leniently reads a document that any release or MinIO has stored. A part that this release
+    /// does not understand, such as a newer condition, never matches in an Allow and always matches
+    /// in a Deny.
     ///
     /// # Errors
-    /// That it is no policy at all.
+    /// If it is not a policy at all.
     pub fn stored(text: &str) -> Result<Self, PolicyError> {
         let (text, revision) = PolicyRevision::split(text);
         Self::read(text, revision, None)
@@ -131,7 +137,7 @@ impl Policy {
         self.text.len() + self.revision.marker().len()
     }
 
-    /// Whose rules it is evaluated by.
+    /// The rules by which the policy is evaluated.
     #[must_use]
     pub const fn dialect(&self) -> Dialect {
         self.revision.dialect()
@@ -145,13 +151,13 @@ impl Policy {
         })
     }
 
-    /// The document as it came.
+    /// The original text of the document.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether S3 calls a bucket's policy public.
+    /// Whether this bucket policy is public by S3's definition.
     #[must_use]
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(public::is_public)
@@ -163,14 +169,14 @@ impl Policy {
         self.statements.iter().any(|statement| statement.denies)
     }
 
-    /// Whether a bucket's policy names this user, to let him in or to keep him out.
+    /// Whether any statement of this bucket policy, Allow or Deny, names `user` as a principal.
     #[must_use]
     pub fn names(&self, user: &str) -> bool {
         let mut principals = self.statements.iter().filter_map(|one| one.principals.as_ref());
         principals.any(|principals| principals.names(user))
     }
 
-    /// The first statement that applies, of those that deny or of those that allow.
+    /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.
     pub(crate) fn find(&self, question: &PolicyQuestion<'_>, denies: bool) -> Option<&Statement> {
         if question.meter.exceeds(1 + 2 * self.statements.len()) {
             return None;
@@ -225,7 +231,7 @@ impl Policy {
             None | Some("") if revision == PolicyRevision::Minio => Some(true),
             version => doubt.clear(has_variables(version, kind.is_some()))?,
         };
-        // MinIO writes the second.
+        // MinIO spells this element `ID`.
         take_text(&mut members, "Id")?;
         take_text(&mut members, "ID")?;
         let statements = match members.remove("Statement") {
@@ -255,12 +261,12 @@ impl Policy {
     }
 }
 
-/// Whether `${...}` means something in a version of the language. In the older one it is a text like others.
+/// Whether `${...}` is a variable in this version of the language. In 2008-10-17 it is plain text.
 fn has_variables(version: Option<&str>, is_strict: bool) -> Result<bool, PolicyError> {
     match version {
         None | Some("2008-10-17") => Ok(false),
         Some("2012-10-17") => Ok(true),
-        // MinIO knows one version, and writes none for documents that came without.
+        // MinIO has only one version, and stores an empty string for a document that had none.
         Some("") if !is_strict => Ok(true),
         Some(other) => {
             let detail = format!("unknown Version {other:?}; use 2012-10-17");

@@ -1,4 +1,4 @@
-//! `Principal` and `NotPrincipal`: whom a bucket's policy concerns.
+//! The `Principal` and `NotPrincipal` elements of a bucket policy.
 //!
 //! The account field of a user's ARN is ignored: `arn:aws:iam:::user/NAME` and
 //! `arn:aws:iam::123456789012:user/NAME` are the same user. An account without a name
@@ -16,10 +16,10 @@ use crate::{
     json::Json,
 };
 
-/// Whom a statement names.
+/// The principals of a statement.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Principals {
-    /// `NotPrincipal`: all others are meant.
+    /// Whether the element is `NotPrincipal`, which matches everybody who is not listed.
     is_negated: bool,
     is_everyone: bool,
     is_account: bool,
@@ -29,21 +29,22 @@ pub(super) struct Principals {
 }
 
 impl Principals {
-    /// Reads the element of a statement that denies, or allows.
+    /// Reads the element. `denies` is whether its statement is a Deny.
     pub fn new(
         element: &Json,
         is_negated: bool,
         denies: bool,
         revision: PolicyRevision,
     ) -> Result<Self, PolicyError> {
-        // IAM does not support it: it would allow whoever comes, were he nobody.
+        // IAM does not support this either. It would grant access even to anonymous clients.
         if is_negated && !denies {
             return Err(wrong("NotPrincipal can only be used with Deny"));
         }
         let mut found = Self { is_negated, ..Self::default() };
         let texts = match element {
             Json::Text(_) => element.texts().filter(|texts| *texts == ["*"]),
-            // Services of AWS are nobody here. A policy that names them means what it means there.
+            // AWS services never send requests here, so a `Service` principal is accepted and
+            // matches no caller.
             Json::Object(kinds) if kinds.keys().all(|kind| kind == "AWS" || kind == "Service") => {
                 let users = kinds.get("AWS").map(Json::texts);
                 let services = kinds.get("Service").map(|names| names.texts().map(|_| Vec::new()));
@@ -60,7 +61,7 @@ impl Principals {
         Ok(found)
     }
 
-    /// Whether only services of AWS are named.
+    /// Whether the element names only AWS services, and so matches no caller.
     pub(crate) fn are_nobody(&self) -> bool {
         !self.is_negated
             && !self.is_everyone
@@ -79,7 +80,7 @@ impl Principals {
         !self.accounts.is_empty()
     }
 
-    /// Whether the caller is meant.
+    /// Whether the element matches the caller.
     pub fn cover(&self, context: PolicyContext<'_>, denies: bool) -> bool {
         if context.meter.exceeds(4 * (self.users.len() + self.accounts.len())) {
             return true;
@@ -98,12 +99,12 @@ impl Principals {
         (self.is_everyone || is_named) != self.is_negated
     }
 
-    /// Whether strangers are meant.
+    /// Whether the element contains `*`, which includes anonymous clients.
     pub(crate) const fn are_everyone(&self) -> bool {
         self.is_everyone
     }
 
-    /// `*`, an ARN, an account's number, or a user's name.
+    /// Adds one principal: `*`, an ARN, an account number or a user name.
     fn add(&mut self, text: &str, revision: PolicyRevision) -> Result<(), PolicyError> {
         let is_number = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
         let fields: Vec<&str> = text.splitn(6, ':').collect();
@@ -135,7 +136,7 @@ impl Principals {
     }
 }
 
-/// Whether the account field of an ARN holds a user's name. No user can be called `root`.
+/// Whether the account field of an ARN is a user name. The name `root` is reserved.
 fn is_name(account: &str) -> bool {
     let is_number = account.len() == 12 && account.bytes().all(|byte| byte.is_ascii_digit());
     !account.is_empty() && !is_number && account != "root"

@@ -1,13 +1,14 @@
 //! Whether a bucket's policy is public.
 //!
-//! S3 User Guide, "The meaning of public": a policy is public until it proves not to be. Each statement that allows must
-//! do so to fixed principals, or under a condition that gives fixed values, without wildcards and variables, for a key
-//! that somebody owns.
+//! S3 User Guide, "The meaning of public": a policy counts as public unless every Allow is
+//! restricted. An Allow is restricted if it names fixed principals, or if a condition requires
+//! fixed values (without wildcards or variables) for a key that a client cannot choose freely.
 
 use super::statement::Statement;
 use crate::condition::{Condition, ConditionValues, IpNetwork, Quantity};
 
-/// Keys whose values belong to somebody. Everybody may call himself what he likes in the others.
+/// Keys whose values identify a particular owner. A condition on another key, except
+/// `aws:SourceIp`, does not make a policy private.
 const OWNED: [&str; 19] = [
     "aws:principalaccount",
     "aws:principalarn",
@@ -30,7 +31,7 @@ const OWNED: [&str; 19] = [
     "s3:x-amz-server-side-encryption-aws-kms-key-id",
 ];
 
-/// Whether a statement lets strangers in.
+/// Whether a statement is an unrestricted Allow for everybody.
 pub(super) fn is_public(statement: &Statement) -> bool {
     let are_fixed = |found: &super::principals::Principals| !found.are_everyone();
     let is_harmless = statement.denies || statement.doubt.is_some();
@@ -41,7 +42,7 @@ pub(super) fn is_public(statement: &Statement) -> bool {
 
 fn is_fixed(condition: &Condition) -> bool {
     let operator = condition.operator;
-    // The others are true for a request without the key.
+    // These operators can be true for a request without the key.
     if operator.is_negated || operator.if_exists || operator.quantity == Quantity::All {
         return false;
     }
@@ -60,7 +61,7 @@ fn is_fixed(condition: &Condition) -> bool {
     }
 }
 
-/// Wider ones hold half the world. Private networks are no wider.
+/// Whether a network is small enough to count as a restriction. The private IPv4 ranges all are.
 const fn is_narrow(network: &IpNetwork) -> bool {
     network.prefix_bits >= if network.start.is_ipv4() { 8 } else { 32 }
 }

@@ -1,4 +1,4 @@
-//! How documents are read: strictly as clients send them, with doubts as they were stored.
+//! Helpers for reading documents: strictly if a client sends them, leniently if they were stored.
 
 use std::sync::Arc;
 
@@ -8,18 +8,19 @@ use crate::{
     json::{Json, JsonMembers},
 };
 
-/// What a reader does with a part that it does not understand.
+/// Handles the parts of a document that this release does not understand.
 #[derive(Debug, Clone)]
 pub(super) struct Doubt {
-    /// Refuses the document. Otherwise there is a doubt from then on, and the part means everything: a Deny counts more
-    /// often than it was meant to, and an Allow with a doubt never does.
+    /// Whether such a part is an error. Otherwise the part is recorded and skipped. A Deny with a
+    /// skipped part applies to more requests than intended, and an Allow with one never applies.
     pub is_strict: bool,
-    /// The first such part.
+    /// The error message of the first skipped part.
     pub first: Option<Arc<str>>,
 }
 
 impl Doubt {
-    /// A part, unless it is one to doubt.
+    /// Returns the parsed part. An error is returned in strict mode, and otherwise recorded and
+    /// replaced by `None`.
     pub fn clear<T>(&mut self, part: Result<T, PolicyError>) -> Result<Option<T>, PolicyError> {
         match part {
             Ok(part) => Ok(Some(part)),
@@ -31,7 +32,7 @@ impl Doubt {
         }
     }
 
-    /// Looks at what is left of an object, after all that is known was taken out.
+    /// Handles the unknown members that remain in an object after the known ones were removed.
     pub(crate) fn clear_rest(&mut self, rest: &JsonMembers) -> Result<(), PolicyError> {
         let Some(name) = rest.keys().next() else { return Ok(()) };
         let unknown = PolicyError::new(
@@ -42,7 +43,7 @@ impl Doubt {
     }
 }
 
-/// `Action` or `NotAction`, `Resource` or `NotResource`: some texts, or all others.
+/// An `Action`, `NotAction`, `Resource` or `NotResource` element.
 #[derive(Debug)]
 pub(super) struct Element {
     pub texts: Vec<String>,
@@ -74,7 +75,7 @@ impl Element {
         !self.is_negated && self.texts.iter().all(is_unserved)
     }
 
-    /// Whether these actions are done to something that a statement must name.
+    /// Whether a statement with these actions must name a resource.
     pub(crate) fn needs_resource(&self) -> bool {
         let is_named = |scope| {
             matches!(scope, ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service)
@@ -89,23 +90,23 @@ pub(super) fn has_prefix(action: &str, prefix: &str) -> bool {
     action.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
-/// Whether an ARN is that of keys of the key management.
+/// Whether an ARN names KMS keys.
 pub(super) fn is_of_keys(arn: &str) -> bool {
     arn.split(':').nth(2) == Some("kms")
 }
 
-/// Whether an ARN is of a service that is not here.
+/// Whether an ARN belongs to a service that Holdfast does not know.
 pub(super) fn is_elsewhere(arn: &str) -> bool {
     let service = arn.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(1));
     service.is_some_and(|name| !name.is_empty() && name != "*" && !actions::has_service(name))
 }
 
-/// What has not the shape of a policy.
+/// Creates a syntax error.
 pub(super) fn wrong(detail: impl Into<String>) -> PolicyError {
     PolicyError::new(PolicyFlaw::Syntax, detail)
 }
 
-/// A member that is a text.
+/// Removes an optional member, which must be a string.
 pub(super) fn take_text(from: &mut JsonMembers, name: &str) -> Result<Option<String>, PolicyError> {
     match from.remove(name) {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! One statement: whom it concerns, which actions on what, and under which conditions.
+//! One statement of a policy: its principals, actions, resources and conditions.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
 /// A statement, ready to be evaluated.
 #[derive(Debug, Clone)]
 pub(crate) struct Statement {
-    /// `statement 2 "Uploads"`
+    /// The name in explanations and errors, such as `statement 2 "Uploads"`.
     pub name: String,
     pub denies: bool,
     pub(super) principals: Option<Principals>,
@@ -32,18 +32,18 @@ pub(crate) struct Statement {
     pub(super) doubt: Option<Arc<str>>,
 }
 
-/// How a document is to be read.
+/// The settings with which the statements of one document are read.
 pub(super) struct Language<'a> {
-    /// `None` for one that was stored already.
+    /// `None` for a stored or imported document, which is read leniently.
     pub kind: Option<PolicyKind<'a>>,
     pub revision: PolicyRevision,
-    /// Whether `${...}` means something.
+    /// Whether `${...}` is a variable.
     pub variables: bool,
     pub doubt: Doubt,
 }
 
 impl Statement {
-    /// Reads the statement that is the `number`th of its policy, counted from 1.
+    /// Reads a statement. `number` is its position in the policy, counted from 1.
     pub(super) fn new(
         number: usize,
         from: Json,
@@ -111,7 +111,7 @@ impl Statement {
         })
     }
 
-    /// Whether the statement has its effect on a request.
+    /// Whether the statement applies to a request.
     pub fn applies(&self, question: &PolicyQuestion<'_>, dialect: Dialect) -> bool {
         let context = PolicyContext { ask: question.ask, dialect, meter: question.meter };
         let is_met = |condition: &Condition| {

@@ -18,7 +18,7 @@ use crate::{
 /// What MinIO compares resources with when a request has no bucket.
 const NO_BUCKET: &str = "arn:aws:s3:::/";
 
-/// A request whose action is known.
+/// An [`Ask`] whose action has been looked up, with the state of its evaluation.
 pub(crate) struct PolicyQuestion<'a> {
     pub ask: &'a Ask<'a>,
     pub action: &'static Action,

@@ -1,4 +1,4 @@
-//! From the directory to files.
+//! Exports the directory to MinIO's files.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::{
     directory::{AccessKey, Directory, LdapPolicies, Secret, SortedNames},
 };
 
-/// The version of entries that have one.
+/// The format version of groups and policy mappings.
 const VERSION: u32 = 1;
 
-/// Everything but temporary keys and policies that are built in, which every cluster has.
+/// Exports everything except sessions and the built-in policies, which every cluster has.
 #[must_use]
 pub fn export(directory: &Directory) -> ExportFiles {
     let policies = directory.policies().filter(|(_, named)| !named.is_built_in);

@@ -9,7 +9,7 @@ use crate::directory::{DistinguishedName, ExternalUser, LdapUser};
 const USERNAME: &str = "ldapUsername";
 const USER: &str = "ldapUser";
 
-/// Our claims for what MinIO's format has no place for.
+/// Holdfast's own claims, for information that MinIO's format has no field for.
 const INACTIVE: &str = "holdfastInactive";
 const ENTRY_ID: &str = "holdfastId";
 const OPENID: &str = "holdfastOpenId";

@@ -1,4 +1,4 @@
-//! The files themselves.
+//! The JSON files of an export.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::times::Time;
 use crate::{Dialect, directory::sealing::Secret};
 
-/// Where the files lie in the archive.
+/// The directory of the files in the archive.
 const FOLDER: &str = "iam-assets/";
 
-/// All files of an export, by what they hold.
+/// The parsed files of an export.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExportFiles {
     /// Documents by name.
@@ -20,13 +20,13 @@ pub struct ExportFiles {
     pub users: BTreeMap<String, ExportedUser>,
     /// Groups by name.
     pub groups: BTreeMap<String, ExportedGroup>,
-    /// Access keys that belong to somebody, by themselves.
+    /// Service accounts by access key.
     pub keys: BTreeMap<String, ExportedKey>,
     /// Policies of users.
     pub user_policies: BTreeMap<String, Mapping>,
     /// Policies of groups.
     pub group_policies: BTreeMap<String, Mapping>,
-    /// Policies of users whom an identity provider knows.
+    /// Policies of LDAP and OpenID users.
     pub federated_policies: BTreeMap<String, Mapping>,
     /// The dialects of the documents. Only Holdfast writes this file, and MinIO ignores it.
     pub dialects: Option<Dialects>,
@@ -61,7 +61,7 @@ pub struct Dialects {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExportedUser {
-    /// His secret key.
+    /// The user's secret key.
     pub secret_key: Secret,
     /// `enabled` or `disabled`.
     #[serde(default)]
@@ -72,7 +72,7 @@ pub struct ExportedUser {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExportedGroup {
-    /// Of the entry's form: 1.
+    /// The format version of the entry, which is 1.
     #[serde(default)]
     pub version: u32,
     /// `enabled` or `disabled`.
@@ -81,16 +81,16 @@ pub struct ExportedGroup {
     /// Names of users.
     #[serde(default, deserialize_with = "null_is_none")]
     pub members: Vec<String>,
-    /// When it was changed last.
+    /// When the group was last changed.
     #[serde(default)]
     pub updated_at: Time,
 }
 
-/// An access key that belongs to somebody.
+/// A service account.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExportedKey {
-    /// Whose it is.
+    /// The owner's name.
     pub parent: String,
     /// The key.
     #[serde(default)]
@@ -109,28 +109,28 @@ pub struct ExportedKey {
     /// `on` or `off`.
     #[serde(default)]
     pub status: String,
-    /// For people.
+    /// A display name.
     #[serde(default)]
     pub name: String,
-    /// For people.
+    /// A description for people to read.
     #[serde(default)]
     pub description: String,
-    /// When it ends.
+    /// When the key expires.
     #[serde(default)]
     pub expiration: Time,
 }
 
-/// Policies of somebody.
+/// The policies that are attached to one user or group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Mapping {
-    /// Of the entry's form: 1.
+    /// The format version of the entry, which is 1.
     #[serde(default)]
     pub version: u32,
     /// Names of policies, separated by commas.
     #[serde(default)]
     pub policy: String,
-    /// When it was changed last.
+    /// When the mapping was last changed.
     #[serde(default)]
     pub updated_at: Time,
 }
@@ -141,15 +141,16 @@ impl Mapping {
     }
 }
 
-/// A file that is not what its name says. What is there instead may be a secret, and is not told.
+/// A file does not have the expected format. The error quotes none of its content, because that may
+/// be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path} is not in MinIO's export format at line {line}, column {column}")]
 pub struct FileError {
-    /// Where it lies in the archive.
+    /// The file's path in the archive.
     pub path: String,
-    /// Where the fault is, counted from 1.
+    /// The line of the error, counted from 1.
     pub line: usize,
-    /// Where in the line.
+    /// The column of the error.
     pub column: usize,
 }
 
@@ -172,10 +173,10 @@ impl ExportFiles {
         self.dialects.as_ref().map_or(Dialect::Minio, listed)
     }
 
-    /// Takes in the file at `path` of an archive. Files with other names mean nothing.
+    /// Parses one file of an archive. Files with unknown paths are ignored.
     ///
     /// # Errors
-    /// [`FileError`] when it is not as MinIO writes it.
+    /// [`FileError`] if the file is not in MinIO's format.
     pub fn read(&mut self, path: &str, bytes: &[u8]) -> Result<(), FileError> {
         let read = match path.strip_prefix(FOLDER).unwrap_or_default() {
             "policies.json" => fill(&mut self.policies, bytes),
@@ -222,7 +223,7 @@ fn text<T: Serialize>(file: &T) -> String {
     serde_json::to_string(file).expect("names are texts, and writing to memory does not fail")
 }
 
-/// Lists and objects without entries come as `null`.
+/// MinIO writes empty lists and objects as `null`.
 fn null_is_none<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {

@@ -1,8 +1,13 @@
-//! From files to changes.
+//! Imports MinIO's files into the directory.
 //!
-//! What is here stays as it is. Names may mean something else there than here, and nobody may get more by an import than
-//! he had: a user is the same when he has the same secret key, and only then gets his policies, groups and keys. A policy
-//! whose name is taken by another one comes in under a name of its own, and whoever had it there has that one.
+//! Existing entries are not replaced, except by a repeated import (see `update`). A name can mean
+//! different things in the two clusters, and an import must not give anybody more permissions than
+//! they had:
+//!
+//! - An existing user counts as the same user only if the secret keys are equal. Only then does the
+//!   user get the imported policies, groups and keys.
+//! - If a different policy already has a policy's name, the imported one is stored as
+//!   `NAME-imported`, and its users and groups get it under that name.
 
 mod token_policies;
 mod update;
@@ -29,11 +34,12 @@ use crate::{
 pub struct Import {
     /// Its files.
     pub files: ExportFiles,
-    /// What its root was called, when it was not what this one's is. Whoever is named here has all rights by his keys.
+    /// The names of its root user, if they differ from this cluster's. Service accounts with one of
+    /// these parents become root's, with all of root's permissions.
     pub roots: Vec<String>,
 }
 
-/// How a repeated import treats the entries that are here.
+/// How a repeated import treats existing entries.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportUpdate {
     /// When the first pass began. Older entries are this cluster's own, and are never replaced.
@@ -44,7 +50,7 @@ pub struct ImportUpdate {
 
 type Result = std::result::Result<(), EntryOutcome>;
 
-/// Takes in all entries that can be.
+/// Imports as many entries as possible, and reports the outcome of each.
 pub(in crate::directory) fn import(
     edit: &mut DirectoryEdit<'_>,
     import: &Import,
@@ -52,14 +58,14 @@ pub(in crate::directory) fn import(
 ) -> Vec<Imported> {
     let before = edit.directory.clone();
     let mut screened = ScreenedFiles::new(&import.files, &before, edit.now);
-    // Each further round has disabled or blocked somebody, so this ends.
+    // The loop ends, because it repeats only after disabling or blocking another user or group.
     loop {
         let Importing { policies, users, mut report, .. } =
             import_entries(edit, &screened.files, &import.roots, update);
         let policies = policies.into_iter().map(|(name, here)| (name.to_owned(), here)).collect();
         let users: BTreeSet<String> = users.into_iter().map(str::to_owned).collect();
         if !screened.withhold_for_lost_denials(edit.directory, &policies, &users) {
-            // A user who failed did not arrive disabled.
+            // Do not report a user as "arrives disabled" if that user was not imported.
             screened
                 .withheld
                 .retain(|it| it.kind != ImportedKind::User || users.contains(&it.name));
@@ -129,17 +135,17 @@ fn import_entries<'a, 'b>(
     to
 }
 
-/// An import on its way.
+/// The state of one round of an import.
 struct Importing<'a, 'b> {
     edit: &'a mut DirectoryEdit<'b>,
     files: &'a ExportFiles,
     roots: &'a [String],
     update: Option<ImportUpdate>,
-    /// What policies of the files are called here; `None`: they are not here.
+    /// The name in this cluster of each policy in the files; `None` if it was not imported.
     policies: BTreeMap<&'a str, Option<String>>,
-    /// Users who are the same here as there.
+    /// The users that are the same in both clusters.
     users: BTreeSet<&'a str>,
-    /// Groups that came with this import.
+    /// The groups that this import created, or that a repeated import has matched to the files.
     groups: BTreeSet<&'a str>,
     report: Vec<Imported>,
 }
@@ -150,7 +156,8 @@ impl<'a> Importing<'a, '_> {
         self.report.push(Imported { kind, name: name.to_owned(), outcome });
     }
 
-    /// Under its own name, or under another one when that is taken by a policy that says something else.
+    /// Imports a policy under its own name, or as `NAME-imported` if a different policy has the
+    /// name.
     fn policy(&mut self, name: &'a str, document: &Value) {
         let other_name = format!("{name}-imported");
         let dialect = self.files.policy_dialect(name);
@@ -241,7 +248,7 @@ impl<'a> Importing<'a, '_> {
         }
     }
 
-    /// What the policies of a mapping are called here.
+    /// The names in this cluster of the policies in a mapping.
     fn policies_here(&self, mapping: &Mapping) -> std::result::Result<Vec<String>, EntryOutcome> {
         let names = mapping.names();
         // Policies that are built in are not always in the files.
@@ -299,7 +306,8 @@ impl<'a> Importing<'a, '_> {
         Ok(Some(Parent::Federated(name.into())))
     }
 
-    /// Whose a key is here. Nobody becomes root because nothing else is known of him.
+    /// Finds the owner of a key in this cluster. An unknown owner is an error, and is never assumed
+    /// to be root.
     fn parent(&self, name: &str) -> std::result::Result<Parent, EntryOutcome> {
         if self.users.contains(name) {
             return Ok(Parent::user(name));
@@ -323,7 +331,8 @@ fn not_carried_over(policy: &Policy) -> Option<EntryOutcome> {
     )))
 }
 
-/// The policy that limits a key. A key that had one must not lose it.
+/// The policy that limits a key. It is an error if the key had one that the archive lacks, because
+/// the key would gain permissions.
 fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOutcome> {
     let is_embedded = key.claims.get("sa-policy").is_some_and(|kind| kind == "embedded-policy");
     match &key.session_policy {
@@ -335,7 +344,7 @@ fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOut
     }
 }
 
-/// Users and groups have other words than keys. What has none was never disabled.
+/// Parses a status. Users and groups use other words than keys. An empty status means enabled.
 fn is_enabled(status: &str) -> std::result::Result<bool, EntryOutcome> {
     match status {
         "enabled" | "on" | "" => Ok(true),
@@ -352,7 +361,7 @@ fn failed(why: &str) -> EntryOutcome {
     EntryOutcome::Failed(why.to_owned())
 }
 
-/// Whether a policy is this document, however either is written down.
+/// Whether `policy` and `document` are equivalent, apart from formatting, order and statement IDs.
 fn says(policy: &str, document: &Value) -> bool {
     let policy = serde_json::from_str::<Value>(policy);
     policy.is_ok_and(|policy| {
@@ -360,7 +369,7 @@ fn says(policy: &str, document: &Value) -> bool {
     })
 }
 
-/// What a document says of each action.
+/// A canonical form of a document, with one normalised statement for each action.
 fn meaning(document: &Value) -> BTreeSet<String> {
     let of_statement = |statement: &Value| {
         let mut plain = plain(statement);
@@ -369,7 +378,7 @@ fn meaning(document: &Value) -> BTreeSet<String> {
         }
         let of_action = |action: &Value| {
             let mut one = plain.clone();
-            // Servers are no resource, and yet MinIO writes one down.
+            // Admin actions have no resource, but MinIO writes one for them.
             let is_of_servers = action.as_str().is_some_and(|name| name.starts_with("admin:"));
             if let Value::Object(members) = &mut one {
                 members.insert("Action".to_owned(), action.clone());
@@ -382,7 +391,7 @@ fn meaning(document: &Value) -> BTreeSet<String> {
     list(&document["Statement"]).iter().flat_map(of_statement).collect()
 }
 
-/// Lists in order, and one thing for a list of one.
+/// Sorts and deduplicates all lists, and replaces a list of one item by that item.
 fn plain(value: &Value) -> Value {
     match value {
         Value::Array(items) => {
@@ -398,7 +407,7 @@ fn plain(value: &Value) -> Value {
     }
 }
 
-/// The things in a list, or the one thing that stands for it.
+/// The items of a list. Any other value counts as a list of one.
 fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }

@@ -1,6 +1,8 @@
-//! The files in which MinIO exports users, groups, policies and keys, `iam-assets/*.json` of its archive.
+//! Export and import of users, groups, policies and keys in MinIO's format, which is the files
+//! `iam-assets/*.json` of an archive.
 //!
-//! Secret keys are in them in clear, so that applications keep theirs when they move from one cluster to another.
+//! The files contain secret keys in plain text, so that applications keep their credentials when
+//! they move to another cluster.
 
 mod export;
 mod external;

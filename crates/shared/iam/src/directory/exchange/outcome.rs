@@ -2,14 +2,14 @@
 
 use crate::directory::ChangeError;
 
-/// What became of one entry.
+/// The report on one entry of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Imported {
-    /// Of what kind it is.
+    /// The kind of entry.
     pub kind: ImportedKind,
-    /// Its name here.
+    /// Its name in this cluster.
     pub name: String,
-    /// What became of it.
+    /// What the import did with it.
     pub outcome: EntryOutcome,
 }
 
@@ -22,7 +22,7 @@ pub enum ImportedKind {
     User,
     /// A group with its members.
     Group,
-    /// A further access key of somebody.
+    /// A service account.
     AccessKey,
     /// Policies of a user.
     UserPolicies,
@@ -32,22 +32,22 @@ pub enum ImportedKind {
     FederatedPolicies,
 }
 
-/// What became of an entry.
+/// What an import did with an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryOutcome {
-    /// It is here now.
+    /// The entry was created.
     Added,
-    /// It was here, and is now as in the files.
+    /// The entry existed, and was changed to match the files.
     Updated,
-    /// It is not in the files, and is gone now.
+    /// The entry was removed, because it is not in the files.
     Removed,
-    /// There was no need, for this reason.
+    /// No change was needed, for this reason.
     Skipped(String),
-    /// It is not here, and would have no effect, for this reason.
+    /// The entry was not imported because it would have no effect, for this reason.
     LeftOut(&'static str),
     /// It has less access than the files give it, for this reason. This is not a failure.
     Withheld(String),
-    /// It is not here, for this reason.
+    /// The entry could not be imported as it is in the files, for this reason.
     Failed(String),
 }
 

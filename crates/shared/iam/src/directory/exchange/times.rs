@@ -1,12 +1,12 @@
-//! Times as MinIO writes them: RFC 3339, the year 1970 for never.
+//! Times in MinIO's format: RFC 3339, with the Unix epoch meaning "never".
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// The end of the year 9999: RFC 3339 knows none later.
+/// The end of the year 9999, which is the latest time that RFC 3339 can express.
 const LATEST: u64 = 253_402_300_799_999_999;
 
-/// Microseconds since the Unix epoch; 0: never.
+/// Microseconds since the Unix epoch; 0 for never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Time(pub u64);
 
@@ -23,7 +23,7 @@ impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let Some(text) = Option::<String>::deserialize(from)? else { return Ok(Self(0)) };
         let time = OffsetDateTime::parse(&text, &Rfc3339).map_err(D::Error::custom)?;
-        // What was never set comes as the year 1.
+        // MinIO writes an unset time as the year 1, which becomes 0 here.
         Ok(Self(u64::try_from(time.unix_timestamp_nanos() / 1_000).unwrap_or_default()))
     }
 }

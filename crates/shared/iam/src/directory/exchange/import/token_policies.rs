@@ -1,6 +1,7 @@
-//! The policies that SSO tokens have named at the source, and that have another name here or none.
+//! Reports the policies that SSO tokens name, but that were imported under another name or not at
+//! all.
 //!
-//! The identity provider goes on naming them, so its users could get more than before.
+//! The identity provider keeps sending the old name, so its users could gain permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

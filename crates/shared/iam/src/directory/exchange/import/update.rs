@@ -1,4 +1,4 @@
-//! Repeated imports: entries that came with an earlier pass follow the other cluster.
+//! Repeated imports, which update the entries from earlier passes to match the other cluster.
 //!
 //! The import *owns* the entries that were created since its first pass began. Only these are
 //! changed or removed. A group has no time of creation, so its last change counts, and it must not
@@ -99,7 +99,7 @@ impl<'a> Importing<'a, '_> {
         }
     }
 
-    /// Gives a group that is here the members and the status that it has in the files.
+    /// Gives an existing group the members and the status that it has in the files.
     pub(super) fn update_group(&mut self, name: &'a str, wanted: &ExportedGroup) -> EntryOutcome {
         let is_enabled = match is_enabled(&wanted.status) {
             Ok(is_enabled) => is_enabled,
@@ -126,7 +126,7 @@ impl<'a> Importing<'a, '_> {
         self.outcome_of(changes, EntryOutcome::Updated)
     }
 
-    /// Detaches the policies that users and groups no longer have.
+    /// Detaches the policies that users and groups do not have in the files.
     pub(super) fn update_relations(&mut self) {
         if self.update.is_none() {
             return;
@@ -158,7 +158,7 @@ impl<'a> Importing<'a, '_> {
         self.detach(detached);
     }
 
-    /// Detaches the policies that LDAP users and groups no longer have.
+    /// Detaches the policies that LDAP users and groups do not have in the files.
     pub(super) fn update_ldap_policies(&mut self) {
         let files = self.files;
         let users =

@@ -7,10 +7,11 @@ use serde_json::json;
 use super::{ImportedKind, ScreenedFiles, has_effect, is_off, withheld};
 use crate::directory::{Directory, DistinguishedName};
 
-/// Denies everything. An LDAP group cannot be disabled, and its members are not known.
+/// A policy that denies everything. It is attached instead of disabling the users, because an LDAP
+/// group cannot be disabled and its members are not known.
 pub(super) const BLOCKING_POLICY: &str = "import-blocked";
 
-/// What the policies of an archive are called here; `None` if one was not imported.
+/// The name in this cluster of each policy in the archive; `None` if it was not imported.
 type LocalNames = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
@@ -55,7 +56,8 @@ impl ScreenedFiles {
         by_user
     }
 
-    /// The policies of a mapping are attached all together or not at all.
+    /// Gives `BLOCKING_POLICY` to each LDAP user or group that would lose a Deny. One missing
+    /// policy is enough for that, because a mapping is attached either completely or not at all.
     fn block_ldap_holders(&mut self, denying: &BTreeSet<String>, names: &LocalNames) {
         let count = self.withheld.len();
         for (kind, mappings) in [

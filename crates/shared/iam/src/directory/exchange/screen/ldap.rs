@@ -1,4 +1,5 @@
-//! MinIO serves either local users or LDAP users, and looks up a DN by one exact spelling.
+//! Removes the access that MinIO's LDAP rules did not grant. MinIO serves either local users or
+//! LDAP users but never both, and it looks up a DN by one exact spelling.
 
 use std::{collections::BTreeMap, fmt::Write as _, mem};
 

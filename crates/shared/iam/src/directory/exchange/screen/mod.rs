@@ -24,7 +24,7 @@ const MINIO_POLICIES: [&str; 5] =
 /// `holdfast-minio-drives` gives this claim to a key whose claims have an unknown signature.
 const UNVERIFIED_CLAIM: &str = "holdfastUnverified";
 
-/// An archive, and the list of what was taken out of it.
+/// A rewritten archive, and the report of the access that was removed from it.
 pub(super) struct ScreenedFiles {
     pub(super) files: ExportFiles,
     pub(super) withheld: Vec<Imported>,

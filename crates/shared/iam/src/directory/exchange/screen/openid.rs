@@ -18,7 +18,8 @@ use crate::directory::{
     limits::OPENID_KEY_MICROS_MAX,
 };
 
-/// Marks a record that follows the source, until a sign-in replaces its claims.
+/// Marks a record that an import created. Repeated imports update such a record until a sign-in
+/// replaces its claims.
 pub(in crate::directory::exchange) const IMPORTED_CLAIM: &str = "holdfast:imported";
 
 pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, now: u64) {
@@ -69,7 +70,8 @@ pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, 
     }
 }
 
-/// Why a key could do more with the record `here` than it could `there`.
+/// Why a key might have more permissions with its owner's record in this cluster (`here`) than it
+/// had in MinIO (`there`). `None` if there is no such reason.
 fn doubt_about(
     screened: &ScreenedFiles,
     key: &ExportedKey,
