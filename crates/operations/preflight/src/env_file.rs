@@ -1,27 +1,27 @@
-//! Reads a file of variables (`NAME=value` a line) as whoever gave it to the process before: MinIO, whose setting names
-//! one, and systemd, whose units do. Neither expands anything, so that `PASSWORD=a$b` is what stands there.
+//! Reads an environment file (one `NAME=value` on each line) in the way that MinIO or systemd does.
+//! Neither expands variables, so `PASSWORD=a$b` has the value `a$b`.
 //!
-//! | value | MinIO | systemd |
+//! | Value | MinIO | systemd |
 //! |---|---|---|
-//! | `a$b # c` | as it stands | as it stands |
+//! | `a$b # c` | Unchanged | Unchanged |
 //! | `'a$b'`, `"a$b"` | `a$b` | `a$b` |
-//! | `a\b` | as it stands | `ab` |
-//! | `/d1 \`, and a line below | as it stands | goes on there |
+//! | `a\b` | Unchanged | `ab` |
+//! | `/d1 \` at the end of a line | Unchanged | Continues on the next line |
 
 /// One variable of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
-    /// The line it begins at, from 1.
+    /// The line on which it begins, counted from 1.
     pub line: usize,
     /// Its name.
     pub name: String,
     /// Its value.
     pub value: String,
-    /// Whether `export` stands before the name. systemd passes over such lines.
+    /// Whether the name is preceded by `export`. systemd ignores such lines.
     pub is_exported: bool,
 }
 
-/// Characters that a backslash protects within double quotes.
+/// Characters that a backslash escapes within double quotes.
 const ESCAPABLE: [char; 4] = ['"', '\\', '`', '$'];
 
 /// The variables of a text as MinIO reads them.
@@ -36,9 +36,9 @@ pub fn of_systemd(text: &str) -> Vec<Assignment> {
     parse(text, as_systemd)
 }
 
-/// The variables of a text, in its order. `read` takes a value off the text behind a name, and returns what follows its
-/// line. `export` before a name, Windows line ends and a byte-order mark are no part of them. Lines that assign nothing
-/// are ignored.
+/// Parses the assignments in order. `read` gets the text after a `=`, and returns the value and the
+/// text after the value's last line. `export`, Windows line endings and a byte order mark are
+/// stripped. Lines that assign nothing are ignored.
 fn parse(text: &str, read: fn(&str) -> (String, &str)) -> Vec<Assignment> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let (mut found, mut rest, mut line) = (Vec::new(), text.trim_end_matches('\r'), 1);
@@ -62,8 +62,8 @@ fn first_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Whether `export` begins a line, what it assigns to, and where its value begins: also of what is no name, for the value may go on
-/// over several lines.
+/// Returns whether the line starts with `export`, the name, and the offset of the value. An invalid
+/// name is returned too, because its value may span several lines that must be skipped.
 fn name_and_value(line: &str) -> Option<(bool, &str, usize)> {
     let (before, _) = line.split_once('=')?;
     let name = before.trim();
@@ -78,8 +78,9 @@ fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// The value that MinIO reads: the line as it stands, without quotes around it. A backslash within double quotes protects
-/// what it does for systemd and a shell, so that one file serves all of them.
+/// Reads a value as MinIO does: the rest of the line, without surrounding quotes. Within double
+/// quotes, a backslash escapes the same characters as in systemd and a shell, so that one file
+/// works for all three.
 fn as_minio(text: &str) -> (String, &str) {
     let mut chars = text.trim_start_matches([' ', '\t']).char_indices();
     if let Some((_, quote @ ('\'' | '"'))) = chars.next() {
@@ -94,8 +95,9 @@ fn as_minio(text: &str) -> (String, &str) {
     (line.trim().to_owned(), next)
 }
 
-/// The value that systemd reads (systemd.exec(5), `EnvironmentFile=`), and the text after its line. A quotation that
-/// begins within a word is none, nothing is expanded, and spaces are a part of the value but for those around it.
+/// Reads a value as systemd does (systemd.exec(5), `EnvironmentFile=`), and returns it with the
+/// text after its line. A quote within a word is an ordinary character, nothing is expanded, and
+/// only the spaces around the value are dropped.
 fn as_systemd(text: &str) -> (String, &str) {
     let (mut value, mut kept) = (String::new(), 0);
     let mut chars = text.char_indices();
@@ -127,7 +129,7 @@ fn as_systemd(text: &str) -> (String, &str) {
     (value, "")
 }
 
-/// Adds a quotation to `value`, up to the closing `quote`. Returns whether there is one.
+/// Appends quoted text to `value`, up to the closing `quote`. Returns whether that quote was found.
 fn quoted(quote: char, chars: &mut std::str::CharIndices<'_>, value: &mut String) -> bool {
     while let Some((_, c)) = chars.next() {
         match c {

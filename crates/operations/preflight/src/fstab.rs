@@ -13,7 +13,7 @@ pub fn without(before: &[u8], entries: &[&FstabEntry]) -> Vec<u8> {
     before.split_inclusive(|byte| *byte == b'\n').filter(is_kept).flatten().copied().collect()
 }
 
-/// The file with `lines` behind what it has.
+/// The file with `lines` appended.
 #[must_use]
 pub fn with(before: &[u8], lines: &[String]) -> Vec<u8> {
     let mut after = before.to_vec();
@@ -28,7 +28,7 @@ pub fn with(before: &[u8], lines: &[String]) -> Vec<u8> {
     after
 }
 
-/// White space and backslashes as fstab wants them.
+/// Escapes white space and backslashes for a field of fstab.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let written = |c: char| match c {

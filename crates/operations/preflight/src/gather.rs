@@ -1,4 +1,4 @@
-//! Gathers facts. Each module holds the facts of one part of a machine beside the parsers that find them.
+//! Gathers facts about a machine. Each submodule has the facts and parsers for one part of it.
 
 use std::collections::BTreeSet;
 
@@ -27,14 +27,14 @@ mod network;
 mod pci;
 mod system;
 
-/// A node as the volumes name it.
+/// A node as it appears in the volumes setting.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NamedNode {
     /// Its host name or address.
     pub host: String,
     /// Its port.
     pub port: u16,
-    /// The folders of its drives.
+    /// The directories of its drives.
     pub folders: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl NamedNode {
     /// The node at `authority`, a host with an optional port.
     ///
     /// # Panics
-    /// For a port that is none: volumes are checked when they are read.
+    /// If the port is invalid. The caller must have validated the volumes.
     #[must_use]
     pub fn at(authority: &str, folders: Vec<String>) -> Self {
         let (host, port) = authority.rsplit_once(':').unwrap_or((authority, "9000"));
@@ -62,7 +62,7 @@ pub struct MachineFacts {
     pub clock: ClockFacts,
     /// Whole disks.
     pub disks: Vec<DiskFacts>,
-    /// The folders of this machine's drives.
+    /// The directories of this machine's drives.
     pub folders: Vec<Folder>,
     /// Mount points of data drives that the volumes do not name.
     #[serde(default)]
@@ -70,22 +70,25 @@ pub struct MachineFacts {
     /// Labels of all file systems that the machine shows.
     #[serde(default)]
     pub labels: BTreeSet<String>,
-    /// Whether the machine has the user that owns them.
+    /// Whether the service's user exists on the machine.
     pub has_owner: bool,
     /// Interfaces, and the cluster's nodes.
     pub network: NetworkFacts,
-    /// How many seconds ago root read what only root can; `None` when this was gathered by root, or nobody read it.
+    /// The age in seconds of the facts from [`HARDWARE_FILE`]. `None` if this process has root's
+    /// privileges and read the hardware itself, or if the file is not available.
     #[serde(default)]
     pub root_read_ago: Option<u64>,
 }
 
 impl MachineFacts {
-    /// Looks at a machine that shall be one of `nodes`. `owner` is the user that the service runs as.
+    /// Inspects a machine that is meant to be one of `nodes`. `owner` is the user that the service
+    /// runs as.
     #[must_use]
     pub fn gather(machine: &Computer, nodes: &[NamedNode], owner: &str) -> Self {
         let mut network = NetworkFacts::gather(machine, nodes);
         network.firewalld = firewall::gather(machine, &network.peers);
-        // Nodes have the same folders; where it is not clear which one this is, all names are looked at.
+        // If this machine cannot be identified among the nodes, inspect the directories of all of
+        // them, which are usually the same.
         let is_known = network.peers.iter().any(|peer| peer.is_here);
         let here = nodes.iter().zip(&network.peers).filter(|(_, peer)| peer.is_here || !is_known);
         let mut paths: BTreeSet<String> =

@@ -1,8 +1,8 @@
-//! The checks: pure functions of facts.
+//! The checks, which are pure functions of the facts.
 //!
-//! A check looks at several things of a kind at once, a finding for each, and says which of them are not as they should
-//! be. Where a machine differs from what a node needs, the cure is a command that can be copied; what only hands can do
-//! is a comment of the shell.
+//! A check can cover several items of one kind, such as all drives, and makes a *finding* for each.
+//! A finding that reports a problem has a *cure*: shell commands that the operator can copy to fix
+//! it. Manual steps are written as shell comments.
 
 use crate::{
     gather::{DiskFacts, Folder, MachineFacts, READ_AGAIN, mounts::MountFacts},
@@ -21,13 +21,14 @@ mod pcie;
 
 pub use nodes::{gigabits, judge_nodes};
 
-/// What a node opens files for; the unit of systemd asks for as many (`packaging/systemd/holdfast.service`).
+/// The limit on open files that the service requests in `packaging/systemd/holdfast.service`.
 const OPEN_FILES: u64 = 1_048_576;
 
-/// Root reads drives and cards every hour. A reading of so many seconds ago shows that nobody does.
+/// The hardware file is rewritten every hour. If it is older than this many seconds, its timer is
+/// not running.
 const ROOT_READ_AGO_MAX: u64 = 3 * 3_600;
 
-/// Judges a machine. `owner` is the user that the service runs as.
+/// Runs all checks on a machine. `owner` is the user that the service runs as.
 #[must_use]
 pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
     let data = data_disks(facts);
@@ -42,7 +43,8 @@ pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
     Report { checks: checks.concat() }
 }
 
-/// The disks that drives live on; while none is mounted, all that could be meant.
+/// The disks that contain drive directories. If there are none yet, the NVMe disks that could be
+/// used for them.
 fn data_disks(facts: &MachineFacts) -> Vec<&DiskFacts> {
     let named = |disk: &&DiskFacts| {
         facts.folders.iter().any(|folder| folder.disk.as_ref() == Some(&disk.name))
@@ -55,7 +57,7 @@ fn data_disks(facts: &MachineFacts) -> Vec<&DiskFacts> {
     if used.is_empty() { facts.disks.iter().filter(is_meant).collect() } else { used }
 }
 
-/// What was found of one of several things.
+/// The result of a check for one item.
 struct Finding {
     verdict: CheckVerdict,
     text: String,
@@ -71,17 +73,18 @@ impl Finding {
         Self { verdict, text: text.into(), cure: cure.into() }
     }
 
-    /// What cannot be told.
+    /// The item could not be checked.
     fn unknown(reason: impl Into<String>) -> Self {
         Self::new(CheckVerdict::Unknown, reason, "")
     }
 }
 
-/// The worst finding decides. `fine` tells the values when all are as they should be.
+/// Combines findings into a check with the worst of their verdicts. `fine` is the text to show if
+/// all of them pass.
 fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Finding>) -> Check {
     let verdict =
         findings.iter().map(|finding| finding.verdict).max().unwrap_or(CheckVerdict::Unknown);
-    // Texts and cures that several things share stand once.
+    // A line that several findings share is shown only once.
     let (mut texts, mut cures): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
     for finding in &findings {
         for (all, one) in [(&mut texts, &finding.text), (&mut cures, &finding.cure)] {
@@ -106,14 +109,15 @@ fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Find
     Check { name, verdict, found, why, cure: cures.join("\n") }
 }
 
-/// A check of one thing.
+/// A check with a single finding.
 fn single(name: &'static str, why: &'static str, finding: Finding) -> Check {
     let fine = finding.text.clone();
     check(name, why, fine, vec![finding])
 }
 
-/// A check of what root read `ago` seconds before. What was cured since then shows when root reads it again, and what is old
-/// may have changed.
+/// Adjusts a check whose facts come from the hardware file, written `ago` seconds ago. An old file
+/// cannot give a pass. The command that rewrites the file is appended if the file is old or the
+/// check has a cure, because a fix shows only after that.
 fn as_root_read(mut check: Check, ago: Option<u64>) -> Check {
     let Some(ago) = ago else { return check };
     let (is_old, hours) = (ago > ROOT_READ_AGO_MAX, (ago / 3_600) as usize);
@@ -128,12 +132,12 @@ fn as_root_read(mut check: Check, ago: Option<u64>) -> Check {
     check
 }
 
-/// A check that there is nothing for.
+/// A check that has nothing to examine, for this reason.
 fn idle(name: &'static str, why: &'static str, reason: &str) -> Check {
     single(name, why, Finding::unknown(reason))
 }
 
-/// Looks at the file system of a folder's own.
+/// Inspects the file system of a drive directory, unless the directory is on the system disk.
 fn on_own(folder: &Folder, look: impl FnOnce(&MountFacts) -> Finding) -> Finding {
     match folder.mount.as_ref().filter(|_| !folder.is_on_system) {
         Some(mount) => look(mount),

@@ -1,24 +1,26 @@
-//! Preflight: whether a machine is fit for a node, before there is one.
+//! Preflight checks: whether a machine is fit to run a node.
 //!
-//! Owns the facts that are gathered about a machine, the checks on them, and the plan by which its data drives are
-//! prepared. Changes nothing, starts no daemon and asks none; a daemon may gather facts and send them.
+//! The crate gathers facts about a machine, checks them, and plans the preparation of its data
+//! drives. It changes nothing and needs no running daemon, although a daemon can also gather the
+//! facts and send them.
 //!
 //! ```text
-//! Machine (files below a root, and what only a live system tells) -> gather -> Facts -> judge -> Report
+//! Computer (files and live probes) -> gather -> MachineFacts -> judge -> Report
 //! ```
 //!
-//! What cannot be known is a fact as well: it carries its reason, and its check neither passes nor fails.
+//! A fact that cannot be determined carries the reason instead ([`machine::Known`]), and its check
+//! neither passes nor fails.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`machine`] | where facts come from: files below a root, programs, names, ports |
-//! | [`gather`] | [`MachineFacts`]: parsers for `/proc`, `/sys`, `/etc` and the output of programs |
-//! | [`judge`] | the checks: pure functions of facts |
-//! | [`nodes`] | the facts of all nodes of a cluster, and the ways between them |
-//! | [`prepare`], [`fstab`] | how data drives get their file systems |
-//! | [`env_file`] | the service's settings files, as systemd and MinIO read them |
-//! | [`report`] | verdicts, and how they are printed |
-//! | [`text`] | other people's text, made safe for terminals and shells |
+//! | [`machine`] | The sources of facts: files, programs, DNS and ports |
+//! | [`gather`] | [`MachineFacts`], and parsers for `/proc`, `/sys`, `/etc` and program output |
+//! | [`judge`] | The checks, which are pure functions of the facts |
+//! | [`nodes`] | The facts of a cluster's nodes, and of the links between them |
+//! | [`prepare`], [`fstab`] | The plan for formatting and mounting data drives |
+//! | [`env_file`] | The service's settings files, as systemd and MinIO read them |
+//! | [`report`] | The results of the checks, and how they are printed |
+//! | [`text`] | Escaping of untrusted text for terminals and shells |
 
 pub mod env_file;
 pub mod fstab;

@@ -1,5 +1,6 @@
-//! Where facts come from. Files are read below a root, so that a folder can stand for a machine; the rest is what only a
-//! live system tells.
+//! The sources of facts about a machine. Files are read relative to a root directory, so that tests
+//! can use a directory as a machine. Everything that needs a live system goes through
+//! [`Surroundings`].
 
 use std::{
     collections::BTreeSet,
@@ -15,60 +16,60 @@ pub use live::Here;
 
 mod live;
 
-/// A fact, or why it is not known, in words.
+/// A fact, or a message that says why it is unknown.
 pub type Known<T> = Result<T, String>;
 
-/// The longest file that is read. A mount table of a thousand containers has a megabyte.
+/// The most bytes that are read from a file. A mount table with a thousand containers has 1 MB.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// What a folder's file system says of it.
+/// The owner of a directory, and the free space of its file system.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FreeSpace {
-    /// The user id of the folder's owner.
+    /// The user ID of the directory's owner.
     pub owner: u32,
-    /// Bytes of the file system, and those that users may still fill.
+    /// The size of the file system.
     pub bytes: u64,
-    /// Bytes left.
+    /// The bytes that unprivileged users can still write.
     pub bytes_free: u64,
-    /// Files that can still be made.
+    /// The number of files that can still be created.
     pub inodes_free: u64,
 }
 
-/// What came of a program.
+/// The result of running a program.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProgramOutput {
-    /// Whether it ended with code 0.
+    /// Whether it exited with status 0.
     pub is_success: bool,
-    /// What it printed.
+    /// Its standard output.
     pub output: String,
-    /// The first line of its complaints, or its code.
+    /// The first line of its standard error, or its exit status if that is empty.
     pub complaint: String,
 }
 
-/// How a port answers.
+/// The result of connecting to a TCP port.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Contact {
-    /// Somebody listens.
+    /// A server accepted the connection.
     Answers,
-    /// The machine is there, and nobody listens.
+    /// The connection was refused, so the machine is reachable but nothing listens on the port.
     Refuses,
-    /// Neither; the reason.
+    /// The connection timed out or failed in another way, with this error.
     Silent(String),
 }
 
-/// What no file tells.
+/// The probes that need a live system.
 pub trait Surroundings: Sync {
-    /// Runs a program to its end.
+    /// Runs a program and waits for it to exit.
     fn run(&self, command: &[&str]) -> Known<ProgramOutput>;
     /// The addresses of a host name.
     fn resolve(&self, host: &str) -> Known<Vec<IpAddr>>;
-    /// Whether a port answers; nothing is sent to it.
+    /// Connects to a port without sending any data.
     fn contact(&self, address: SocketAddr) -> Contact;
-    /// Owner and space of a folder.
+    /// The owner of a directory and the free space of its file system.
     fn room(&self, folder: &str) -> Known<FreeSpace>;
 }
 
-/// A machine.
+/// A machine to inspect: its files and its live probes.
 pub struct Computer {
     root: PathBuf,
     surroundings: Box<dyn Surroundings>,
@@ -81,19 +82,19 @@ impl Computer {
         Self::at("/", Box::new(Here))
     }
 
-    /// A machine whose files lie below `root`.
+    /// A machine whose files are under `root`.
     #[must_use]
     pub fn at(root: impl Into<PathBuf>, surroundings: Box<dyn Surroundings>) -> Self {
         Self { root: root.into(), surroundings }
     }
 
-    /// What no file tells.
+    /// The probes that need a live system.
     #[must_use]
     pub fn live(&self) -> &dyn Surroundings {
         &*self.surroundings
     }
 
-    /// The first bytes of a file.
+    /// The contents of a file, truncated to `FILE_BYTES_MAX`.
     ///
     /// # Errors
     /// Why it cannot be read.
@@ -122,23 +123,23 @@ impl Computer {
         Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
     }
 
-    /// A file that holds one number.
+    /// Reads a file that contains one number.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Why the file cannot be read or parsed.
     pub fn number(&self, path: &str) -> Known<u64> {
         let text = self.text(path)?;
         text.parse().map_err(|_| format!("{path} contains {text:?}, which is not a number"))
     }
 
-    /// The names in a folder, in order; none when it cannot be read.
+    /// The names of a directory's entries; empty if it cannot be read.
     #[must_use]
     pub fn names(&self, folder: &str) -> BTreeSet<String> {
         let entries = fs::read_dir(self.below(folder)).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 
-    /// Where a path leads, links followed, seen from the root.
+    /// Resolves the symbolic links in a path. The result is relative to the machine's root.
     #[must_use]
     pub fn real(&self, path: &str) -> Option<String> {
         let root = fs::canonicalize(&self.root).ok()?;

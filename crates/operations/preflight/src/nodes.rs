@@ -1,4 +1,4 @@
-//! A cluster's nodes, each as its own daemon tells of it. What is wrong between them shows when they are put side by side.
+//! The facts that each node's daemon reports, from which nodes are compared with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,21 +9,22 @@ use crate::gather::MachineFacts;
 /// A node and its machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeFacts {
-    /// Its URL.
+    /// The node's URL.
     pub node: String,
     /// The release that it runs.
     pub release: String,
     /// The user that it runs as.
     pub owner: String,
-    /// Its settings by their names in the environment, without secrets.
+    /// Its settings by environment variable, without secrets.
     pub settings: BTreeMap<String, String>,
-    /// A sentence for each other node that has other secrets, or settings that all nodes need alike.
+    /// A message for each other node that differs in a secret, or in a setting that must be equal
+    /// on all nodes.
     pub unlike: Vec<String>,
-    /// Its machine.
+    /// The facts about its machine.
     pub facts: MachineFacts,
 }
 
-/// The way from one node to another, as the other measured it.
+/// The network link from one node to another, as measured by the receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeLink {
@@ -31,17 +32,17 @@ pub struct NodeLink {
     pub from: String,
     /// The URL of the node that received.
     pub to: String,
-    /// Bits a second.
+    /// The measured bandwidth.
     pub bits_per_second: u64,
-    /// Microseconds until a question is answered: half of a few took no longer.
+    /// The median round-trip time of a few small requests.
     pub latency_micros: u64,
-    /// How far the sender's clock is ahead of the receiver's. Off by half the latency at most.
+    /// How far the sender's clock is ahead of the receiver's, accurate to half the latency.
     pub clock_ahead_micros: i64,
-    /// Why there are no figures; empty when there are.
+    /// Why the measurement failed; empty if it succeeded.
     pub error: String,
 }
 
-/// The value that half of all do not exceed; 0 when there are none.
+/// The median, or the lower of the two middle values; 0 if there are no values.
 #[must_use]
 pub fn median(values: impl IntoIterator<Item = u64>) -> u64 {
     let mut values: Vec<u64> = values.into_iter().collect();
@@ -49,14 +50,14 @@ pub fn median(values: impl IntoIterator<Item = u64>) -> u64 {
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
 }
 
-/// How many percent a value is below another.
+/// The percentage by which `value` is below `other`; 0 if it is not below.
 #[must_use]
 pub fn percent_below(value: u64, other: u64) -> u64 {
     let other = other.max(1);
     (u128::from(other.saturating_sub(value)) * 100 / u128::from(other)) as u64
 }
 
-/// Short names for URLs of nodes: their hosts, with the port where hosts have several nodes.
+/// Maps the URLs of nodes to short names: the host, or host and port if any host has several nodes.
 #[must_use]
 pub fn short_names<'u>(urls: impl IntoIterator<Item = &'u str>) -> BTreeMap<String, String> {
     let authority = |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).to_owned();

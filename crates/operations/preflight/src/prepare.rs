@@ -1,12 +1,16 @@
-//! The plan by which data drives are prepared: which disks get a file system, and what is missing of those that have one.
+//! Plans the preparation of data drives: which disks get a file system, and which steps remain for
+//! those that already have one.
 //!
 //! ```text
-//! empty disk (--secure erase--> blank) --mkfs--> labelled --fstab--> planned --mount--> mounted --chown--> ready
+//! empty disk -> (secure erase) -> mkfs with a label -> line in fstab -> mount -> chown -> ready
 //! ```
 //!
-//! A disk enters wherever it is: what is done already is left. The label says which of the machine's drives it is, so a
-//! plan that was broken off goes on with the same places. A disk that holds anything else is never taken, unless it is
-//! named twice.
+//! Each drive has a number, called its *place*, which ends both its label (`HOLDFAST3`) and its
+//! mount point (`/mnt/holdfast3`). Steps that are already done are skipped, and the label records
+//! the place, so an interrupted run resumes with the same places.
+//!
+//! A disk that contains anything else is used only if it is named both as a device and with
+//! `--erase`.
 
 use std::collections::BTreeSet;
 
@@ -22,35 +26,35 @@ use crate::{
     text::{decimal, word},
 };
 
-/// XFS keeps 12 bytes for a label.
+/// The longest label that XFS allows.
 const LABEL_BYTES_MAX: usize = 12;
 
 /// More drives than any machine has.
 const PLACES_MAX: u32 = 999;
 
-/// Makers round sizes to four digits.
+/// The relative tolerance for comparing sizes, because manufacturers round them to four digits.
 const SIZE_TOLERANCE: f64 = 0.01;
 
-/// What lies on a disk.
+/// The contents of a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DiskContents {
-    /// Nothing: one repeated byte, wherever one looks.
+    /// The disk is blank: all inspected ranges consist of one repeated byte.
     Nothing,
     /// A file system with a label.
     Labelled {
-        /// Its kind.
+        /// The file system type.
         kind: String,
         /// Its label.
         label: String,
     },
-    /// Something else, in words.
+    /// Anything else, with a description.
     Other(String),
 }
 
-/// The folder at a mount point.
+/// The directory at a mount point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
-    /// The user id of its owner.
+    /// The user ID of its owner.
     pub owner: u32,
     /// Whether anything is in it.
     pub has_files: bool,
@@ -58,42 +62,42 @@ pub struct Point {
     pub has_failed: bool,
 }
 
-/// What is wanted.
+/// The operator's options for preparing drives.
 #[derive(Clone, Debug)]
 pub struct PrepareRequest {
-    /// Disks by name; all that are empty when there are none.
+    /// The names of the disks to prepare. If this is empty, all blank disks are used.
     pub devices: Vec<String>,
-    /// Those of them that may hold data, which is lost.
+    /// The disks among `devices` whose data may be destroyed.
     pub erase: Vec<String>,
-    /// Whether disks erase themselves before they get file systems.
+    /// Whether disks get an NVMe secure erase before they are formatted.
     pub secure_erase: bool,
-    /// The size of data drives.
+    /// If set, disks of another size are not used.
     pub bytes: Option<u64>,
-    /// What mount points begin with; a number follows.
+    /// The prefix of the mount points, which is followed by the drive's number.
     pub mount_prefix: String,
-    /// What labels begin with; the same number follows.
+    /// The prefix of the labels, which is followed by the same number.
     pub label_prefix: String,
-    /// The user id that the folders shall have.
+    /// The user ID that should own the drive directories.
     pub owner: u32,
     /// The directories of the node's volumes; empty when they are not known.
     pub volumes: BTreeSet<String>,
 }
 
-/// What is there.
+/// The current state of the machine.
 pub struct ExistingSetup<'a> {
-    /// All disks, and what lies on them.
+    /// All disks and their contents.
     pub disks: &'a [(DiskFacts, Known<DiskContents>)],
-    /// What is mounted, and planned.
+    /// The mount table and fstab.
     pub mounts: &'a MountTables,
     /// Labels of all file systems that the machine knows.
     pub labels: BTreeSet<String>,
-    /// Looks at a mount point; `None` when there is no folder.
+    /// Inspects a mount point; `None` if the directory does not exist.
     pub point: &'a dyn Fn(&str) -> Option<Point>,
     /// Whether the source of an fstab line, such as `UUID=...`, means a disk or a partition of it.
     pub is_source_of: &'a dyn Fn(&str, &DiskFacts) -> bool,
 }
 
-/// What is to be done for one drive.
+/// The steps that remain for one drive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct DrivePlan {
     /// The name of its disk.
@@ -104,19 +108,19 @@ pub struct DrivePlan {
     pub label: String,
     /// Where it is mounted.
     pub point: String,
-    /// What is lost.
+    /// A description of the data that formatting destroys, if there is any.
     pub erases: Option<String>,
-    /// Whether the disk erases itself first, also what it keeps out of reach.
+    /// Whether the disk first gets a secure erase, which also covers its spare blocks.
     pub secure_erase: bool,
     /// Whether it gets a file system.
     pub formats: bool,
-    /// The line that fstab lacks.
+    /// The line to add to fstab.
     pub fstab: Option<String>,
     /// The lines of fstab that name what the disk held. They would make the next boot fail.
     pub fstab_removed: Vec<FstabEntry>,
     /// Whether it has to be mounted.
     pub mounts: bool,
-    /// Whether it gets another owner.
+    /// Whether the owner of its directory must be set.
     pub owns: bool,
 }
 
@@ -128,18 +132,20 @@ impl DrivePlan {
     }
 }
 
-/// What is to be done.
+/// The plan for all disks of a machine.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Plan {
-    /// The drives, by their places.
+    /// The drives, sorted by number.
     pub jobs: Vec<DrivePlan>,
     /// Disks that are left alone, and why.
     pub left: Vec<(String, String)>,
 }
 
 impl Plan {
+    /// Plans the steps that `request` needs on the machine that `found` describes.
+    ///
     /// # Errors
-    /// Why a disk that was named cannot be taken, or why there is no place for one. Then nothing is done.
+    /// Why a named disk cannot be used, or why a disk cannot get its label or mount point.
     pub fn new(request: &PrepareRequest, found: &ExistingSetup<'_>) -> Result<Self, String> {
         if let Some(lost) = request.erase.iter().find(|name| !request.devices.contains(name)) {
             return Err(format!("--erase {lost}: also pass {lost} as a DEVICE argument"));
@@ -241,7 +247,7 @@ struct NewDrive<'a> {
     erases: Option<String>,
     /// The place that its label or its old line in fstab gave it.
     former_place: Option<u32>,
-    /// The lines of fstab that can no longer be mounted afterwards.
+    /// The lines of fstab that cannot be mounted once the disk is formatted.
     stale: Vec<FstabEntry>,
 }
 
@@ -257,7 +263,8 @@ impl<'a> NewDrive<'a> {
             let number = entry.point.strip_prefix(&request.mount_prefix)?;
             request.place(&format!("{}{number}", request.label_prefix))
         };
-        // Such a line serves whichever disk has that place.
+        // A line with a place's standard label stays valid, because it mounts whichever disk gets
+        // that place.
         let is_standard = |entry: &FstabEntry| {
             place_at(entry).is_some_and(|it| entry.source == format!("LABEL={}", request.label(it)))
         };
@@ -281,13 +288,13 @@ impl<'a> NewDrive<'a> {
     }
 }
 
-/// What becomes of a disk.
+/// What the plan does with a disk.
 enum DiskFate {
-    /// It is the drive of this place.
+    /// It already has the label of this place.
     Ours(u32),
-    /// It gets a place. What it holds is lost.
+    /// It is formatted and gets a place. The text describes the data that this destroys.
     New(Option<String>),
-    /// It is none of our business, for this reason.
+    /// It is left alone, for this reason.
     Left(String),
 }
 
@@ -309,7 +316,8 @@ impl ExistingSetup<'_> {
         self.disks.iter().find(|(disk, _)| disk.name == name)
     }
 
-    /// Those that were named, in that order; otherwise all, `nvme2n1` before `nvme10n1`.
+    /// The named disks in the given order. Without names, all physical disks, with `nvme2n1` before
+    /// `nvme10n1`.
     fn in_order(&self, named: &[String]) -> Vec<&(DiskFacts, Known<DiskContents>)> {
         if !named.is_empty() {
             let mut seen = BTreeSet::new();
@@ -343,8 +351,8 @@ impl PrepareRequest {
         self.volumes.iter().any(|directory| is_below(directory, &point))
     }
 
-    /// A place is free when neither its label nor its mount point is in use. A line of fstab alone does not count: it
-    /// waits for the drive that replaces a dead one.
+    /// A place is free if neither its label nor its mount point is in use. A line in fstab alone
+    /// does not occupy it, because that line is needed by the disk that replaces a failed one.
     fn is_free(&self, place: u32, found: &ExistingSetup<'_>, jobs: &[DrivePlan]) -> bool {
         let (label, point) = (self.label(place), self.point(place));
         let is_mounted = found.mount_at(&point).is_some();
@@ -420,7 +428,7 @@ impl PrepareRequest {
         }
     }
 
-    /// Why a disk cannot erase itself, if it shall.
+    /// Why a disk cannot get a secure erase, if one was requested.
     fn obstacle_to_erasing(&self, disk: &DiskFacts, found: &ExistingSetup<'_>) -> Option<String> {
         if !self.secure_erase {
             return None;
@@ -432,7 +440,8 @@ impl PrepareRequest {
                     .to_owned(),
             );
         }
-        // Some drives erase all their namespaces when one is to be: nvme1n1 and nvme1n2 are of one drive.
+        // Some drives erase all their namespaces when asked to erase one. For example, nvme1n1 and
+        // nvme1n2 are namespaces of the same drive.
         let drive = |name: &str| name.rsplit_once('n').map(|(drive, _)| drive.to_owned());
         let is_part =
             |other: &&DiskFacts| other.name != disk.name && drive(&other.name) == drive(&disk.name);
@@ -443,7 +452,7 @@ impl PrepareRequest {
         ))
     }
 
-    /// What a drive that has a file system still needs.
+    /// The steps that remain for a drive once it has a file system.
     fn job(
         &self,
         disk: &DiskFacts,
@@ -473,7 +482,7 @@ impl PrepareRequest {
         if folder.is_some_and(|folder| folder.has_files) && !is_mounted {
             return Err(format!("{point} contains files, which mounting a drive there would hide"));
         }
-        // Who owns an unmounted file system is seen when it is mounted.
+        // The owner of an unmounted file system is unknown until it is mounted.
         let owns = !is_mounted || folder.is_none_or(|folder| folder.owner != self.owner);
         let (disk, bytes) = (disk.name.clone(), disk.bytes);
         let (erases, secure_erase, formats, mounts) = (None, false, false, !is_mounted);

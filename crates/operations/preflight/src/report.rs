@@ -1,20 +1,20 @@
-//! What came of the checks, for people and programs.
+//! The results of the checks, as text and as JSON.
 
 use serde::Serialize;
 
 use crate::text::printable;
 
-/// What came of a check.
+/// The result of a check, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckVerdict {
-    /// As it should be.
+    /// No problem was found.
     Pass,
-    /// It cannot be told here: no permission, no such thing on this machine, a tool that is missing.
+    /// The check could not run, because a permission, a device or a tool is missing.
     Unknown,
-    /// A node runs, but slower or less safely than it could.
+    /// A node would run, but more slowly or less safely than it could.
     Warn,
-    /// A node would not start, lose data, or lose a large part of its speed.
+    /// A node would fail to start, lose data, or lose a large part of its speed.
     Fail,
 }
 
@@ -32,22 +32,22 @@ impl CheckVerdict {
 /// One check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Check {
-    /// Its name, which stays.
+    /// The check's name, which is stable across releases.
     pub name: &'static str,
-    /// What came of it.
+    /// The result.
     pub verdict: CheckVerdict,
     /// The values found, or why there are none.
     pub found: String,
     /// Why it matters.
     pub why: &'static str,
-    /// Commands to copy, a line each; empty when nothing is to be done.
+    /// Shell commands that fix the problem, one on each line; empty if there is nothing to do.
     pub cure: String,
 }
 
 /// All checks of a machine.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Report {
-    /// In the order in which they are best cured.
+    /// The checks, in the order in which their problems are best fixed.
     pub checks: Vec<Check>,
 }
 
@@ -58,7 +58,7 @@ impl Report {
         self.checks.iter().any(|check| check.verdict == CheckVerdict::Fail)
     }
 
-    /// For people: a line for each check, and reason and cure below those that did not pass.
+    /// Formats a line for each check, followed by the reason and the fix if it found a problem.
     #[must_use]
     pub fn text(&self) -> String {
         let width = self.checks.iter().map(|check| check.name.len()).max().unwrap_or_default();
@@ -72,7 +72,7 @@ impl Report {
                 text += &format!("{margin}why: {why}\n");
             }
             for line in printable(cure).lines() {
-                // What only hands can do is a comment.
+                // Manual steps are written as shell comments, and get no prompt.
                 let prompt = if line.starts_with('#') { "" } else { "$ " };
                 text += &format!("{margin}{prompt}{line}\n");
             }

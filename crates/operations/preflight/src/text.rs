@@ -1,13 +1,13 @@
-//! Labels, host names and what devices call themselves are other people's text. On a terminal they must not move the
-//! cursor, and in a command to copy they must stay one word.
+//! Formatting and escaping of text. Labels, host names and device names are untrusted: they must
+//! not control the terminal, and must remain one word in a suggested shell command.
 
 use std::io;
 
 /// The longest text of a single fact that is printed.
 const CHARS_MAX: usize = 400;
 
-/// Text for a terminal: control characters, and those that turn the direction of writing, are shown by their numbers.
-/// Lines stay lines.
+/// Escapes control characters and invisible formatting characters, such as bidirectional overrides,
+/// for printing on a terminal. Line feeds are kept.
 #[must_use]
 pub fn printable(text: &str) -> String {
     text.chars().fold(String::with_capacity(text.len()), |mut shown, c| {
@@ -44,7 +44,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     text.ok_or_else(|| io::Error::other("the file is not valid text; save it as UTF-8"))
 }
 
-/// One word for a shell. Quoted only where it has to be.
+/// Quotes `text` as one shell word, if it needs quoting.
 #[must_use]
 pub fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_@%+=:,./-".contains(c);
@@ -54,21 +54,21 @@ pub fn word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// `1 node`, `2 nodes`.
+/// A count with its noun: `1 node`, `2 nodes`.
 #[must_use]
 pub fn counted(count: usize, thing: &str) -> String {
     let end = if count == 1 { "" } else { "s" };
     format!("{count} {thing}{end}")
 }
 
-/// The first line of what a program said, for a reason.
+/// The first non-empty line of a program's output, shortened for use in a message.
 #[must_use]
 pub fn first_line(text: &str) -> String {
     let line = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     line.chars().take(CHARS_MAX).collect()
 }
 
-/// Bytes as makers of drives count them: `15.36 TB`.
+/// Formats a size in decimal units, as drive manufacturers do: `15.36 TB`.
 #[must_use]
 pub fn decimal(bytes: u64) -> String {
     let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -78,10 +78,10 @@ pub fn decimal(bytes: u64) -> String {
     format!("{} {}", shown.trim_end_matches('0').trim_end_matches('.'), units[power])
 }
 
-/// Reads a size as makers of drives write it: `15.36TB`, `960 GB`, `14TiB`.
+/// Parses a size such as `15.36TB`, `960 GB` or `14TiB`.
 ///
 /// # Errors
-/// What is expected.
+/// A message that shows the expected format.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());

@@ -1,18 +1,18 @@
-//! The clock: whether something keeps it right, and how far off it is.
+//! Whether the clock is synchronised, and how far off it is.
 //!
-//! chrony knows its clock's offset; systemd knows whether the kernel takes the clock for synchronised, and the offset
-//! when its own client keeps it.
+//! chrony reports both. Without chrony, systemd reports whether the kernel considers the clock
+//! synchronised, and it reports the offset if systemd-timesyncd is in use.
 
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Computer, Known};
 
-/// The clock.
+/// The state of the clock.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ClockFacts {
-    /// Whether a time server keeps it.
+    /// Whether it is synchronised with a time server.
     pub is_kept: Known<bool>,
-    /// Seconds that it is off by, as far as its keeper knows.
+    /// Its offset in seconds, as the NTP client estimates it.
     pub offset: Option<f64>,
 }
 
@@ -39,7 +39,7 @@ impl ClockFacts {
     }
 }
 
-/// Fields of `chronyc -c tracking`: the fifth is the clock's offset in seconds, the fourteenth the leap status.
+/// Parses `chronyc -c tracking`: field 5 is the offset in seconds, and field 14 is the leap status.
 fn chrony(text: &str) -> Option<ClockFacts> {
     let fields: Vec<&str> = text.trim().split(',').collect();
     let offset = fields.get(4)?.parse::<f64>().ok().filter(|offset| offset.is_finite());
@@ -61,7 +61,7 @@ fn timesync(text: &str) -> Option<f64> {
             "h" => 3_600.0,
             "d" | "day" | "days" => 86_400.0,
             "w" | "week" | "weeks" => 604_800.0,
-            // A clock that is off by months is off by more than this.
+            // Months and years both count as one month, which is far beyond every limit.
             _ => 2_600_000.0,
         };
         Some(part[..end].parse::<f64>().ok()? * seconds)

@@ -1,4 +1,4 @@
-//! Whole disks, as `/sys/block` shows them, and who uses them.
+//! Whole disks, as `/sys/block` shows them, and how they are used.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -6,24 +6,24 @@ use serde_json::Value;
 use super::{mounts::MountTables, pci::PciDevice};
 use crate::machine::{Computer, Known};
 
-/// The most layers of devices on a disk that are followed. An encrypted volume on a logical one on a mirror of partitions
-/// has four.
+/// The most layers of devices on a disk that are followed. For example, dm-crypt on LVM on RAID on
+/// partitions has four.
 const LAYERS_MAX: usize = 8;
 
-/// Sizes in `/sys` count sectors of 512 bytes, whatever the disk's are.
+/// Sizes in `/sys` are in sectors of 512 bytes, whatever the disk's sector size is.
 const SECTOR: u64 = 512;
 
-/// Where the machine's own system lies.
+/// The mount points that make a disk the system disk.
 const SYSTEM: [&str; 6] = ["/", "/boot", "/boot/efi", "/usr", "/var", "/etc"];
 
-/// What a drive says of its health.
+/// A drive's SMART health data.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DiskHealth {
-    /// Whether it warns that it fails, or has.
+    /// Whether the drive reports that it is failing or has failed.
     pub is_critical: bool,
     /// Percent of its endurance that is used; may exceed 100.
     pub used_percent: u64,
-    /// Reads that its own codes could not correct.
+    /// The number of errors that the drive's error correction could not fix.
     pub media_errors: u64,
 }
 
@@ -34,34 +34,35 @@ pub struct DiskFacts {
     pub name: String,
     /// Its size.
     pub bytes: u64,
-    /// Whether it is a device of its own, not one that the kernel makes of others.
+    /// Whether it is real hardware, as opposed to a virtual device such as a loop device.
     pub is_physical: bool,
-    /// Whether its medium can be taken out.
+    /// Whether its medium is removable.
     pub is_removable: bool,
     /// Whether it cannot be written.
     pub is_read_only: bool,
-    /// Whether it has turning platters.
+    /// Whether it is a rotating hard disk.
     pub is_rotating: bool,
-    /// Its model; empty when it does not say.
+    /// Its model; empty if unknown.
     pub model: String,
     /// Its firmware.
     pub firmware: String,
-    /// The device of an NVMe drive.
+    /// The PCI device, if it is an NVMe drive.
     pub pci: Option<PciDevice>,
     /// Its partitions.
     pub partitions: Vec<String>,
-    /// Devices made of it or of its partitions: mirrors, logical volumes.
+    /// The devices that are built on it or on its partitions, such as RAID arrays and logical
+    /// volumes.
     pub holders: Vec<String>,
     /// Where file systems on it are mounted.
     pub mounts: Vec<String>,
     /// Whether the machine swaps to it.
     pub has_swap: bool,
-    /// What it says of its health.
+    /// Its SMART health data.
     pub health: Known<DiskHealth>,
 }
 
 impl DiskFacts {
-    /// Whether the machine's own system is on it.
+    /// Whether it contains the operating system or a swap area.
     #[must_use]
     pub fn is_system(&self) -> bool {
         self.has_swap || self.mounts.iter().any(|point| SYSTEM.contains(&point.as_str()))
@@ -78,7 +79,7 @@ impl DiskFacts {
 #[must_use]
 pub fn gather(machine: &Computer, mounts: &MountTables) -> Vec<DiskFacts> {
     let names = machine.names("/sys/block");
-    // With several ways to a drive, each has a hidden device of its own.
+    // With NVMe multipath, each path to a drive has a hidden device of its own.
     let is_shown =
         |name: &String| machine.text(&format!("/sys/block/{name}/hidden")).as_deref() != Ok("1");
     names.into_iter().filter(is_shown).filter_map(|name| disk(machine, mounts, name)).collect()
@@ -126,8 +127,8 @@ fn disk(machine: &Computer, mounts: &MountTables, name: String) -> Option<DiskFa
     })
 }
 
-/// The folder of the device behind a disk. An NVMe drive with several ways lies below a subsystem, which has links to the
-/// controllers.
+/// The sysfs directory of the device behind a disk. A multipath NVMe drive is under a subsystem
+/// directory, which has links to the controllers.
 fn device_of(machine: &Computer, real: &str) -> String {
     let parent = real.rsplit_once('/').map_or(real, |(parent, _)| parent);
     if parent.contains("/nvme-subsystem/") {
@@ -151,7 +152,8 @@ fn device_of(machine: &Computer, real: &str) -> String {
 fn uses(machine: &Computer, mounts: &MountTables, devices: &[String]) -> (Vec<String>, bool) {
     let number = |name: &String| machine.text(&format!("/sys/class/block/{name}/dev")).ok();
     let numbers: Vec<String> = devices.iter().filter_map(number).collect();
-    // btrfs has numbers of its own, and logical volumes have names that are links.
+    // Sources are compared too, because btrfs has its own device numbers. They are resolved first,
+    // because the names of logical volumes are symbolic links.
     let is_ours = |source: &str| {
         let real = machine.real(source).unwrap_or_else(|| source.to_owned());
         real.strip_prefix("/dev/").is_some_and(|name| devices.iter().any(|device| device == name))
@@ -162,12 +164,12 @@ fn uses(machine: &Computer, mounts: &MountTables, devices: &[String]) -> (Vec<St
     (points, mounts.swaps.iter().any(|swap| is_ours(swap)))
 }
 
-/// Whether data may lie on a disk, so that its health matters.
+/// Whether a disk could store data, so that its health matters.
 pub(super) fn has_health(disk: &DiskFacts) -> bool {
     disk.is_physical && !disk.is_removable
 }
 
-/// Asks these disks how they are.
+/// Queries the health of the disks for which `has_health` is true.
 pub(super) fn ask_health(machine: &Computer, disks: &mut [DiskFacts]) {
     for disk in disks.iter_mut().filter(|disk| has_health(disk)) {
         disk.health = health(machine, disk);
@@ -180,7 +182,7 @@ fn health(machine: &Computer, disk: &DiskFacts) -> Known<DiskHealth> {
     let smartctl = ["smartctl", "--json=c", "--all", &device];
     let ask = |command: &[&str], parse: fn(&Value) -> Option<DiskHealth>| {
         let run = machine.live().run(command)?;
-        // The code of smartctl has a bit for each thing that it found, so the text counts.
+        // The exit status of smartctl is a bit mask of findings, so only its output is used.
         let value: Value = serde_json::from_str(&run.output).unwrap_or_default();
         let message = value["smartctl"]["messages"][0]["string"].as_str().map(str::to_owned);
         parse(&value).ok_or_else(|| message.unwrap_or(run.complaint))
@@ -194,7 +196,8 @@ fn health(machine: &Computer, disk: &DiskFacts) -> Known<DiskHealth> {
     })
 }
 
-/// Older versions of `nvme` print the warning as a number, newer ones as an object with the number in it.
+/// Older versions of `nvme` print the warning as a number, and newer ones as an object that
+/// contains the number.
 fn of_nvme(log: &Value) -> Option<DiskHealth> {
     let warning = &log["critical_warning"];
     let warning = warning.as_u64().or_else(|| warning["value"].as_u64())?;

@@ -1,4 +1,4 @@
-//! The folders that drives live in: what they are on, whose they are, and what fstab says of them.
+//! Facts about the drive directories: their file systems, owners and fstab entries.
 
 use std::collections::BTreeSet;
 
@@ -10,31 +10,32 @@ use super::{
 };
 use crate::machine::{Computer, FreeSpace, Known};
 
-/// Where drives are mounted when nobody says otherwise.
+/// The default prefix of the drives' mount points.
 pub(super) const USUAL: &str = "/mnt/holdfast";
 
-/// What fstab has for a folder.
+/// The fstab entry of a drive directory.
 pub type Planned = FstabEntry;
 
-/// A folder that a drive lives in.
+/// The directory of a drive.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Folder {
     /// Its path.
     pub path: String,
     /// The file system that it is on.
     pub mount: Option<MountFacts>,
-    /// Whether that is on the disk of the machine's own system.
+    /// Whether the directory is on the system disk or the root file system.
     pub is_on_system: bool,
     /// The disk that it is on, when it has one.
     pub disk: Option<String>,
-    /// The label of that file system: empty when it has none, `None` when root alone can tell.
+    /// The label of its file system, which is empty if there is none. `None` if the directory is on
+    /// the system disk, or if the label cannot be read, which needs root's privileges.
     #[serde(default)]
     pub label: Option<String>,
-    /// The line of fstab that mounts it, or the folder above it.
+    /// The fstab entry that mounts the directory or a directory above it.
     pub planned: Option<Planned>,
-    /// Space and owner.
+    /// Its owner's ID and the free space.
     pub room: Known<FreeSpace>,
-    /// Its owner's name, or number.
+    /// Its owner's name, or the user ID if that has no name.
     pub owner: String,
 }
 
@@ -42,7 +43,7 @@ pub struct Folder {
 pub struct SystemUsers(Vec<(String, u32, u32)>);
 
 impl SystemUsers {
-    /// Reads them.
+    /// Reads `/etc/passwd`.
     #[must_use]
     pub fn gather(machine: &Computer) -> Self {
         let text = machine.text("/etc/passwd").unwrap_or_default();
@@ -108,6 +109,6 @@ pub(super) fn gather(
 fn label(machine: &Computer, device: &str) -> Option<String> {
     let run = machine.live().run(&["blkid", "--probe", "--output", "export", device]).ok()?;
     let value = |key: &str| run.output.lines().find_map(|line| line.strip_prefix(key));
-    // Signs that a shell would read stand behind a backslash.
+    // `blkid` escapes shell metacharacters with a backslash.
     value("TYPE=").map(|_| value("LABEL=").unwrap_or_default().replace('\\', ""))
 }

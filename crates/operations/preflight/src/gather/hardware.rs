@@ -1,5 +1,6 @@
-//! What only root can read of drives and cards. A node runs without root. So a unit of systemd reads it as root, once an
-//! hour, and leaves it in a file for the node (`packaging/systemd/holdfast-hardware.service`).
+//! The facts about drives and NICs that only root can read. A node does not run as root, so a
+//! systemd unit (`packaging/systemd/holdfast-hardware.service`) collects them every hour and writes
+//! them to the *hardware file*, which the node reads.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +14,23 @@ use super::{
 };
 use crate::machine::{Computer, Known};
 
-/// Where a node finds the file.
+/// The path of the hardware file.
 pub const HARDWARE_FILE: &str = "/run/holdfast/hardware.json";
 
-/// What reads it anew.
+/// The command that rewrites the hardware file.
 pub const READ_AGAIN: &str = "systemctl start holdfast-hardware";
 
-/// A hundred drives and cards take a tenth of it.
+/// The size limit of the hardware file. A hundred drives and NICs need a tenth of it.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// `CAP_SYS_ADMIN` among the capabilities of a process. Linux asks for it before it passes questions to drives, and before
-/// it shows more of a PCI device than its name.
+/// The bit of `CAP_SYS_ADMIN` in a process's capabilities. Linux requires it for sending commands
+/// to drives, and for reading a PCI device's configuration beyond its header.
 const ADMIN: u64 = 1 << 21;
 
-/// What root read.
+/// The contents of the hardware file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Hardware {
-    /// Seconds since the machine was started, which the file does not outlive.
+    /// When the facts were collected, in seconds since boot. The file does not survive a reboot.
     uptime: u64,
     /// Drives by their names.
     drives: BTreeMap<String, DriveHardware>,
@@ -42,13 +43,14 @@ pub struct Hardware {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct DriveHardware {
-    /// A name passes on to the next drive in the slot, this number does not. Linux has it from 5.15 on.
+    /// The kernel's `diskseq`, available from Linux 5.15. A replacement drive can get the same
+    /// name, but not the same number.
     sequence: Option<u64>,
     health: Known<DiskHealth>,
 }
 
 impl Hardware {
-    /// Reads all there is.
+    /// Collects the facts, which needs root's privileges.
     #[must_use]
     pub fn gather(machine: &Computer) -> Self {
         let mut disks = disks::gather(machine, &MountTables::gather(machine));
@@ -88,8 +90,9 @@ impl Hardware {
     }
 }
 
-/// Adds to drives and cards what only root can read. Returns how many seconds ago root read it; `None` when this process
-/// did.
+/// Adds the facts that only root can read to `disks` and `interfaces`. Returns the age of the
+/// hardware file in seconds, or `None` if this process read the hardware itself or the file is not
+/// available.
 pub(super) fn complete(
     machine: &Computer,
     disks: &mut [DiskFacts],
@@ -129,7 +132,7 @@ pub(super) fn complete(
     Some(uptime(machine)?.saturating_sub(known.ok()?.uptime))
 }
 
-/// Whether this process may ask drives and cards. Where the kernel does not say, it finds out when it asks.
+/// Whether this process may query drives and NICs. If its capabilities are unknown, it tries.
 fn is_admin(machine: &Computer) -> bool {
     let status = machine.text("/proc/self/status").unwrap_or_default();
     let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -141,7 +144,7 @@ fn sequence(machine: &Computer, disk: &str) -> Option<u64> {
     machine.number(&format!("/sys/block/{disk}/diskseq")).ok()
 }
 
-/// Whole seconds since the machine was started: a clock that nobody sets.
+/// Whole seconds since boot. Unlike the wall clock, this cannot be set.
 fn uptime(machine: &Computer) -> Option<u64> {
     machine.text("/proc/uptime").ok()?.split('.').next()?.parse().ok()
 }

@@ -9,7 +9,7 @@ use crate::machine::{Computer, Known};
 const PROCESSORS: &str = "/sys/devices/system/cpu";
 const GROUPS: &str = "/sys/kernel/iommu_groups";
 
-/// Processors, by what a kernel's parameters depend on.
+/// The processor architecture, which decides the names of some kernel parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ProcessorFamily {
     /// 64-bit ARM.
@@ -20,12 +20,12 @@ pub enum ProcessorFamily {
     Other,
 }
 
-/// What transfers of devices pass.
+/// How the IOMMU treats the DMA transfers of devices.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Iommu {
     /// There is none, or it is off.
     Absent,
-    /// It lets every transfer pass.
+    /// Passthrough mode: addresses are not translated.
     Passing,
     /// It translates the addresses of each transfer.
     Translating,
@@ -34,23 +34,23 @@ pub enum Iommu {
 /// The kernel and its settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Kernel {
-    /// Its processors.
+    /// The processor architecture.
     pub family: ProcessorFamily,
-    /// What it was started with.
+    /// The kernel's command line.
     pub command_line: Known<String>,
-    /// Processors by their governor.
+    /// The number of processors that use each CPU frequency governor.
     pub governors: Known<BTreeMap<String, usize>>,
-    /// The IOMMU as it works now.
+    /// The current mode of the IOMMU.
     pub iommu: Iommu,
-    /// The word in brackets of `transparent_hugepage/enabled`.
+    /// The selected value of `transparent_hugepage/enabled`.
     pub huge_pages: Known<String>,
     /// `vm.swappiness`.
     pub swappiness: Known<u64>,
-    /// Whether there is anything to swap to.
+    /// Whether any swap area is in use.
     pub has_swap: bool,
-    /// `fs.nr_open`: the open files that a process may be given.
+    /// `fs.nr_open`: the highest limit on open files that a process can have.
     pub open_files: Known<u64>,
-    /// `fs.file-max`: the open files of all processes.
+    /// `fs.file-max`: the limit on open files for all processes together.
     pub open_files_of_all: Known<u64>,
 }
 

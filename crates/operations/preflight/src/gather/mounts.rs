@@ -15,42 +15,42 @@ use crate::machine::Computer;
 pub struct MountFacts {
     /// Its device number, `major:minor`.
     pub number: String,
-    /// The folder of the file system that is mounted: `/` is all of it.
+    /// The directory within the file system that is mounted; `/` for the whole file system.
     pub root: String,
-    /// Where.
+    /// The mount point.
     pub point: String,
     /// Its options, those of the mount and of the file system.
     pub options: Vec<String>,
-    /// Its kind.
+    /// The file system type.
     pub kind: String,
-    /// The device, or what stands in its place.
+    /// The device, or another source such as `tmpfs`.
     pub source: String,
 }
 
 /// A line of `/etc/fstab`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FstabEntry {
-    /// Its number, from 1; 0 from nodes that do not tell it.
+    /// The line number, counted from 1; 0 from nodes that do not report it.
     #[serde(default)]
     pub line: usize,
-    /// `LABEL=...`, `UUID=...`, a device.
+    /// `LABEL=...`, `UUID=...` or the path of a device.
     pub source: String,
     /// Where it is mounted.
     pub point: String,
-    /// Its kind.
+    /// The file system type.
     pub kind: String,
     /// Its options.
     pub options: Vec<String>,
 }
 
-/// What is mounted, and what shall be.
+/// The current mounts, the mounts that fstab configures, and the swap areas.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MountTables {
-    /// What is mounted, later ones over earlier ones.
+    /// The current mounts. A later one hides an earlier one at the same mount point.
     pub mounted: Vec<MountFacts>,
-    /// What `/etc/fstab` names.
+    /// The lines of `/etc/fstab`.
     pub planned: Vec<FstabEntry>,
-    /// What is swapped to.
+    /// The swap devices and files in use.
     pub swaps: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ impl MountTables {
     pub fn gather(machine: &Computer) -> Self {
         let text = |path| machine.text(path).unwrap_or_default();
         let swaps = text("/proc/swaps");
-        // As it is, for the numbers of its lines.
+        // `text` would trim the file, which could change the line numbers.
         let fstab = machine.bytes("/etc/fstab").unwrap_or_default();
         Self {
             mounted: parse_mounts(&text("/proc/self/mountinfo")),
@@ -69,20 +69,20 @@ impl MountTables {
         }
     }
 
-    /// The same with another table of planned ones.
+    /// Replaces the fstab entries with those in `text`.
     #[must_use]
     pub fn with_fstab(self, text: &str) -> Self {
         Self { planned: parse_fstab(text), ..self }
     }
 
-    /// The file system that a folder is on.
+    /// The file system that contains a directory.
     #[must_use]
     pub fn of(&self, folder: &str) -> Option<&MountFacts> {
         let above = self.mounted.iter().filter(|mount| is_below(folder, &mount.point));
         above.max_by_key(|mount| mount.point.len())
     }
 
-    /// What fstab has for a mount point. The last line counts, as for `mount`.
+    /// The fstab entry for a mount point. If there are several, the last one counts.
     #[must_use]
     pub fn plan_for(&self, point: &str) -> Option<&FstabEntry> {
         self.planned.iter().rfind(|entry| entry.point == point)
@@ -95,9 +95,9 @@ impl MountTables {
     }
 }
 
-/// The two places for the note that a drive belongs at a mount point
-/// (docs/internals/format/identity.md): beside it, or in the node's state directory. A place on the
-/// disk itself is left out.
+/// The two possible paths of the marker file which records that a drive belongs at a mount point
+/// (docs/internals/format/identity.md): beside the mount point, or in the node's state directory. A
+/// path that is on the mounted disk itself is left out.
 #[must_use]
 pub fn notes_of(point: &Path) -> Vec<PathBuf> {
     let Some(name) = point.file_name() else { return Vec::new() };
@@ -117,8 +117,8 @@ fn first_word(line: &str) -> Option<String> {
     line.split_whitespace().next().map(unescape)
 }
 
-/// Lines as `36 35 98:0 /root /point rw,noatime shared:1 - xfs /dev/sda rw`; between options and dash stand any number of
-/// fields (`Documentation/filesystems/proc.rst`).
+/// Parses lines such as `36 35 98:0 /root /point rw,noatime shared:1 - xfs /dev/sda rw`. Any number
+/// of fields can come between the options and the dash (`Documentation/filesystems/proc.rst`).
 fn parse_mounts(text: &str) -> Vec<MountFacts> {
     let parse = |line: &str| {
         let (before, behind) = line.split_once(" - ")?;
@@ -138,7 +138,7 @@ fn parse_mounts(text: &str) -> Vec<MountFacts> {
     text.lines().filter_map(parse).collect()
 }
 
-/// What a table of file systems names, in its order.
+/// Parses the entries of an fstab file, in order.
 #[must_use]
 pub fn parse_fstab(text: &str) -> Vec<FstabEntry> {
     let parse = |(line, text): (usize, &str)| {
@@ -175,8 +175,8 @@ fn unescape(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Goal: the file system of a folder is found, however odd the lines beside it are. Method: two mounts over each
-    /// other, names with spaces, lines that are cut.
+    /// Goal: a directory's file system is found even among malformed lines. Method: nested mounts,
+    /// names with spaces, and truncated lines.
     #[test]
     fn a_folder_is_on_the_nearest_mount() {
         let mounted = parse_mounts(

@@ -12,35 +12,36 @@ use crate::machine::{Computer, Contact, Known};
 
 const INTERFACES: &str = "/sys/class/net";
 
-/// Nodes that are asked at a time.
+/// The number of nodes that are probed at the same time.
 const ASKED_MAX: usize = 64;
 
-/// A VLAN on a bond of cards has two layers; more is a circle.
+/// The most layers of interfaces that are followed, which guards against cycles. A VLAN on a bond
+/// has two layers above its NICs.
 const LAYERS_MAX: usize = 4;
 
-/// What a packet needs besides its content: headers of IP and ICMP.
+/// The size of the IP and ICMP headers of an echo request.
 const HEADERS_V4: u64 = 28;
 const HEADERS_V6: u64 = 48;
 
-/// An interface that leads to a card.
+/// A network interface that is backed by at least one NIC.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Interface {
     /// Its name.
     pub name: String,
     /// Its speed in megabits a second; `None` while it is down, and on virtual machines.
     pub megabits: Option<u64>,
-    /// The cards that carry it; a bond has several.
+    /// The NICs behind it. A bond has several.
     pub cards: Vec<PciDevice>,
 }
 
-/// What packets of an interface's full size do on the way to a node.
+/// Whether packets of the interface's full MTU reach a node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FullPackets {
     /// They arrive.
     Arrive,
-    /// Small ones do, these do not.
+    /// Small packets arrive, but full-size packets do not.
     Vanish,
-    /// It cannot be told.
+    /// The test was not possible, for this reason.
     Unknown(String),
 }
 
@@ -55,13 +56,13 @@ pub struct Peer {
     pub addresses: Known<Vec<IpAddr>>,
     /// Whether it is this machine.
     pub is_here: bool,
-    /// The interface that leads to its first address.
+    /// The interface of the route to its first address.
     pub interface: Option<String>,
-    /// The largest packet of that interface.
+    /// The MTU of that interface.
     pub mtu: Option<u64>,
-    /// How its port answers; not asked of this machine.
+    /// The result of connecting to its port. `None` for this machine, or if it has no address.
     pub contact: Option<Contact>,
-    /// What full packets do; not asked of this machine.
+    /// Whether full-size packets reach it. `None` for this machine, or if it has no address.
     pub packets: Option<FullPackets>,
 }
 
@@ -91,7 +92,7 @@ pub struct FirewallZone {
 pub struct NetworkFacts {
     /// This machine's name.
     pub host_name: String,
-    /// Its interfaces that have cards.
+    /// Its interfaces that are backed by NICs.
     pub interfaces: Vec<Interface>,
     /// The nodes, in the order of the volumes.
     pub peers: Vec<Peer>,
@@ -119,7 +120,8 @@ impl NetworkFacts {
         Self { host_name, interfaces, peers, firewalld: None }
     }
 
-    /// The interface that data should take: the fastest, and of several the one that leads to nodes.
+    /// The interface that data should use: the fastest, and among equals one that has a route to a
+    /// node.
     #[must_use]
     pub fn fastest(&self) -> Option<&Interface> {
         let known = self.interfaces.iter().filter(|interface| interface.megabits.is_some());
@@ -129,7 +131,7 @@ impl NetworkFacts {
     }
 }
 
-/// All interfaces that have cards.
+/// All interfaces that are backed by NICs.
 pub(super) fn interfaces(machine: &Computer) -> Vec<Interface> {
     let names = machine.names(INTERFACES);
     names.into_iter().filter_map(|name| interface(machine, name)).collect()
@@ -177,7 +179,8 @@ fn peer(machine: &Computer, node: &NamedNode, own: &[IpAddr], routes: &IpRoutes)
     Peer { host, port, addresses, is_here, interface, mtu, contact, packets }
 }
 
-/// Sends one echo request as large as the interface allows, not to be cut on the way, and a small one when it is lost.
+/// Sends one full-size ping that must not be fragmented. If it is lost, sends a small one to see
+/// whether the node responds at all.
 fn full_packets(machine: &Computer, address: IpAddr, mtu: u64) -> FullPackets {
     let headers = if address.is_ipv4() { HEADERS_V4 } else { HEADERS_V6 };
     let arrives = |size: u64| {
@@ -194,7 +197,7 @@ fn full_packets(machine: &Computer, address: IpAddr, mtu: u64) -> FullPackets {
     }
 }
 
-/// This machine's addresses: those that have a route which ends here.
+/// This machine's own IPv4 and IPv6 addresses.
 fn own_addresses(machine: &Computer) -> Vec<IpAddr> {
     let mut own = Vec::new();
     let mut last = None;
@@ -210,7 +213,7 @@ fn own_addresses(machine: &Computer) -> Vec<IpAddr> {
     own
 }
 
-/// 32 hexadecimal digits.
+/// Parses an IPv6 address from 32 hexadecimal digits.
 fn parse_v6(digits: &str) -> Option<IpAddr> {
     let number = u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)?;
     Some(Ipv6Addr::from(number).into())
@@ -249,7 +252,8 @@ pub(super) fn is_in_network(address: IpAddr, network: IpAddr, bits: u32) -> bool
     }
 }
 
-/// `Iface Destination Gateway Flags RefCnt Use Metric Mask ...`, addresses as the machine's numbers in hexadecimal.
+/// Parses a line of `/proc/net/route`: `Iface Destination Gateway Flags RefCnt Use Metric Mask`.
+/// Addresses are hexadecimal numbers in the machine's byte order.
 fn route_v4(line: &str) -> Option<(IpAddr, u32, u64, String)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let address = |digits: &str| u32::from_str_radix(digits, 16).ok().map(u32::to_le_bytes);
@@ -258,8 +262,9 @@ fn route_v4(line: &str) -> Option<(IpAddr, u32, u64, String)> {
     Some((network.into(), length, fields[6].parse().ok()?, fields[0].to_owned()))
 }
 
-/// Destination, length of its prefix, source, its length, next hop, metric, two counts, flags, interface. Routes to this
-/// machine's own addresses lead to `lo`.
+/// Parses a line of `/proc/net/ipv6_route`: destination, its prefix length, source, its prefix
+/// length, next hop, metric, two counters, flags and interface. Routes through `lo`, which lead to
+/// this machine's own addresses, are skipped.
 fn route_v6(line: &str) -> Option<(IpAddr, u32, u64, String)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let hex = |at: usize| u64::from_str_radix(fields.get(at)?, 16).ok();

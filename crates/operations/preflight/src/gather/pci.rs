@@ -1,59 +1,61 @@
-//! PCI Express: links, and the sizes of transfers that devices are set to.
+//! The links and transfer sizes of PCI Express devices.
 //!
-//! The sizes are in a device's configuration space, of which only root may read more than the first 64 bytes. Its
-//! capabilities form a list; the one of PCI Express has the register "device capabilities" at 4 and "device control" at 8
-//! (names and fields as in `include/uapi/linux/pci_regs.h`).
+//! The sizes are in a device's configuration space, which only root can read beyond the first 64
+//! bytes. That space has a linked list of capabilities. The PCI Express capability has the register
+//! "device capabilities" at offset 4 and "device control" at offset 8 (see
+//! `include/uapi/linux/pci_regs.h`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Computer, Known};
 
-/// Where the list of capabilities begins.
+/// The offset of the pointer to the first capability.
 const CAPABILITY_LIST: usize = 0x34;
-/// The capability of PCI Express.
+/// The ID of the PCI Express capability.
 const EXPRESS: u8 = 0x10;
-/// A list of more entries goes round in a circle: each has 4 bytes of the 192 behind the header.
+/// A longer list must have a cycle, because each entry takes at least 4 of the 192 bytes after the
+/// header.
 const CAPABILITIES_MAX: usize = 48;
 
 /// Speed and width of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PciLink {
-    /// Megatransfers a second of each lane.
+    /// The speed of each lane, in megatransfers per second.
     pub megatransfers: u32,
-    /// Lanes.
+    /// The number of lanes.
     pub lanes: u32,
 }
 
 /// Sizes of transfers, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Transfers {
-    /// What the device asks for at a time.
+    /// The configured size of a read request (MaxReadReq).
     pub read_request: u32,
-    /// What a packet carries.
+    /// The configured payload size of a packet (MaxPayload).
     pub payload: u32,
-    /// What a packet of this device may carry.
+    /// The largest payload size that the device supports.
     pub payload_max: u32,
 }
 
-/// A device.
+/// A PCI device.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct PciDevice {
     /// Its address, `0000:01:00.0`.
     pub address: String,
-    /// Its link as it is.
+    /// The current state of its link.
     pub link: Known<PciLink>,
-    /// What the device can do.
+    /// The fastest link that the device supports.
     pub link_max: Known<PciLink>,
-    /// What the port that it is plugged into can do.
+    /// The fastest link that its upstream port supports.
     pub port_max: Option<PciLink>,
     /// The sizes of its transfers.
     pub transfers: Known<Transfers>,
-    /// What a packet of the port may carry.
+    /// The largest payload size that its upstream port supports.
     pub port_payload_max: Option<u32>,
 }
 
 impl PciDevice {
-    /// The device that a path of `/sys/devices` leads through, the last one of several.
+    /// The last PCI device on a path under `/sys/devices`.
     pub(super) fn of_path(machine: &Computer, path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').collect();
         let place = parts.iter().rposition(|part| is_address(part))?;

@@ -1,4 +1,4 @@
-//! What should be the same on all machines of a cluster.
+//! The operating system and the machine's size, which should be the same on all nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub struct System {
     pub os: Known<String>,
     /// The kernel's release.
     pub kernel: Known<String>,
-    /// Processors that are on.
+    /// The number of online processors.
     pub processors: usize,
     /// Memory in bytes.
     pub memory_bytes: u64,

@@ -1,4 +1,4 @@
-//! Data drives as devices: links, health, whether they are alike.
+//! Checks of the data drives' hardware: PCIe links, health, and whether the drives are alike.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::{
     text::{counted, decimal},
 };
 
-/// `has_folders` says whether the drives' folders are known.
+/// `has_folders` is whether any drive directories are known.
 pub(super) fn all(
     data: &[&DiskFacts],
     has_folders: bool,

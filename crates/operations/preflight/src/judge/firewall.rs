@@ -20,7 +20,7 @@ pub(super) fn open_port(network: &NetworkFacts) -> Option<Check> {
     let is_single = network.peers.iter().all(|peer| peer.is_here);
     let closed = if is_single { CheckVerdict::Warn } else { CheckVerdict::Fail };
     let findings = zones.iter().map(|zone| judge_zone(zone, closed)).collect();
-    // Operators may well keep the console from the networks that nodes and clients use.
+    // This is only a note, because operators may block the console on this network on purpose.
     let notes = zones.iter().filter(|zone| zone.blocks_console).map(|zone| {
         format!("; zone {} does not list the web console's usual port, {CONSOLE_PORT}", zone.name)
     });

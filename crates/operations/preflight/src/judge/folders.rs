@@ -1,4 +1,4 @@
-//! The file systems that drives live on.
+//! Checks of the drive directories and their file systems.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use crate::{
     text::{counted, decimal, word},
 };
 
-/// Below a tenth free, a drive refuses writes soon after it begins.
+/// A file system should have at least `1 / FREE_PARTS` free, or a new drive soon rejects writes.
 const FREE_PARTS: u64 = 10;
 
-/// A drive has a file for each of its volumes, log segments and runs: some thousands.
+/// A drive needs a file for each volume, log segment and sorted run, which is several thousand.
 const INODES_FREE_MIN: u64 = 100_000;
 
 type FolderCheck<'a> = &'a dyn Fn(&Folder) -> Finding;
@@ -113,7 +113,7 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
     if let Err(reason) = &folder.room {
         return Finding::new(CheckVerdict::Fail, reason, format!("mkdir -p {}", word(path)));
     }
-    // Disks that the kernel makes, as of compressed memory or of ZFS, are not known by name.
+    // Virtual devices such as zram or ZFS have no disk name, so device numbers are compared too.
     let number = |folder: &Folder| Some(folder.mount.as_ref()?.number.clone());
     let shares = |other: &Folder| {
         let is_same = |one: Option<String>, two: Option<String>| one.is_some() && one == two;
@@ -147,7 +147,7 @@ fn noatime(folder: &Folder) -> Finding {
     let has_it = |options: &[String]| options.iter().any(|option| option == "noatime");
     on_own(folder, |mount| {
         if has_it(&mount.options) {
-            // What was mounted by hand with it comes back without it.
+            // The option survives a reboot only if fstab has it too.
             if folder.planned.as_ref().is_none_or(|entry| has_it(&entry.options)) {
                 return Finding::pass();
             }

@@ -1,5 +1,5 @@
-//! Whether drives are back after a restart: what `/etc/fstab` says of their folders, and the labels that their file systems
-//! have.
+//! Checks that drives will be mounted after a reboot, from their lines in `/etc/fstab` and the
+//! labels of their file systems.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,15 @@ use crate::{
     text::word,
 };
 
-/// What labels begin with that `adminctl drive prepare` makes. The number of the mount point follows.
+/// The default prefix of the labels that `adminctl drive prepare` creates. The number of the mount
+/// point follows it.
 const LABEL_PREFIX: &str = "HOLDFAST";
 
 /// Labels for file systems that have none, by their mount points.
 pub(super) type NewLabels = BTreeMap<String, String>;
 
-/// Finds a label for each: the one that fstab waits for, the number of the mount point, or the first that is free.
+/// Chooses an unused label for each file system without one. It prefers the label that fstab
+/// expects, then the one with the mount point's number, then the lowest free number.
 pub(super) fn new_labels(facts: &MachineFacts) -> NewLabels {
     let MachineFacts { folders, labels, .. } = facts;
     let waits = |folder: &Folder| {
@@ -39,7 +41,7 @@ pub(super) fn new_labels(facts: &MachineFacts) -> NewLabels {
         let numbers = number_of(point).into_iter().chain(1..);
         let numbered = numbers.map(|number| format!("{LABEL_PREFIX}{number}"));
         let label = own.cloned().into_iter().chain(numbered).find(|label| !is_others(label));
-        // Two folders may be on one file system.
+        // Two directories may be on the same file system.
         if !new.contains_key(point) {
             let label = label.expect("numbers do not end");
             taken.insert(label.clone());
@@ -55,7 +57,7 @@ fn number_of(point: &str) -> Option<u32> {
     digits.parse().ok().filter(|number| (1..1_000).contains(number))
 }
 
-/// Judges the line of a folder.
+/// Checks the fstab line of a drive directory.
 pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let path = &folder.path;
     let finding = |verdict, text: String| Finding::new(verdict, text, cure(folder, new));
@@ -98,7 +100,8 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     }
 }
 
-/// How fstab comes to name a folder's file system by its label, which it gets first where it has none.
+/// The commands that make fstab mount a directory's file system by label. They first set a label if
+/// it has none.
 fn cure(folder: &Folder, new: &NewLabels) -> String {
     let path = &folder.path;
     let Some((mount, label)) = folder.mount.as_ref().zip(folder.label.as_ref()) else {
@@ -121,7 +124,8 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
         None => {
             let (point, kind) = (escape(&mount.point), &mount.kind);
             let line = format!("{source} {point} {kind} defaults,noatime,nofail 0 0");
-            // Nothing is written while no file system has the label. The last line may lack its end.
+            // `findfs` prevents the edit while no file system has the label. The leading line feed
+            // is needed if the file does not end with one.
             let found = word(&format!("LABEL={label}"));
             format!("findfs {found} && printf '\\n%s\\n' {} >> /etc/fstab", word(&line))
         }
@@ -129,7 +133,8 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
     format!("{label_it}\n{write_it}").trim().to_owned()
 }
 
-/// Gives a mounted file system a label. XFS has to be unmounted for that, which it is not while a node runs on it.
+/// The command that labels a mounted file system. XFS must be unmounted for that, which fails while
+/// a node is using it.
 fn set_label(mount: &MountFacts, label: &str) -> String {
     let (device, point) = (word(&mount.source), word(&mount.point));
     let label = word(label);

@@ -1,4 +1,4 @@
-//! Processors, the kernel's settings, the clock.
+//! Checks of the processors, the kernel's settings and the clock.
 
 use super::{Finding, OPEN_FILES, single};
 use crate::{
@@ -7,14 +7,16 @@ use crate::{
     report::{Check, CheckVerdict},
 };
 
-/// Above it, Linux swaps out idle memory to keep more file contents.
+/// Above this value, Linux swaps out idle memory to grow the page cache.
 const SWAPPINESS_MAX: u64 = 10;
 
-/// Nodes refuse each other when their clocks differ by 10 s. Half of it is what one node may be off by.
+/// The clock offset in seconds above which a check fails. Nodes reject each other if their clocks
+/// differ by 10 s, so each may be off by half of that.
 pub(super) const OFFSET_MAX: f64 = 5.0;
-/// A clock that is kept is off by milliseconds.
+/// The clock offset in seconds above which a check warns. A synchronised clock is off by
+/// milliseconds.
 pub(super) const OFFSET_USUAL: f64 = 0.5;
-/// Sets a clock at once, whoever keeps it.
+/// Steps the clock immediately, with either chrony or systemd-timesyncd.
 pub(super) const SET_CLOCK: &str = "chronyc makestep || systemctl restart systemd-timesyncd";
 
 pub(super) fn all(kernel: &Kernel) -> Vec<Check> {
@@ -48,13 +50,14 @@ fn governor(kernel: &Kernel) -> Check {
     single("cpu-governor", why, finding)
 }
 
-/// Writes a setting below `/sys` now and at every start.
+/// The commands that write a setting under `/sys` now and at every boot.
 fn at_start(name: &str, path: &str, value: &str) -> String {
     let file = format!("/etc/tmpfiles.d/holdfast-{name}.conf");
     format!("echo 'w {path} - - - - {value}' > {file}\nsystemd-tmpfiles --create {file}")
 }
 
-/// Adds a parameter to the kernel's command line, whatever is on it. Nodes of a running cluster must not restart together.
+/// The commands that append a parameter to the kernel's command line. The nodes of a running
+/// cluster must then be rebooted one at a time.
 pub(super) fn boot_with(parameter: &str) -> String {
     let name = parameter.split('=').next().unwrap_or_default();
     let (folder, variable) = ("/etc/default/grub.d", "GRUB_CMDLINE_LINUX");
@@ -124,7 +127,7 @@ fn swappiness(kernel: &Kernel) -> Check {
     single("swappiness", why, finding)
 }
 
-/// Sets a `sysctl` now and at every start.
+/// The commands that set a `sysctl` now and at every boot.
 fn set(name: &str, value: u64) -> String {
     let file = format!("/etc/sysctl.d/90-holdfast-{}.conf", name.replace('.', "-"));
     format!("echo '{name} = {value}' > {file}\nsysctl -p {file}")

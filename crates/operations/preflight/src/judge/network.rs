@@ -1,4 +1,4 @@
-//! Cards, names, and the ways to the other nodes.
+//! Checks of the NIC, the host names, and the connections to the other nodes.
 
 use std::net::IpAddr;
 
@@ -33,7 +33,8 @@ fn card(network: &NetworkFacts) -> Check {
     check("network-card", why, fine, cards.iter().map(link_and_transfers).collect())
 }
 
-/// One finding for a card. Virtual machines do not tell its link, which is no fault.
+/// Checks a NIC's PCIe link and transfer sizes. An unknown link is not a problem, because virtual
+/// machines do not report one.
 fn link_and_transfers(pci: &PciDevice) -> Finding {
     let transfers = pcie::transfers(pci, "net");
     match pcie::link(&pci.address, pci, "the NIC or its riser") {

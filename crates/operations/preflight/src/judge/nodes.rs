@@ -1,4 +1,5 @@
-//! All nodes of a cluster: the checks of each machine side by side, and those between machines.
+//! Checks a whole cluster: merges the checks of each machine, and compares the machines with each
+//! other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,19 +20,21 @@ use crate::{
 mod drives;
 mod packets;
 
-/// A way that is this much slower than the usual one costs every object that takes it. Ways differ by some percent.
+/// A link that is this much slower than the median slows every object that crosses it. Healthy
+/// links differ by a few percent.
 const SLOWER_PERCENT_MAX: u64 = 50;
 
-/// Nodes in one data centre answer in a fraction of this. A latency that is thrice the usual one and above it is a detour.
+/// The latency within a data centre is a fraction of this. A link whose latency exceeds both this
+/// and three times the median probably takes a detour.
 const LATENCY_MICROS_MAX: u64 = 2_000;
 
-/// Settings that nodes may have each for itself.
+/// Settings that may differ between nodes.
 const OWN_SETTINGS: [&str; 2] = ["HOLDFAST_ADDRESS", "HOLDFAST_CERTS_DIR"];
 
-/// So many parts of a setting are named; the others are counted.
+/// How many differing items of a setting are shown. The rest are only counted.
 const PARTS_NAMED: usize = 2;
 
-/// How nodes come to the same settings.
+/// The fix for settings that differ.
 const COPY_SETTINGS: &str = "# copy /etc/default/holdfast from a correctly configured node, then \
                              run on one node at a time:\nsystemctl restart holdfast";
 
@@ -40,7 +43,7 @@ const NO_OTHER: &str = "nothing was compared because fewer than two nodes respon
 
 type NodeNames = BTreeMap<String, String>;
 
-/// Judges the nodes of a cluster, and the ways between them.
+/// Checks the nodes of a cluster, and the links between them.
 #[must_use]
 pub fn judge_nodes(nodes: &[NodeFacts], links: &[NodeLink]) -> Report {
     let ends = links.iter().flat_map(|link| [&*link.from, &*link.to]);
@@ -56,7 +59,7 @@ pub fn judge_nodes(nodes: &[NodeFacts], links: &[NodeLink]) -> Report {
     Report { checks }
 }
 
-/// Each check of all machines as one. `drives` tells how their drives differ.
+/// Merges the reports of all machines, check by check. `drives` lists how their drives differ.
 fn side_by_side(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
     // Only machines that run firewalld have its check.
     let longest = reports.iter().min_by_key(|(_, report)| std::cmp::Reverse(report.checks.len()));
@@ -69,8 +72,8 @@ fn side_by_side(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
     first.checks.iter().map(|one| merged(one, &of_name(one.name), apart(one.name))).collect()
 }
 
-/// One check as several machines have it. Those that found the same share a line. `apart` tells how machines differ that
-/// may each be as they should be.
+/// Merges one check from several machines. Machines with the same result share a line. `apart`
+/// lists differences between machines, which cause a warning even if each machine passes.
 fn merged(like: &Check, found: &[(&str, Check)], apart: &[String]) -> Check {
     let worst = found.iter().map(|(_, check)| check.verdict).max().unwrap_or(CheckVerdict::Unknown);
     let verdict = if apart.is_empty() { worst } else { worst.max(CheckVerdict::Warn) };
@@ -101,7 +104,7 @@ fn merged(like: &Check, found: &[(&str, Check)], apart: &[String]) -> Check {
     Check { verdict, found: lines.join("\n"), cure: cures.join("\n"), ..like.clone() }
 }
 
-/// Commands, and where they belong.
+/// Prefixes commands with the nodes to run them on.
 fn on(nodes: &str, cure: &str) -> String {
     if cure.is_empty() { String::new() } else { format!("# on {nodes}:\n{cure}") }
 }
@@ -151,7 +154,7 @@ fn between(nodes: &[NodeFacts], links: &[NodeLink], names: &NodeNames) -> Vec<Ch
     ]
 }
 
-/// A check that all nodes have the same of something.
+/// Checks that `of` returns the same value for all nodes.
 fn alike(
     name: &'static str,
     why: &'static str,
@@ -202,8 +205,9 @@ fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
     check("same-settings", why, "identical on all nodes".to_owned(), findings)
 }
 
-/// What nodes say of each other's secrets, as far as half of them say it: a node that has another password finds that all others
-/// have one. Everything, when no node is accused by so many.
+/// The mismatches of secrets and settings that at least half of the nodes report, or all mismatches
+/// if none is that common. A node with a wrong secret reports every other node, and the filter
+/// hides those reports.
 fn unlike(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
     let mut said: BTreeMap<&str, usize> = BTreeMap::new();
     nodes.iter().flat_map(|node| &node.unlike).for_each(|text| *said.entry(text).or_default() += 1);
@@ -213,8 +217,8 @@ fn unlike(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
     kept.map(|(text, _)| text.replace("than this node", "than other nodes"))
 }
 
-/// How a setting differs between nodes, which are grouped by its value. Of lists, as volumes are, only what some nodes
-/// lack is told.
+/// Describes how a setting differs between nodes, which are grouped by its value. For a list such
+/// as the volumes, only the items that some nodes lack are shown.
 fn difference(name: &str, groups: &BTreeMap<&str, Vec<&str>>) -> String {
     let lists: Vec<Vec<&str>> = groups.keys().map(|value| value.split(' ').collect()).collect();
     let is_everywhere = |part: &&str| lists.iter().all(|list| list.contains(part));
@@ -237,7 +241,7 @@ fn difference(name: &str, groups: &BTreeMap<&str, Vec<&str>>) -> String {
         (rest.is_empty(), text)
     };
     let mut each: Vec<(bool, String)> = groups.iter().map(one).collect();
-    // Who has nothing more comes last.
+    // Nodes without additional items come last.
     each.sort();
     let each: Vec<String> = each.into_iter().map(|(_, text)| text).collect();
     format!("{name} {} {}", if has_common { "also has" } else { "is" }, each.join("; "))
@@ -275,7 +279,8 @@ fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
     single(name, why, Finding::new(verdict, text, cure))
 }
 
-/// Whether host names lead to the same addresses everywhere. What a node calls itself is its own matter.
+/// Checks that each host name resolves to the same addresses on all nodes. How a node resolves its
+/// own name is ignored.
 fn addresses(nodes: &[NodeFacts], names: &NodeNames) -> Check {
     let why = "if a name resolves differently on one node, that node sends data over the wrong \
                network or to the wrong machine";
@@ -385,7 +390,7 @@ fn latency(links: &[NodeLink], names: &NodeNames) -> Check {
     single(name, why, finding)
 }
 
-/// `9.41 Gbit/s`.
+/// Formats a bandwidth, such as `9.41 Gbit/s`.
 #[must_use]
 pub fn gigabits(bits_per_second: u64) -> String {
     format!("{:.2} Gbit/s", bits_per_second as f64 / 1e9)

@@ -1,4 +1,4 @@
-//! Links of PCI Express: a device is as fast as its slot lets it be.
+//! Checks of PCI Express links and transfer sizes, which can limit the speed of a device.
 
 use super::{Finding, kernel::boot_with};
 use crate::{
@@ -7,15 +7,16 @@ use crate::{
     report::CheckVerdict,
 };
 
-/// The largest read request that PCI Express knows.
+/// The largest read request size that PCI Express allows.
 pub(super) const READ_REQUEST: u32 = 4_096;
 
 pub(super) fn show(link: PciLink) -> String {
     format!("{} GT/s x{}", f64::from(link.megatransfers) / 1_000.0, link.lanes)
 }
 
-/// Judges a device's link, or tells why it is not known. A link is as fast as the slower of its two ends. `seated` names
-/// what may not sit well when it is slower than both.
+/// Checks a device's link, or returns why it is unknown. A link should run at the speed of its
+/// slower end. If it is slower than that, the operator is told to reseat the parts named in
+/// `seated`.
 pub(super) fn link(name: &str, pci: &PciDevice, seated: &str) -> Known<Finding> {
     let (link, own) = (pci.link.clone()?, pci.link_max.clone()?);
     let port = pci.port_max.unwrap_or(own);

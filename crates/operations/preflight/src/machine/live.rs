@@ -12,16 +12,16 @@ use std::{
 use super::{Contact, FreeSpace, Known, ProgramOutput, Surroundings};
 use crate::text::first_line;
 
-/// A port in a data centre answers in a millisecond, or after one packet was sent again.
+/// Within a data centre, a connection takes a millisecond. This also allows for one retransmission.
 const CONTACT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// `smartctl` waits for a drive that is busy with a self-test; one that takes longer is ill.
+/// `smartctl` waits for a drive that is busy with a self-test. A drive that takes longer is faulty.
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// How often a program is looked after.
+/// How often to poll whether a program has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Folders of programs that a user's path may lack.
+/// The `PATH` for programs. The user's own `PATH` may lack some of these directories.
 const PROGRAMS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// This machine.
@@ -82,17 +82,17 @@ impl Surroundings for Here {
     }
 }
 
-/// Reads what a program prints while it runs, for a full pipe would hold it.
+/// Reads a program's output while it runs, because a full pipe would block the program.
 fn collect(pipe: impl std::io::Read + Send + 'static) -> JoinHandle<String> {
     thread::spawn(move || {
         let mut bytes = Vec::new();
-        // What was read until an error is what there is.
+        // After an error, keep the output that was read so far.
         let _ = pipe.take(super::FILE_BYTES_MAX).read_to_end(&mut bytes);
         String::from_utf8_lossy(&bytes).into_owned()
     })
 }
 
-/// How a program ended; `None` when it had to be ended.
+/// Waits for a program's exit status. `None` if it had to be killed.
 fn end_of(child: &mut Child) -> Option<ExitStatus> {
     let mut waited = Duration::ZERO;
     loop {

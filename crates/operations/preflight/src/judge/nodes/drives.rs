@@ -1,10 +1,11 @@
-//! Data drives of several nodes side by side. A set takes drives of many nodes, so that they should be alike everywhere.
+//! Compares the data drives of different nodes. An erasure set spans many nodes, so their drives
+//! should be alike.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{gather::DiskFacts, text::decimal};
 
-/// What drives should have in common, and how it is read.
+/// The properties that drives should have in common, each with the function that reads it.
 const TRAITS: [(&str, fn(&DiskFacts) -> String); 3] = [
     ("model", |disk| or_unknown(&disk.model)),
     ("size", |disk| decimal(disk.bytes)),
@@ -15,7 +16,7 @@ fn or_unknown(text: &str) -> String {
     if text.is_empty() { "unknown".to_owned() } else { text.to_owned() }
 }
 
-/// A line for each trait in which the drives of nodes differ. Nodes without drives do not count.
+/// A line for each property in which the nodes' drives differ. Nodes without drives are ignored.
 pub(super) fn differences(nodes: &[(&str, Vec<&DiskFacts>)]) -> Vec<String> {
     let look = |(name, of): (&str, fn(&DiskFacts) -> String)| {
         let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();

@@ -1,12 +1,13 @@
-//! Whether full packets reach the other nodes, for machines that could not try it: `ping` needs rights that a node lacks.
-//! The ways between nodes were measured with as many bytes as fit into each packet, which tells the same.
+//! Determines whether full-size packets reach the other nodes, for machines that could not test it
+//! because a node lacks the privileges for `ping`. The bandwidth measurement between nodes also
+//! sends full-size packets, so its result is used instead.
 
 use crate::{
     gather::{FullPackets, Peer},
     nodes::{NodeFacts, NodeLink},
 };
 
-/// The nodes with what their links tell of packets, where their machines do not know.
+/// Returns the nodes with their unknown packet results filled in from the measured links.
 pub(super) fn learned(nodes: &[NodeFacts], links: &[NodeLink]) -> Vec<NodeFacts> {
     let mut all = nodes.to_vec();
     for node in &mut all {
@@ -19,7 +20,7 @@ pub(super) fn learned(nodes: &[NodeFacts], links: &[NodeLink]) -> Vec<NodeFacts>
     all
 }
 
-/// What became of full packets from the node `from` to `peer`.
+/// Whether full-size packets from the node `from` reach `peer`.
 fn full_packets(
     from: &str,
     peer: &Peer,
@@ -29,9 +30,10 @@ fn full_packets(
     let link = links.iter().find(|link| link.from == from && is_at(&link.to, peer))?;
     let other = nodes.iter().find(|node| node.node == link.to)?;
     let back = other.facts.network.peers.iter().find(|peer| is_at(from, peer))?;
-    // A connection agrees on packets that both ends take. Others would be lost at the smaller end.
+    // TCP negotiates a segment size that both ends accept, so the measurement succeeds even if the
+    // peer has a smaller MTU. Full-size packets would still be lost there.
     let is_smaller = back.mtu? < peer.mtu?;
-    // Questions are small, and were answered.
+    // The small latency probes got replies, but the bulk transfer delivered nothing.
     let has_hung = !link.error.is_empty() && link.latency_micros > 0 && link.bits_per_second == 0;
     match link.error.is_empty() {
         _ if is_smaller || has_hung => Some(FullPackets::Vanish),
@@ -40,10 +42,10 @@ fn full_packets(
     }
 }
 
-/// Whether a node's URL is the one by which others know it.
+/// Whether `url` has the host and port of `peer`.
 fn is_at(url: &str, peer: &Peer) -> bool {
     let authority = url.split_once("://").map_or(url, |(_, authority)| authority);
     let (host, port) = (&peer.host, peer.port);
-    // Addresses of IPv6 have brackets there.
+    // URLs put IPv6 addresses in brackets.
     authority == format!("{host}:{port}") || authority == format!("[{host}]:{port}")
 }
