@@ -8,15 +8,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import resume
 import strict
 from harness import Cluster, Daemon, shared
 from replication import Pair, two_clusters
 
 
+def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(resume)
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(strict)
     config.addinivalue_line("markers", "long(reason): left to `.ci/run --long`; the reason says what CI has instead")
-    config.addinivalue_line("markers", "arm: needs the programs for 64-bit ARM, which `.ci/run` builds meanwhile")
+    config.addinivalue_line("markers", "arm: needs the programs for 64-bit ARM, which `.ci/run --long` builds")
     config.addinivalue_line("markers", "alone: fails if other load stalls a drive, so `.ci/run` runs it by itself")
 
 

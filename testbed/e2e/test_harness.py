@@ -68,6 +68,42 @@ def test_defects_in_logs_and_unexpected_skips_fail(tmp_path):
     assert (done.returncode, failed) == (1, expected), done.stdout
 
 
+RESUMED_CASES = """
+from pathlib import Path
+import pytest
+
+@pytest.fixture(autouse=True)
+def note(request):
+    Path(f"ran-{request.node.name}").touch()
+    yield
+    assert request.node.name != "test_teardown" or Path("fixed").exists()
+
+def test_passes(): pass
+def test_teardown(): pass
+def test_fails(): assert Path("fixed").exists()
+def test_skipped(): Path("fixed").exists() or pytest.skip("a tool is missing")
+"""
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_second_run_repeats_only_the_tests_that_have_not_passed(tmp_path, workers):
+    (tmp_path / "test_cases.py").write_text(RESUMED_CASES)
+    env = os.environ | {"PYTHONPATH": str(Path(__file__).parent)}
+
+    def run_tests():
+        options = ["-p", "resume", "--passed-tests=passed", "-n", workers]
+        done = run(sys.executable, "-m", "pytest", *options, cwd=tmp_path, env=env, check=False)
+        ran = {note.name.removeprefix("ran-test_") for note in tmp_path.glob("ran-*")}
+        for note in tmp_path.glob("ran-*"):
+            note.unlink()
+        return done.returncode, ran
+
+    assert run_tests() == (1, {"passes", "teardown", "fails", "skipped"})
+    (tmp_path / "fixed").touch()
+    assert run_tests() == (0, {"teardown", "fails", "skipped"})
+    assert run_tests() == (0, set())
+
+
 def test_clients_send_each_request_once():
     paths = []
 

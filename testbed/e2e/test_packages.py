@@ -252,7 +252,7 @@ def test_the_tarball_makes_a_node(machine):
 
 
 @pytest.mark.arm
-@pytest.mark.long("CI installs its own package, and runs a node for ARM without one")
+@pytest.mark.long("CI installs its own package")
 @pytest.mark.parametrize("machine", ["arm64"], indirect=True)
 def test_packages_for_arm(machine):
     """Goal: the packages for 64-bit ARM hold that processor's programs and all that the others hold, and make a node.

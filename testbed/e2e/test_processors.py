@@ -12,7 +12,7 @@ from harness import BIN, Cluster
 from objects import digest
 
 EMULATOR = ["qemu-aarch64-static", "-cpu", "neoverse-n1", "-L", "/usr/aarch64-linux-gnu"]
-# `.ci/run` builds it.
+# `.ci/run --long` builds it.
 ARM = Path(os.environ.get("HOLDFAST_ARM_BIN", BIN.parent / "aarch64-unknown-linux-gnu/debug")) / "holdfastd"
 # What QEMU and Proxmox show by default.
 PLAIN = ["qemu-x86_64-static", "-cpu", "qemu64"]
@@ -63,6 +63,7 @@ def held(s3, bucket, keys):
 
 
 @pytest.mark.arm
+@pytest.mark.long("CI runs the tests of hashes, erasure coding and the stored formats in the emulator")
 def test_an_arm_node_returns_what_it_stored(mixed):
     """A hundred objects of all kinds of storage, also after the node was killed."""
     make, _ = mixed
@@ -105,7 +106,7 @@ exec {BIN / "holdfastd"} "$@"
 
 
 @pytest.mark.arm
-@pytest.mark.long("CI runs a node for ARM alone, and the tests of what drives hold in the emulator")
+@pytest.mark.long("CI runs the tests of hashes, erasure coding and the stored formats in the emulator")
 def test_both_architectures_are_one_cluster(mixed):
     """What one node stores the other returns. Then both exchange processors, and read the drives of the other."""
     make, choose = mixed

@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 from harness import BIN, ROOT, client, free_port, run, shared, until, wait_ready
 
 KEYS = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "a-long-password"}
-EVERYTHING = (ROOT / "crates/operations/provision/tests/everything.yaml").read_text()
+EVERYTHING = (ROOT / "crates/operations/provision/tests/provision/everything.yaml").read_text()
 MANUAL = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/provisioning.md").read_text(), re.DOTALL)[1]
 
 
