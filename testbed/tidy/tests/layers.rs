@@ -1,9 +1,12 @@
-//! The modules of the gateway, and those of the daemon, are in one order, and none imports from a
-//! module above it.
+//! The modules of each large crate are in one order, and none imports from a module above it.
 
 use std::collections::BTreeMap;
 
 use crate::{imports, is_test_file, product, report, sources};
+
+/// The engine's top-level modules, from the top to the bottom.
+const ENGINE_LAYERS: &str = "engine offline overview moves repair object multipart replica bucket \
+    encryption feed set body drives key_refresh background seams task live_meta latest knobs";
 
 /// The gateway's top-level modules, from the top to the bottom.
 const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle inventory \
@@ -43,6 +46,12 @@ fn product_files(directory: &str) -> BTreeMap<String, String> {
 fn the_daemon_has_no_upward_imports() {
     let files = product_files("daemon/src/");
     report("against DAEMON_LAYERS", &upward_imports(DAEMON_LAYERS, &files));
+}
+
+#[test]
+fn the_engine_has_no_upward_imports() {
+    let files = product_files("crates/storage/engine/src/");
+    report("against ENGINE_LAYERS", &upward_imports(ENGINE_LAYERS, &files));
 }
 
 #[test]

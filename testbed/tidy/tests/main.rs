@@ -4,6 +4,7 @@
 //! The checks work on text, not on syntax trees: a file that is formatted by rustfmt has its functions
 //! opened and closed at the same indentation, which is all that the caps need.
 
+mod crates;
 mod documents;
 mod files;
 mod imports;
@@ -14,181 +15,13 @@ mod shape;
 mod visibility;
 mod wording;
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
-use files::{files, root};
+use files::files;
 
 /// Without the unit tests at the end of a file.
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
-
-/// Which crates of ours each crate may depend on (ARCHITECTURE.md, "Edges").
-const EDGES: &[(&str, &[&str])] = &[
-    ("crates/base/macros", &[]),
-    ("crates/base/blocking", &[]),
-    ("crates/base/types", &[]),
-    ("crates/storage/erasure", &["types"]),
-    ("crates/storage/placement", &["types"]),
-    ("crates/storage/register", &["types"]),
-    ("crates/base/tls", &[]),
-    ("crates/base/hashes", &[]),
-    ("crates/base/trace", &[]),
-    ("crates/base/sigv4", &[]),
-    ("crates/shared/iam", &["types"]),
-    ("crates/base/crypt", &[]),
-    ("crates/shared/remote", &["types", "iam", "sigv4", "tls"]),
-    ("crates/shared/notify", &["types", "iam", "remote"]),
-    ("crates/operations/preflight", &[]),
-    ("crates/operations/diagnosis", &["types"]),
-    ("crates/operations/provision", &["types"]),
-    ("crates/features/archive", &[]),
-    ("crates/operations/settings", &[]),
-    ("crates/features/minio-drives", &["types"]),
-    ("proto", &["types"]),
-    ("crates/storage/drive-api", &["types", "register", "trace"]),
-    ("crates/storage/fabric", &["types", "register", "trace", "proto", "drive-api"]),
-    ("crates/storage/drive", &["types", "erasure", "register", "trace", "drive-api"]),
-    (
-        "crates/storage/engine",
-        &[
-            "types",
-            "erasure",
-            "placement",
-            "register",
-            "hashes",
-            "crypt",
-            "trace",
-            "proto",
-            "drive-api",
-        ],
-    ),
-    ("crates/storage/salvage", &["types", "erasure", "placement", "crypt", "drive", "engine"]),
-    ("crates/features/hub-format", &["sigv4", "remote"]),
-    ("crates/features/hub-source", &["types", "sigv4", "remote", "hub-format"]),
-    (
-        "crates/features/hub",
-        &["types", "sigv4", "remote", "hub-format", "hub-source", "jobs", "s3-gateway"],
-    ),
-    ("crates/storage/jobs", &["types", "engine"]),
-    ("crates/shared/services", &["jobs", "types", "iam", "remote", "notify", "engine"]),
-    (
-        "s3-gateway",
-        &[
-            "services", "jobs", "types", "hashes", "trace", "sigv4", "iam", "remote", "notify",
-            "engine",
-        ],
-    ),
-    (
-        "crates/features/replication",
-        &["services", "jobs", "types", "hashes", "sigv4", "iam", "remote", "engine", "s3-gateway"],
-    ),
-    (
-        "crates/operations/admin",
-        &[
-            "services",
-            "jobs",
-            "replication",
-            "remote",
-            "archive",
-            "provision",
-            "types",
-            "sigv4",
-            "iam",
-            "notify",
-            "drive-api",
-            "fabric",
-            "engine",
-            "s3-gateway",
-        ],
-    ),
-    (
-        "crates/operations/console",
-        &[
-            "jobs",
-            "types",
-            "sigv4",
-            "iam",
-            "diagnosis",
-            "engine",
-            "s3-gateway",
-            "admin",
-            "remote",
-            "hub-format",
-        ],
-    ),
-    (
-        "daemon",
-        &[
-            "minio-drives",
-            "jobs",
-            "services",
-            "settings",
-            "replication",
-            "provision",
-            "admin",
-            "console",
-            "hub",
-            "salvage",
-            "iam",
-            "notify",
-            "remote",
-            "sigv4",
-            "types",
-            "erasure",
-            "placement",
-            "preflight",
-            "register",
-            "tls",
-            "trace",
-            "proto",
-            "drive-api",
-            "fabric",
-            "drive",
-            "engine",
-            "s3-gateway",
-        ],
-    ),
-    (
-        "admin-cli",
-        &[
-            "settings",
-            "archive",
-            "minio-drives",
-            "hub-format",
-            "hub-source",
-            "provision",
-            "types",
-            "placement",
-            "preflight",
-            "diagnosis",
-            "tls",
-            "sigv4",
-            "remote",
-            "proto",
-        ],
-    ),
-    ("testbed/model", &["types", "register"]),
-    (
-        "testbed",
-        &[
-            "model",
-            "types",
-            "erasure",
-            "placement",
-            "register",
-            "tls",
-            "trace",
-            "sigv4",
-            "proto",
-            "drive-api",
-            "fabric",
-            "drive",
-            "engine",
-            "s3-gateway",
-            "daemon",
-        ],
-    ),
-];
 
 /// Code that starts threads only outside a simulation.
 const REAL_THREADS: &[&str] = &[
@@ -317,28 +150,6 @@ fn the_function_cap_sees_a_long_function() {
         "impl A {{\n    pub(super) async fn long() {{\n{body}    }}\n}}\nfn short() {{}}\n"
     );
     assert_eq!(long_functions(&text), ["long (72 lines)"]);
-}
-
-#[test]
-fn crates_depend_one_way() {
-    let mut broken = Vec::new();
-    for (member, allowed) in EDGES {
-        let manifest = fs::read_to_string(root().join(member).join("Cargo.toml"))
-            .unwrap_or_else(|e| panic!("read manifest of {member}: {e}"));
-        let product = manifest.split("[dev-dependencies]").next().unwrap_or(&manifest);
-        for line in product.lines() {
-            // What is optional is for a crate's own tests and doubles.
-            let Some(dependency) = line.strip_prefix("holdfast-") else { continue };
-            if line.contains("optional = true") {
-                continue;
-            }
-            let dependency = dependency.split(['.', ' ', '=']).next().unwrap_or(dependency);
-            if !["macros", "blocking"].contains(&dependency) && !allowed.contains(&dependency) {
-                broken.push(format!("{member} -> {dependency}"));
-            }
-        }
-    }
-    report("edges against ARCHITECTURE.md", &broken);
 }
 
 #[test]

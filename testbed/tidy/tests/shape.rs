@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{EDGES, imports, is_test_file, product, report, sources};
+use crate::{crates::directories, imports, is_test_file, product, report, sources};
 
 /// A type with methods in more files than these is several things under one name.
 const FILES_OF_A_TYPE_MAX: usize = 3;
@@ -43,7 +43,7 @@ fn implemented_type(line: &str) -> Option<&str> {
 #[test]
 fn types_do_not_sprawl() {
     let (all, mut broken) = (sources(), Vec::new());
-    for (member, _) in EDGES {
+    for member in &directories() {
         let mut homes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (file, text) in &all {
             if file.starts_with(&format!("{member}/src/")) {
@@ -69,7 +69,7 @@ fn methods_of_traits_count_for_their_type() {
 #[test]
 fn modules_use_each_other_one_way() {
     let (all, mut broken) = (sources(), Vec::new());
-    for (member, _) in EDGES {
+    for member in &directories() {
         let files = of_member(member, &all);
         let of_files = imports::circles(&imports::uses(&files));
         for circle in of_files.into_iter().chain(imports::cycles_between_directories(&files)) {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{EDGES, is_test_file, product, report, sources};
+use crate::{crates::directories, is_test_file, product, report, sources};
 
 /// What a public item begins with, and what may stand before its kind.
 const PUBLIC: &str = "pub ";
@@ -29,11 +29,9 @@ fn is_kind(word: &str) -> bool {
 }
 
 /// Whose a file is. Tests, examples and programs see of a library what other crates see.
-fn owner(name: &str) -> Option<(&str, bool)> {
-    let member = EDGES
-        .iter()
-        .map(|(member, _)| *member)
-        .find(|member| name.strip_prefix(member).is_some_and(|rest| rest.starts_with('/')))?;
+fn owner<'a>(name: &str, members: &'a [String]) -> Option<(&'a str, bool)> {
+    let has = |member: &&String| name.strip_prefix(*member).is_some_and(|it| it.starts_with('/'));
+    let member = members.iter().find(has)?;
     let own = name[member.len()..].strip_prefix("/src/");
     Some((member, own.is_some_and(|path| path != "main.rs" && !path.starts_with("bin/"))))
 }
@@ -41,10 +39,11 @@ fn owner(name: &str) -> Option<(&str, bool)> {
 #[test]
 fn what_no_other_crate_names_is_not_public() {
     let all = sources();
+    let members = directories();
     // Who says a word: a member's library, or what stands outside of it.
     let mut said: BTreeMap<&str, BTreeSet<(&str, bool)>> = BTreeMap::new();
     for (name, text) in &all {
-        if let Some(owner) = owner(name) {
+        if let Some(owner) = owner(name, &members) {
             for word in words(text) {
                 said.entry(word).or_default().insert(owner);
             }
@@ -52,7 +51,9 @@ fn what_no_other_crate_names_is_not_public() {
     }
     let mut broken = Vec::new();
     for (name, text) in all.iter().filter(|(name, _)| !is_test_file(name)) {
-        let Some(home) = owner(name).filter(|(_, is_library)| *is_library) else { continue };
+        let Some(home) = owner(name, &members).filter(|(_, is_library)| *is_library) else {
+            continue;
+        };
         let alone = |item: &&str| said[item].iter().all(|who| *who == home);
         let own = product(text).lines().filter_map(declared).filter(alone);
         broken.extend(own.map(|item| format!("{name}: {item}")));
