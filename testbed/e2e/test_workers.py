@@ -6,14 +6,21 @@ import socket
 from pathlib import Path
 
 import pytest
+from event_targets import Webhook, set_rule
 from harness import shared, until
 from replication import root_keys, with_keys
+from test_members import drives, wait_taken_in
 from test_metrics import scrape
+from test_pools import fill, operator, stored
 from test_standby import Relay, add_user, can_sign_in, read, status, wait_caught_up, wait_for
 
 ON_ONE_NODE = {"site", "replication-repair", "replication-status", "event-backlog"}
 ON_EVERY_NODE = {"users", "event-targets", "destinations", "jobs", "lifecycle", "certificates", "layout"}
 ON_EVERY_NODE |= {"replication-wakeup", "drives", "drive-progress", "audit", "audit-file"}
+OF_THE_ENGINE = {"resolver", "healer", "purger", "rebuild", "comparison", "read-repair", "re-encoding", "mover"}
+OF_THE_ENGINE |= {"move-space", "upload-cleanup", "event-delivery", "replication-delivery"}
+# Their rounds are minutes apart. The engine's own tests let them panic in virtual time.
+RARE = {"bucket-cleanup", "key-ring"}
 
 
 def workers(cluster, node):
@@ -59,7 +66,8 @@ def test_workers_that_panic_are_reported_replaced_and_restarted():
         names = set(workers(cluster, first))
         # Pools order the nodes as the layout does.
         names -= set() if first == 1 else {"pools"}
-        assert names >= ON_ONE_NODE | ON_EVERY_NODE
+        assert names >= ON_ONE_NODE | ON_EVERY_NODE | OF_THE_ENGINE | RARE
+        names -= RARE
 
         def only_the_first_node_leads():
             return working(cluster, first) >= names and not working(cluster, second) & ON_ONE_NODE
@@ -81,6 +89,43 @@ def test_workers_that_panic_are_reported_replaced_and_restarted():
         cluster.s3(first).create_bucket(Bucket="after")
         audit = Path(cluster.facts["nodes"][first - 1]["dir"]) / "audit.jsonl"
         until("the audit log should continue", lambda: "CreateBucket" in audit.read_text())
+
+
+@pytest.mark.provokes(r"panicked at .*\n.*injected fault")
+def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_have_panicked():
+    with shared(2, 2, env={"RUST_BACKTRACE": "0"}) as cluster, Webhook() as hook:
+        admin = operator(cluster)
+        objects = fill(cluster.s3(), 20)
+        admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+        admin.wait_for("active", "active")
+        cluster.adminctl("events", "set", "late:webhook", f"endpoint={hook.url}")
+        set_rule(cluster.s3(), "data", "late:webhook", "s3:ObjectCreated:Put")
+        assert not any(it["failing_seconds"] or it["panics"] for it in workers(cluster, 1).values())
+
+        switches = [cluster.dir / "faults" / f"panic-workers-{node['pid']}" for node in cluster.facts["nodes"]]
+        for switch in switches:
+            switch.touch()
+        expected = OF_THE_ENGINE | {"suspension-check"}
+        until("the workers should panic", lambda: all(expected <= panicked(cluster, node) for node in (1, 2, 3)))
+        hook.status = 500
+        objects["late"] = b"its event is stored"
+        cluster.s3().put_object(Bucket="data", Key="late", Body=objects["late"])
+        admin("pool", "decommission", 1, "--yes")
+        wiped = cluster.drive(2, 1)
+        gone = {wiped: drives(cluster)[str(wiped)]["drive"]}
+        cluster.fault("wipe-drive", 2, 1)
+        assert re.search(r"healer .* failing for .*injected fault", cluster.adminctl("status", "workers").stdout)
+        assert "injected fault" in str(cluster.ask("heal", "status"))
+        assert admin.states() == ["active", "draining"] and not hook.messages
+
+        for switch in switches:
+            switch.unlink()
+        hook.status = 200
+        admin.wait_for("active", "retired")
+        wait_taken_in(cluster, gone)
+        hook.expect({("s3:ObjectCreated:Put", "late")})
+        assert stored(cluster.s3(2)) == objects
+        until("the workers should work", lambda: working(cluster, 2) >= expected, details=lambda: workers(cluster, 2))
 
 
 def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it():

@@ -8,7 +8,10 @@
 mod node;
 mod observed;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -99,6 +102,8 @@ pub struct Cluster {
     pub clock: Arc<dyn Clock>,
     /// The level that new engines start with.
     pub level: ClusterLevel,
+    /// While this is set, every round of background work panics.
+    pub workers_panic: Arc<AtomicBool>,
 }
 
 impl Cluster {
@@ -150,7 +155,13 @@ impl Cluster {
         let pools = vec![Pool::new(1, (0..sets).map(set).collect())];
         let layout = Layout::new(ClusterId(1), specs.collect(), pools);
         let nodes = (0..nodes).map(memory).collect();
-        Self { nodes, layout: Arc::new(layout), clock, level: ClusterLevel::NEWEST }
+        Self {
+            nodes,
+            layout: Arc::new(layout),
+            clock,
+            level: ClusterLevel::NEWEST,
+            workers_panic: Arc::default(),
+        }
     }
 
     /// The way to the nodes, also to those that the layout does not have yet.
@@ -180,6 +191,8 @@ impl Cluster {
     /// An engine of its own over the nodes; engines of one cluster need different seeds.
     #[must_use]
     pub fn engine(&self, local: Option<NodeIndex>, seed: u64, knobs: Knobs) -> Arc<Engine> {
+        let panics = self.workers_panic.clone();
+        let before_round = move || assert!(!panics.load(Ordering::SeqCst), "injected fault");
         Engine::new(EngineConfig {
             layout: self.layout.clone(),
             nodes: self.nodes[..self.layout.nodes.len()]
@@ -192,7 +205,7 @@ impl Cluster {
             random: Arc::new(SeededRandom::new(seed)),
             knobs,
             level: self.level,
-            runner: WorkerRunner::new(self.clock.clone(), Box::new(|| {})),
+            runner: WorkerRunner::new(self.clock.clone(), Box::new(before_round)),
         })
     }
 }

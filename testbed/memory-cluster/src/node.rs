@@ -108,6 +108,8 @@ pub struct MemoryNode {
     fuse: RwLock<Option<Arc<Fuse>>>,
     heard: AtomicU64,
     is_busy: AtomicBool,
+    /// Reading a shard of this operation panics in the reader.
+    pub panics_on_read: Mutex<Option<OperationId>>,
 }
 
 impl MemoryNode {
@@ -130,6 +132,7 @@ impl MemoryNode {
             fuse: RwLock::default(),
             heard: AtomicU64::new(0),
             is_busy: AtomicBool::new(false),
+            panics_on_read: Mutex::default(),
         }
     }
 
@@ -356,6 +359,7 @@ impl Node for MemoryNode {
     }
 
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
+        assert_ne!(*self.panics_on_read.lock(), Some(read.operation), "injected fault");
         self.streams.fetch_add(1, SeqCst);
         let cell = self.serving(read.drive)?;
         let reader = cell.drive.lock().open_shard(&read)?;

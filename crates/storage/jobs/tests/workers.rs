@@ -177,3 +177,31 @@ async fn a_panic_is_recorded_and_the_worker_runs_until_it_is_stopped() {
     runner.stop();
     assert!(!cluster.run(5).await[0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_several_tasks_has_the_worst_state_of_them() {
+    let clock = ManualClock::at(0);
+    let runner = WorkerRunner::new(Arc::new(clock.clone()), Box::new(|| ()));
+    let [first, second] = [(); 2].map(|()| runner.add_task(NAME));
+    let failure = WorkerError::Failed("bad record".to_owned());
+    assert!(first.run(Box::pin(async { Err(failure) })).await.is_err());
+    clock.advance_micros(7_000_000);
+    let waiting = WorkerError::Waiting("a drive is offline".to_owned());
+    assert!(second.run(Box::pin(async { Err(waiting) })).await.is_err());
+    let [view] = &runner.views()[..] else { panic!("one worker is listed") };
+    assert_eq!((view.failing_seconds, view.failures), (Some(7), 1));
+    assert_eq!(runner.current_obstacle(NAME).unwrap(), "bad record");
+
+    drop(first);
+    assert_eq!(runner.current_error(NAME), None, "a wait is not a failure");
+    assert_eq!(runner.current_obstacle(NAME).unwrap(), "a drive is offline");
+    assert_eq!(runner.views()[0].failures, 1, "the count outlasts its task");
+
+    let panicked = second.run(Box::pin(async { panic!("planted") })).await;
+    assert!(matches!(panicked, Err(WorkerError::Panicked(_))));
+    assert!(runner.catch_panic(NAME, async { panic!("in an item") }).await.is_err());
+    second.run(Box::pin(async { Ok(()) })).await.unwrap();
+    let view = runner.views().remove(0);
+    assert!(view.is_working() && view.panics == 2, "{view:?}");
+    assert_eq!(runner.current_obstacle(NAME), None);
+}

@@ -1,9 +1,12 @@
 //! Rebuilds and healing by all nodes: how often shards are read, and which nodes read them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration};
 
 use holdfast_register::Held;
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex, SetIndex, view::RebuildView};
+use holdfast_types::{
+    ClusterLevel, DriveId, NodeIndex, RegisterKey, SetIndex,
+    view::{NodeWorkerView, RebuildView},
+};
 use tokio::time::sleep;
 
 use super::{
@@ -325,4 +328,119 @@ async fn healing_that_has_stalled_is_taken_over() {
     assert!(scene.new_shards() < OBJECTS);
     sleep(Duration::from_secs(30)).await;
     assert!(scene.new_shards() >= OBJECTS);
+}
+
+/// The names of the engine's workers for which `is_so` holds.
+fn workers_where(engine: &Engine, is_so: fn(&NodeWorkerView) -> bool) -> Vec<String> {
+    engine.sets().seams.runner.views().into_iter().filter(is_so).map(|view| view.name).collect()
+}
+
+impl Scene {
+    /// Engines with all background work.
+    fn start_with_background(&self) -> [Arc<Engine>; 4] {
+        [0, 1, 2, 3].map(|node| {
+            let engine =
+                self.cluster.engine(Some(NodeIndex(node)), 50 + u64::from(node), Knobs::default());
+            engine.start_key_refresh();
+            engine
+        })
+    }
+}
+
+/// The fault begins during the rebuild, so the reset of its job cancels it half-way.
+#[tokio::test(start_paused = true)]
+async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let nodes = scene.start_with_background();
+    nodes.iter().for_each(|node| node.rebuilds.limit(50_000));
+    sleep(Duration::from_secs(10)).await;
+    assert!(nodes[3].rebuilds.views().iter().any(|view| view.phase != "done"));
+    scene.cluster.workers_panic.store(true, SeqCst);
+    sleep(Duration::from_secs(310)).await;
+    let all = [
+        "bucket-cleanup",
+        "comparison",
+        "healer",
+        "key-ring",
+        "move-space",
+        "mover",
+        "purger",
+        "re-encoding",
+        "read-repair",
+        "rebuild",
+        "resolver",
+        "upload-cleanup",
+    ];
+    assert_eq!(workers_where(&nodes[3], |it| it.panics > 0 && it.failing_seconds.is_some()), all);
+    let healer = nodes[3].workers.statuses().remove(0);
+    assert!(healer.error.contains("injected fault"), "{healer:?}");
+    assert!(scene.new_shards() < OBJECTS);
+
+    nodes.iter().for_each(|node| node.rebuilds.limit(0));
+    scene.cluster.workers_panic.store(false, SeqCst);
+    finished(&nodes[3]).await;
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(workers_where(&nodes[3], NodeWorkerView::is_working), all);
+    scene.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_pause_a_rate_limit_or_offline_drives_is_not_a_failure() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let nodes = scene.start_with_background();
+    let wait_without_failures = async || {
+        for _ in 0..13 {
+            sleep(Duration::from_secs(10)).await;
+            for node in &nodes {
+                let failed =
+                    workers_where(node, |it| it.failures > 0 || it.failing_seconds.is_some());
+                assert_eq!(failed, [""; 0], "{:?}", node.sets().seams.runner.views());
+            }
+        }
+        assert!(nodes[3].rebuilds.views().iter().any(|view| view.phase != "done"));
+    };
+    nodes.iter().for_each(|node| node.rebuilds.pause(true));
+    wait_without_failures().await;
+    for node in &nodes {
+        node.rebuilds.limit(1_000);
+        node.rebuilds.pause(false);
+    }
+    wait_without_failures().await;
+    scene.cluster.nodes[..2].iter().for_each(|node| down(node, true));
+    wait_without_failures().await;
+}
+
+/// Reading the shards of the first object panics.
+#[tokio::test(start_paused = true)]
+async fn an_object_that_panics_does_not_block_the_objects_behind_it() {
+    for worker in ["healer", "rebuild"] {
+        let mut scene = Scene::new(Cluster::new(4, 2)).await;
+        let last = scene.cluster.nodes[3].clone();
+        down(&last, worker == "healer");
+        scene.fill().await;
+        down(&last, false);
+        if worker == "rebuild" {
+            scene.lose_node().await;
+        }
+        let stamp = scene.client.store.buckets.newest("b").await.unwrap().stamp;
+        let key = RegisterKey::object(stamp.id, Bytes::from("k00"));
+        let first = scene.client.sets().first().read(stamp, &key, None).await.unwrap().unwrap();
+        let panic_on = |operation| {
+            scene.cluster.nodes.iter().for_each(|node| *node.panics_on_read.lock() = operation);
+        };
+        panic_on(Some(first.entry.operation));
+        let nodes = scene.start_with_background();
+        sleep(Duration::from_secs(40)).await;
+        let keys_held = || last.with_drive(last.drives()[0], |drive| drive.keys_held());
+        let objects = || keys_held().iter().filter(|key| key.name.starts_with(b"k")).count() as u64;
+        assert_eq!(objects(), OBJECTS - 1, "{worker}");
+        let panicked = nodes.iter().flat_map(|node| workers_where(node, |it| it.panics > 0));
+        assert!(panicked.into_iter().any(|name| name == worker), "{worker}");
+
+        panic_on(None);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(objects(), OBJECTS, "{worker}");
+    }
 }
