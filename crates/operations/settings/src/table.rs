@@ -625,7 +625,7 @@ const TESTS: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_SABOTAGE",
             NONE,
-            "Enables a deliberate bug, in builds with the `sabotage` feature",
+            "Enables a deliberate bug, in development builds and with the `sabotage` feature",
         ),
     ],
 };
