@@ -41,7 +41,13 @@ async fn four_engines(drives: usize, skew_micros: i64) -> (Cluster, Vec<Arc<Engi
         let clock =
             Arc::new(SkewedClock(cluster.clock.clone(), -skew_micros * i64::from(node) / 3));
         let nodes = cluster.nodes.clone();
-        let seen = Cluster { nodes, layout: cluster.layout.clone(), clock, level: cluster.level };
+        let seen = Cluster {
+            nodes,
+            layout: cluster.layout.clone(),
+            clock,
+            level: cluster.level,
+            workers_panic: Arc::default(),
+        };
         seen.engine(Some(NodeIndex(node)), u64::from(node) + 1, quiet())
     };
     let engines: Vec<_> = (0..4).map(engine).collect();
